@@ -1,8 +1,10 @@
-//! Prepares what the schema module embeds: the fact tables as one text, and the descriptions of types and fields.
+//! Prepares what the schema module embeds: the fact tables as one text, and the descriptions of
+//! types and fields.
 //!
-//! Descriptions are prose of the Kubernetes project; they are taken from the source of the crate `k8s-openapi`, which
-//! the workspace depends on anyway, and embedded compressed. Reading its source takes a second, where compiling its
-//! `schemars` feature for the build host would take minutes. Without them everything works but `kubectl explain`'s texts.
+//! Descriptions are prose of the Kubernetes project; they are taken from the source of the crate
+//! `k8s-openapi`, which the workspace depends on anyway, and embedded compressed. Reading its
+//! source takes a second, where compiling its `schemars` feature for the build host would take
+//! minutes. Without them everything works but `kubectl explain`'s texts.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -15,12 +17,14 @@ use std::{env, fs};
 use flate2::Compression;
 use flate2::write::DeflateEncoder;
 
-/// The versions whose descriptions are read. The first wins, and the others describe what it has dropped.
+/// The versions whose descriptions are read. The first wins, and the others describe what it has
+/// dropped.
 const VERSIONS: [&str; 2] = ["v1_37", "v1_36"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
-    // A new version of the API brings new facts too, so this is enough to notice it; Cargo.lock changes far more often.
+    // A new version of the API brings new facts too, so this is enough to notice it; Cargo.lock
+    // changes far more often.
     println!("cargo::rerun-if-changed=facts");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("facts.txt"), join_facts(Path::new("facts"))?)?;
@@ -38,8 +42,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn join_facts(folder: &Path) -> Result<String, Box<dyn Error>> {
-    let mut files: Vec<PathBuf> =
-        fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<Result<_, std::io::Error>>()?;
+    let mut files: Vec<PathBuf> = fs::read_dir(folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<_, std::io::Error>>()?;
     files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
     files.sort();
     let mut joined = String::new();
@@ -53,13 +58,22 @@ fn join_facts(folder: &Path) -> Result<String, Box<dyn Error>> {
 fn k8s_openapi_source() -> Result<PathBuf, Box<dyn Error>> {
     let ask = |offline: bool| {
         let mut command = Command::new(env::var("CARGO")?);
-        command.args(["metadata", "--format-version=1", "--locked", "--filter-platform", &env::var("TARGET")?]);
+        command.args([
+            "metadata",
+            "--format-version=1",
+            "--locked",
+            "--filter-platform",
+            &env::var("TARGET")?,
+        ]);
         if offline {
             command.arg("--offline");
         }
         let output = command.output()?;
         if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ").into());
+            return Err(String::from_utf8_lossy(&output.stderr)
+                .trim()
+                .replace('\n', "; ")
+                .into());
         }
         Ok::<_, Box<dyn Error>>(String::from_utf8(output.stdout)?)
     };
@@ -70,7 +84,10 @@ fn k8s_openapi_source() -> Result<PathBuf, Box<dyn Error>> {
         rest = &rest[start + "\"manifest_path\":\"".len()..];
         let path = Path::new(&rest[..rest.find('"').ok_or("unexpected metadata")?]);
         let folder = path.parent().ok_or("a manifest has a folder")?;
-        let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let name = folder
+            .file_name()
+            .and_then(|name| name.to_str())
+            .unwrap_or_default();
         if name == "k8s-openapi" || name.starts_with("k8s-openapi-") {
             return Ok(folder.join("src"));
         }
@@ -78,7 +95,8 @@ fn k8s_openapi_source() -> Result<PathBuf, Box<dyn Error>> {
     Err("cargo metadata does not list k8s-openapi".into())
 }
 
-/// One line for each described type and field: `name<TAB>field or nothing<TAB>text`, escaped as in Rust source.
+/// One line for each described type and field: `name<TAB>field or nothing<TAB>text`, escaped as in
+/// Rust source.
 fn read_descriptions(source: &Path) -> Result<String, Box<dyn Error>> {
     let mut found = BTreeMap::new();
     let mut folders = Vec::from(VERSIONS.map(|version| source.join(version)));
@@ -99,7 +117,8 @@ fn read_descriptions(source: &Path) -> Result<String, Box<dyn Error>> {
     Ok(lines)
 }
 
-/// Follows the layout of the generated `JsonSchema` impls: the depth of a line says what it describes.
+/// Follows the layout of the generated `JsonSchema` impls: the depth of a line says what it
+/// describes.
 fn read_file(text: &str, found: &mut BTreeMap<(String, String), String>) {
     let mut name = String::new();
     let mut field = String::new();
@@ -108,7 +127,10 @@ fn read_file(text: &str, found: &mut BTreeMap<(String, String), String>) {
         let trimmed = line.trim();
         match depth {
             8 if trimmed.starts_with("\"io.k8s.") && trimmed.ends_with("\".into()") => {
-                name = trimmed.trim_start_matches('"').trim_end_matches("\".into()").to_owned();
+                name = trimmed
+                    .trim_start_matches('"')
+                    .trim_end_matches("\".into()")
+                    .to_owned();
                 field.clear();
             }
             16 if trimmed.starts_with('"') => {
@@ -119,15 +141,26 @@ fn read_file(text: &str, found: &mut BTreeMap<(String, String), String>) {
             _ => {}
         }
         let described = match depth {
-            12 => trimmed.strip_prefix("\"description\": \"").and_then(|rest| rest.strip_suffix("\",")),
-            20 => trimmed.strip_prefix("\"description\": \"").and_then(|rest| rest.strip_suffix("\",")).or_else(|| {
-                let rest = trimmed.strip_prefix("schema_obj.ensure_object().insert(\"description\".into(), \"")?;
-                rest.strip_suffix("\".into());")
-            }),
+            12 => trimmed
+                .strip_prefix("\"description\": \"")
+                .and_then(|rest| rest.strip_suffix("\",")),
+            20 => trimmed
+                .strip_prefix("\"description\": \"")
+                .and_then(|rest| rest.strip_suffix("\","))
+                .or_else(|| {
+                    let rest = trimmed.strip_prefix(
+                        "schema_obj.ensure_object().insert(\"description\".into(), \"",
+                    )?;
+                    rest.strip_suffix("\".into());")
+                }),
             _ => None,
         };
         if let Some(text) = described.filter(|_| !name.is_empty()) {
-            let of = if depth == 12 { String::new() } else { field.clone() };
+            let of = if depth == 12 {
+                String::new()
+            } else {
+                field.clone()
+            };
             found.insert((name.clone(), of), text.to_owned());
         }
     }

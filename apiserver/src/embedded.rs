@@ -1,4 +1,5 @@
-//! The server without listeners, sockets or threads: its watch cache, and the whole way of a call on the gRPC port.
+//! The server without listeners, sockets or threads: its watch cache, and the whole way of a call
+//! on the gRPC port.
 //!
 //! For `tests/simulation`.
 
@@ -34,16 +35,35 @@ impl Server {
         process: &Process,
         connect: Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
     ) -> Result<Server, BoxError> {
-        let (metrics, registry) = (Metrics::new(&process.metrics), Registry::new(apiserver_kinds::all()));
+        let (metrics, registry) = (
+            Metrics::new(&process.metrics),
+            Registry::new(apiserver_kinds::all()),
+        );
         // Their tasks fail only by a panic, which the caller sees for itself.
-        let store = Store::start(Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect), drop);
+        let store = Store::start(
+            Endpoints::new(&options.etcd_servers, &StoreTls::default())?.through(connect),
+            drop,
+        );
         let (filled, fill) = tokio::sync::oneshot::channel::<()>();
-        let (memory, check) =
-            (Memory::new(options.scratch_dir.clone(), options.machine_memory), process.health.check("etcd"));
-        let cache = Cache::start(&registry, &store, &process.metrics, memory, check, || drop(filled), drop);
+        let (memory, check) = (
+            Memory::new(options.scratch_dir.clone(), options.machine_memory),
+            process.health.check("etcd"),
+        );
+        let cache = Cache::start(
+            &registry,
+            &store,
+            &process.metrics,
+            memory,
+            check,
+            || drop(filled),
+            drop,
+        );
         let authorizer = Modes::configured(Default::default(), &registry, &cache);
         let shared = Parts::load(options)?.assemble(options, registry, store, cache, authorizer);
-        let limits = Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight);
+        let limits = Limits::new(
+            options.max_requests_inflight,
+            options.max_mutating_requests_inflight,
+        );
         let pipeline = Arc::new(Pipeline {
             shared,
             admission: apiserver_admission::chain(),
@@ -67,7 +87,11 @@ impl Server {
         self.0.call_as(user(caller), call).await
     }
 
-    pub async fn watch(&self, caller: Caller<'_>, watch: WatchRequest) -> BoxStream<'static, WatchResponse> {
+    pub async fn watch(
+        &self,
+        caller: Caller<'_>,
+        watch: WatchRequest,
+    ) -> BoxStream<'static, WatchResponse> {
         self.0.watch_as(user(caller), watch).await
     }
 }

@@ -21,8 +21,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
-    /// Comma-separated endpoints of the store (scheme://ip:port or unix:///path). The first that works is used. With TLS, the
-    /// store's other members are discovered and used too
+    /// Comma-separated endpoints of the store (scheme://ip:port or unix:///path). The first that
+    /// works is used. With TLS, the store's other members are discovered and used too
     #[arg(long, value_delimiter = ',', required = true)]
     pub etcd_servers: Vec<String>,
 
@@ -38,7 +38,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub etcd_keyfile: Option<PathBuf>,
 
-    /// Seconds of history to keep when compacting the store; 0 disables compaction by the API server
+    /// Seconds of history to keep when compacting the store; 0 disables compaction by the API
+    /// server
     #[arg(long, default_value_t = 300, value_name = "SECONDS")]
     pub etcd_compaction_interval: u64,
 
@@ -54,7 +55,8 @@ pub struct Options {
     #[arg(long, default_value_t = 6444)]
     pub grpc_port: u16,
 
-    /// IP address at which nodes and pods reach this server [default: the bind address, or that of the default route]
+    /// IP address at which nodes and pods reach this server [default: the bind address, or that of
+    /// the default route]
     #[arg(long)]
     pub advertise_address: Option<IpAddr>,
 
@@ -66,7 +68,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub tls_private_key_file: PathBuf,
 
-    /// CA that verifies client certificates, which are required on the gRPC port and optional on the REST port
+    /// CA that verifies client certificates, which are required on the gRPC port and optional on
+    /// the REST port
     #[arg(long, value_name = "FILE")]
     pub client_ca_file: PathBuf,
 
@@ -86,7 +89,8 @@ pub struct Options {
     #[arg(long, value_delimiter = ',')]
     pub api_audiences: Vec<String>,
 
-    /// CA that signs approved CertificateSigningRequests; without one they are left to other signers
+    /// CA that signs approved CertificateSigningRequests; without one they are left to other
+    /// signers
     #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file")]
     pub cluster_signing_cert_file: Option<PathBuf>,
 
@@ -98,11 +102,13 @@ pub struct Options {
     #[arg(long, default_value = "8760h", value_parser = keelson_formats::durations::parse)]
     pub cluster_signing_duration: Duration,
 
-    /// CIDR range from which Services get their cluster IPs. For dual stack, one of each address family, the primary one first
+    /// CIDR range from which Services get their cluster IPs. For dual stack, one of each address
+    /// family, the primary one first
     #[arg(long, default_value = "10.96.0.0/16", value_delimiter = ',', action = ArgAction::Set)]
     pub service_cluster_ip_range: Vec<IpNet>,
 
-    /// IP address of the cluster DNS, within the Service range. The Service kube-system/kube-dns is created with it
+    /// IP address of the cluster DNS, within the Service range. The Service kube-system/kube-dns is
+    /// created with it
     #[arg(long, value_name = "ADDRESS")]
     pub cluster_dns: Option<IpAddr>,
 
@@ -130,7 +136,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub proxy_client_key_file: Option<PathBuf>,
 
-    /// CA with which extension API servers verify the proxy client certificate; it is published to them in a ConfigMap
+    /// CA with which extension API servers verify the proxy client certificate; it is published to
+    /// them in a ConfigMap
     #[arg(long, value_name = "FILE")]
     pub requestheader_client_ca_file: Option<PathBuf>,
 
@@ -146,11 +153,13 @@ pub struct Options {
     #[arg(long, default_value_t = 200)]
     pub max_mutating_requests_inflight: usize,
 
-    /// Directory on a disk for the unnamed, encrypted file that holds the cached objects for which there is no room in memory
+    /// Directory on a disk for the unnamed, encrypted file that holds the cached objects for which
+    /// there is no room in memory
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     pub scratch_dir: PathBuf,
 
-    /// Memory from which the limits of the cluster's objects are derived [default: the machine's, or the limit of the server's cgroup]
+    /// Memory from which the limits of the cluster's objects are derived [default: the machine's,
+    /// or the limit of the server's cgroup]
     #[arg(long, value_name = "QUANTITY", value_parser = parse_memory)]
     pub machine_memory: Option<usize>,
 
@@ -177,11 +186,13 @@ pub struct Options {
     #[command(flatten)]
     pub(crate) encryption: encryption::flags::Flags,
 
-    /// Start although other API servers could not read this one's Secrets, or this one theirs, as when encryption is turned off
+    /// Start although other API servers could not read this one's Secrets, or this one theirs, as
+    /// when encryption is turned off
     #[arg(long)]
     pub(crate) skip_encryption_check: bool,
 
-    /// Only check whether a new API server with these flags and those of the store could read each other's Secrets
+    /// Only check whether a new API server with these flags and those of the store could read each
+    /// other's Secrets
     #[arg(long)]
     pub(crate) compare_encryption: bool,
 
@@ -192,12 +203,13 @@ pub struct Options {
     #[command(flatten)]
     pub(crate) gate: gate::Flags,
 
-    /// IP address that one of the API servers with this flag holds at a time, on its interface in the same subnet
+    /// IP address that one of the API servers with this flag holds at a time, on its interface in
+    /// the same subnet
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) virtual_ip: Option<std::net::IpAddr>,
 
-    /// Where this server has routes to pods: `host`, or the file of a network namespace. Without it, webhooks, extension API servers and
-    /// proxies reach pods only through their node agents
+    /// Where this server has routes to pods: `host`, or the file of a network namespace. Without
+    /// it, webhooks, extension API servers and proxies reach pods only through their node agents
     #[arg(long, value_name = "host|PATH")]
     pub(crate) pod_network: Option<apiserver_cluster::settings::PodNetwork>,
 
@@ -209,19 +221,23 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the primary range of Services and, in a dual-stack cluster, that of the other address family.
+    /// Returns the primary range of Services and, in a dual-stack cluster, that of the other
+    /// address family.
     pub(crate) fn service_cidrs(&self) -> Result<(IpNet, Option<IpNet>), &'static str> {
         match self.service_cluster_ip_range[..] {
             [only] => Ok((only, None)),
-            [first, second] if first.addr().is_ipv4() != second.addr().is_ipv4() => Ok((first, Some(second))),
-            [_, _] => {
-                Err("--service-cluster-ip-range[0] and --service-cluster-ip-range[1] must be of different IP family")
+            [first, second] if first.addr().is_ipv4() != second.addr().is_ipv4() => {
+                Ok((first, Some(second)))
             }
+            [_, _] => Err(
+                "--service-cluster-ip-range[0] and --service-cluster-ip-range[1] must be of different IP family",
+            ),
             _ => Err("--service-cluster-ip-range must not contain more than two entries"),
         }
     }
 
-    /// `--advertise-address`, the bind address if pods can reach it, or the address that the host's default route uses.
+    /// `--advertise-address`, the bind address if pods can reach it, or the address that the host's
+    /// default route uses.
     pub fn advertised(&self) -> IpAddr {
         self.advertise_address
             .or_else(|| {
@@ -234,11 +250,16 @@ impl Options {
 }
 
 fn parse_memory(text: &str) -> Result<usize, &'static str> {
-    let bytes = Quantity::from_value(&text.into()).ok().and_then(|quantity| usize::try_from(quantity.value()).ok());
-    bytes.filter(|bytes| *bytes >= 1 << 20).ok_or("expected a quantity with its unit, such as 4Gi")
+    let bytes = Quantity::from_value(&text.into())
+        .ok()
+        .and_then(|quantity| usize::try_from(quantity.value()).ok());
+    bytes
+        .filter(|bytes| *bytes >= 1 << 20)
+        .ok_or("expected a quantity with its unit, such as 4Gi")
 }
 
-/// Asks the kernel which source address it would use in the family of the `kubernetes` Service; nothing is sent.
+/// Asks the kernel which source address it would use in the family of the `kubernetes` Service;
+/// nothing is sent.
 fn host_address(services: IpNet) -> Option<IpAddr> {
     let (any, outside) = match services {
         IpNet::V4(_) => ("0.0.0.0:0", "192.0.2.1:9"),

@@ -1,6 +1,7 @@
 //! The process: what its flags say, until it is asked to end.
 //!
-//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one would be compiled twice.
+//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one
+//! would be compiled twice.
 
 use std::process::ExitCode;
 
@@ -9,7 +10,9 @@ use keelson_process::{BoxError, Process};
 use crate::{Options, server};
 
 pub fn process() -> ExitCode {
-    if let Some(outcome) = crate::check_encryption::if_asked().or_else(crate::import::check_if_asked) {
+    if let Some(outcome) =
+        crate::check_encryption::if_asked().or_else(crate::import::check_if_asked)
+    {
         return outcome;
     }
     let options: Options = keelson_process::configuration::parse();

@@ -51,8 +51,13 @@ pub struct Addresses {
     pub grpc: SocketAddr,
 }
 
-/// Serves until the process is asked to stop. `listening` is told the addresses, which matters where ports are chosen freely.
-pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(Addresses)>) -> Result<(), BoxError> {
+/// Serves until the process is asked to stop. `listening` is told the addresses, which matters
+/// where ports are chosen freely.
+pub async fn run(
+    options: Options,
+    process: Process,
+    listening: Box<dyn FnOnce(Addresses)>,
+) -> Result<(), BoxError> {
     // Files are read before anything is started, so that a wrong one ends the process at once.
     let pipeline_parts = Parts::load(&options)?;
     let authorization = options.authorization.load()?;
@@ -65,9 +70,13 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     let store_check = process.health.check("etcd");
     let cache_check = process.health.check("informer-sync");
     let roles_check = process.health.check("poststarthook/rbac/bootstrap-roles");
-    let fairness_check = process.health.check("poststarthook/priority-and-fairness-config-producer");
+    let fairness_check = process
+        .health
+        .check("poststarthook/priority-and-fairness-config-producer");
     let definitions_check = process.health.check("poststarthook/crd-informer-synced");
-    let objects_check = process.health.check("poststarthook/start-system-namespaces-controller");
+    let objects_check = process
+        .health
+        .check("poststarthook/start-system-namespaces-controller");
 
     let metrics = Metrics::new(&process.metrics);
     let fail = |process: &Process| {
@@ -82,10 +91,22 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         let _ = filled.send(());
     };
     let memory = Memory::new(options.scratch_dir.clone(), options.machine_memory);
-    let cache = Cache::start(&registry, &store, &process.metrics, memory, store_check, ready, fail(&process));
+    let cache = Cache::start(
+        &registry,
+        &store,
+        &process.metrics,
+        memory,
+        store_check,
+        ready,
+        fail(&process),
+    );
     if options.etcd_compaction_interval > 0 {
         let interval = Duration::from_secs(options.etcd_compaction_interval);
-        keelson_process::spawn(apiserver_storage::compaction::run(store.clone(), cache.clone(), interval));
+        keelson_process::spawn(apiserver_storage::compaction::run(
+            store.clone(),
+            cache.clone(),
+            interval,
+        ));
     }
     let authorizer = Modes::configured(authorization, &registry, &cache);
     let pipeline = Arc::new(Pipeline {
@@ -93,7 +114,10 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
         admission: apiserver_admission::configured_chain(admission),
         handlers: apiserver_handlers::all(),
         metrics,
-        limits: Limits::new(options.max_requests_inflight, options.max_mutating_requests_inflight),
+        limits: Limits::new(
+            options.max_requests_inflight,
+            options.max_mutating_requests_inflight,
+        ),
     });
 
     tokio::select! {
@@ -102,7 +126,8 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     }
     if !options.skip_encryption_check {
         let own = SocketAddr::new(options.advertised(), options.secure_port);
-        apiserver_listeners::peer_encryption::at_start(&pipeline.store, own, &process.shutdown).await;
+        apiserver_listeners::peer_encryption::at_start(&pipeline.store, own, &process.shutdown)
+            .await;
         if process.shutdown.has_begun() {
             return Ok(());
         }
@@ -120,62 +145,119 @@ pub async fn run(options: Options, process: Process, listening: Box<dyn FnOnce(A
     };
 
     let history = history.map(|config| {
-        apiserver_history::History::new(config, &cluster, crate::controllers::custom::kinds_of, &process)
+        apiserver_history::History::new(
+            config,
+            &cluster,
+            crate::controllers::custom::kinds_of,
+            &process,
+        )
     });
     gate.history = history.clone();
     let gate = Gate::new(pipeline.clone(), gate);
-    let files = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
-    let tls = files.server_config(ClientAuth::Optional).map_err(Error::Tls)?;
+    let files = TlsFiles::new(
+        &options.client_ca_file,
+        &options.tls_cert_file,
+        &options.tls_private_key_file,
+    );
+    let tls = files
+        .server_config(ClientAuth::Optional)
+        .map_err(Error::Tls)?;
     let workers = match options.workers {
         0 => std::thread::available_parallelism().map_or(2, std::num::NonZero::get),
         workers => workers,
     };
     let address = SocketAddr::new(options.bind_address, options.secure_port);
-    let mut rest = apiserver_listeners::rest::Listener::bind(address, tls, gate.clone(), process.clone(), workers)
-        .map_err(|error| Error::Bind(address, error))?;
+    let mut rest = apiserver_listeners::rest::Listener::bind(
+        address,
+        tls,
+        gate.clone(),
+        process.clone(),
+        workers,
+    )
+    .map_err(|error| Error::Bind(address, error))?;
     let address = SocketAddr::new(options.bind_address, options.grpc_port);
-    let grpc = apiserver_listeners::grpc::serve(address, &files, gate.clone(), process.shutdown.clone()).await?;
+    let grpc =
+        apiserver_listeners::grpc::serve(address, &files, gate.clone(), process.shutdown.clone())
+            .await?;
     monitoring::stored::register(&process.metrics, &pipeline);
-    let monitoring =
-        Monitoring::open(gate.clone(), options.monitoring.clone().relays(), (options.bind_address, &files))
-            .await
-            .map_err(Error::Tls)?;
+    let monitoring = Monitoring::open(
+        gate.clone(),
+        options.monitoring.clone().relays(),
+        (options.bind_address, &files),
+    )
+    .await
+    .map_err(Error::Tls)?;
     tracing::info!(rest = %rest.address, %grpc, "serving");
-    listening(Addresses { rest: rest.address, grpc });
+    listening(Addresses {
+        rest: rest.address,
+        grpc,
+    });
     let virtual_ip = crate::virtual_ip::VirtualIp::start(options.virtual_ip, files.clone());
 
-    // Each loop is an actor of its own: one that panics is started anew, and the server goes on. One more is one more line.
+    // Each loop is an actor of its own: one that panics is started anew, and the server goes on.
+    // One more is one more line.
     let actors: Vec<LocalBoxFuture<'_, ()>> = vec![
         Box::pin(rest.keep()),
         Box::pin(supervised!("custom-resources", custom.keep())),
         Box::pin(gate.keep(|| fairness_check.set_ok())),
-        Box::pin(pipeline.authenticator.keep(&pipeline.store, &pipeline.settings.service_account_issuer)),
+        Box::pin(
+            pipeline
+                .authenticator
+                .keep(&pipeline.store, &pipeline.settings.service_account_issuer),
+        ),
         Box::pin(supervised!(
             "bootstrap-tokens",
             bootstrap_tokens::keep(&cluster, pipeline.authenticator.accepts_bootstrap_tokens())
         )),
-        Box::pin(supervised!("system-objects", bootstrap::keep(&pipeline, || objects_check.set_ok()))),
-        Box::pin(supervised!("kubernetes-endpoints", apiserver_listeners::peers::keep(&pipeline, options.virtual_ip))),
-        Box::pin(supervised!("virtual-ip-health", virtual_ip.keep(&process.health))),
+        Box::pin(supervised!(
+            "system-objects",
+            bootstrap::keep(&pipeline, || objects_check.set_ok())
+        )),
+        Box::pin(supervised!(
+            "kubernetes-endpoints",
+            apiserver_listeners::peers::keep(&pipeline, options.virtual_ip)
+        )),
+        Box::pin(supervised!(
+            "virtual-ip-health",
+            virtual_ip.keep(&process.health)
+        )),
         Box::pin(supervised!("default-objects", basics::keep(&cluster))),
         Box::pin(supervised!("metrics-ports", monitoring.keep())),
-        Box::pin(supervised!("credentials", credentials::keep(&cluster, &options))),
+        Box::pin(supervised!(
+            "credentials",
+            credentials::keep(&cluster, &options)
+        )),
         Box::pin(supervised!("service-repair", repair::keep(&cluster))),
         Box::pin(supervised!("volume-survey", survey::keep(&cluster))),
         Box::pin(supervised!("last-copies", last_copies::keep(&cluster))),
         Box::pin(supervised!("late-nodes", start.finish(&cluster))),
         Box::pin(supervised!("api-services", aggregation::keep(&cluster))),
-        Box::pin(supervised!("image-copies", apiserver_handlers::images::keep(&cluster))),
-        Box::pin(supervised!("cluster-roles", roles::keep(&cluster, || roles_check.set_ok()))),
+        Box::pin(supervised!(
+            "image-copies",
+            apiserver_handlers::images::keep(&cluster)
+        )),
+        Box::pin(supervised!(
+            "cluster-roles",
+            roles::keep(&cluster, || roles_check.set_ok())
+        )),
         Box::pin(supervised!("quota-usage", quota::recount::keep(&cluster))),
-        Box::pin(supervised!("history", apiserver_history::record(history.as_ref(), &cluster))),
-        Box::pin(supervised!("history-backfill", apiserver_history::backfill(history.as_ref(), &cluster))),
+        Box::pin(supervised!(
+            "history",
+            apiserver_history::record(history.as_ref(), &cluster)
+        )),
+        Box::pin(supervised!(
+            "history-backfill",
+            apiserver_history::backfill(history.as_ref(), &cluster)
+        )),
     ];
     tokio::select! {
         () = FuturesUnordered::from_iter(actors).collect::<()>() => {}
         () = process.shutdown.begun() => {}
     }
-    tokio::join!(virtual_ip.hand_over(), apiserver_listeners::peers::leave(&pipeline));
+    tokio::join!(
+        virtual_ip.hand_over(),
+        apiserver_listeners::peers::leave(&pipeline)
+    );
     rest.stop().await;
     gate.finish().await;
     apiserver_history::finish(history.as_ref(), &cluster).await;
@@ -194,11 +276,17 @@ fn store_endpoints(options: &Options) -> Result<Endpoints, apiserver_storage::Co
 /// Connects to the store, for a run that serves nothing.
 pub(crate) async fn open_store(options: &Options, process: &Process) -> Result<Store, BoxError> {
     let config = options.encryption.load()?;
-    let encryption = Encryption::start(config, stored_resources(&Registry::new(apiserver_kinds::all())), process).await;
+    let encryption = Encryption::start(
+        config,
+        stored_resources(&Registry::new(apiserver_kinds::all())),
+        process,
+    )
+    .await;
     Ok(Store::start(store_endpoints(options)?, drop).encrypted(encryption))
 }
 
-/// What is read from files before anything is started, so that a wrong path ends the process at once.
+/// What is read from files before anything is started, so that a wrong path ends the process at
+/// once.
 pub(crate) struct Parts {
     authenticator: Authenticator,
     issuer: Option<Issuer>,
@@ -217,22 +305,38 @@ impl Parts {
         }
         let verifier = match keys.is_empty() {
             true => None,
-            false => Some(Verifier::load(&keys, issuer_name.clone(), audiences(options))?),
+            false => Some(Verifier::load(
+                &keys,
+                issuer_name.clone(),
+                audiences(options),
+            )?),
         };
         let issuer = match &options.service_account_signing_key_file {
             Some(path) => Some(Issuer::load(path, issuer_name)?),
             None => None,
         };
         let readable = |path: &PathBuf| {
-            keelson_formats::text::read(path).map(|_| path.clone()).map_err(|error| Error::Read(path.clone(), error))
+            keelson_formats::text::read(path)
+                .map(|_| path.clone())
+                .map_err(|error| Error::Read(path.clone(), error))
         };
         let trusted = Trusted {
             clients: readable(&options.client_ca_file)?,
-            proxies: options.requestheader_client_ca_file.as_ref().map(readable).transpose()?,
+            proxies: options
+                .requestheader_client_ca_file
+                .as_ref()
+                .map(readable)
+                .transpose()?,
             proxy_names: options.requestheader_allowed_names.clone(),
         };
-        let authenticator = Authenticator::new(options.token_auth_file.as_ref(), verifier)?.configured(authentication);
-        Ok(Parts { authenticator, issuer, trusted, service_cidrs })
+        let authenticator = Authenticator::new(options.token_auth_file.as_ref(), verifier)?
+            .configured(authentication);
+        Ok(Parts {
+            authenticator,
+            issuer,
+            trusted,
+            service_cidrs,
+        })
     }
 
     pub(crate) fn assemble(
@@ -272,9 +376,18 @@ impl Parts {
 
 pub(crate) fn stored_resources(registry: &Registry) -> Vec<StoredResource> {
     let mut resources = Vec::new();
-    for kind in registry.kinds().iter().filter(|kind| kind.translation.is_none()) {
-        let [group, resource, prefix] = [&kind.group, &kind.resource, &kind.storage_prefix].map(ToString::to_string);
-        resources.push(StoredResource { group, resource, prefix });
+    for kind in registry
+        .kinds()
+        .iter()
+        .filter(|kind| kind.translation.is_none())
+    {
+        let [group, resource, prefix] =
+            [&kind.group, &kind.resource, &kind.storage_prefix].map(ToString::to_string);
+        resources.push(StoredResource {
+            group,
+            resource,
+            prefix,
+        });
     }
     resources
 }
@@ -287,14 +400,20 @@ fn audiences(options: &Options) -> Vec<String> {
 }
 
 fn proxy_client(options: &Options) -> Option<TlsFiles> {
-    let (certificate, key) = (options.proxy_client_cert_file.as_ref()?, options.proxy_client_key_file.as_ref()?);
+    let (certificate, key) = (
+        options.proxy_client_cert_file.as_ref()?,
+        options.proxy_client_key_file.as_ref()?,
+    );
     Some(TlsFiles::new(&options.client_ca_file, certificate, key))
 }
 
 fn node_client(options: &Options) -> Option<TlsFiles> {
     let certificate = options.kubelet_client_certificate.as_ref()?;
     let key = options.kubelet_client_key.as_ref()?;
-    let ca = options.kubelet_certificate_authority.as_ref().unwrap_or(&options.client_ca_file);
+    let ca = options
+        .kubelet_certificate_authority
+        .as_ref()
+        .unwrap_or(&options.client_ca_file);
     Some(TlsFiles::new(ca, certificate, key))
 }
 
@@ -306,13 +425,23 @@ mod tests {
 
         let handlers = apiserver_handlers::all();
         for kind in apiserver_kinds::all() {
-            assert_eq!(handlers.exchange(&kind, "").is_some(), kind.is_virtual, "{kind:?}");
+            assert_eq!(
+                handlers.exchange(&kind, "").is_some(),
+                kind.is_virtual,
+                "{kind:?}"
+            );
             for subresource in &kind.subresources {
                 let (name, action) = (subresource.name, &subresource.action);
-                let found = (handlers.exchange(&kind, name).is_some(), handlers.connect(&kind, name).is_some());
+                let found = (
+                    handlers.exchange(&kind, name).is_some(),
+                    handlers.connect(&kind, name).is_some(),
+                );
                 assert_eq!(
                     found,
-                    (matches!(action, Action::Exchange), matches!(action, Action::Connect)),
+                    (
+                        matches!(action, Action::Exchange),
+                        matches!(action, Action::Connect)
+                    ),
                     "{kind:?} {name}"
                 );
             }

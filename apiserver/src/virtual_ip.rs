@@ -1,4 +1,5 @@
-//! The one address of the API of all servers. The API server holds it itself, so it moves when that process ends or hangs.
+//! The one address of the API of all servers. The API server holds it itself, so it moves when that
+//! process ends or hangs.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,15 +16,33 @@ impl VirtualIp {
     pub fn start(address: Option<IpAddr>, files: TlsFiles) -> VirtualIp {
         VirtualIp(address.and_then(|address| {
             let started = Speaker::start_signed(move || files.load().ok());
-            Some((address, started.inspect_err(|error| tracing::error!(%error, "cannot hold the virtual IP")).ok()?))
+            Some((
+                address,
+                started
+                    .inspect_err(|error| tracing::error!(%error, "cannot hold the virtual IP"))
+                    .ok()?,
+            ))
         }))
     }
 
-    /// Runs until it is dropped. While no server is ready one still holds the address, so that clients get its error.
+    /// Runs until it is dropped. While no server is ready one still holds the address, so that
+    /// clients get its error.
     pub async fn keep(&self, health: &Health) {
-        let Some((address, speaker)) = &self.0 else { return };
+        let Some((address, speaker)) = &self.0 else {
+            return;
+        };
         loop {
-            speaker.want([(*address, if health.is_ready() { Fitness::Fit } else { Fitness::Reluctant })].into());
+            speaker.want(
+                [(
+                    *address,
+                    if health.is_ready() {
+                        Fitness::Fit
+                    } else {
+                        Fitness::Reluctant
+                    },
+                )]
+                .into(),
+            );
             tokio::time::sleep(CHECK_HEALTH_EVERY).await;
         }
     }

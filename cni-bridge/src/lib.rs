@@ -1,11 +1,12 @@
-//! The CNI plugins that a Keelson node needs, in one binary: `bridge`, `host-local`, `loopback` and `portmap`.
+//! The CNI plugins that a Keelson node needs, in one binary: `bridge`, `host-local`, `loopback` and
+//! `portmap`.
 //!
-//! It speaks CNI 0.3.0 to 1.1.0 (<https://www.cni.dev/docs/spec/>). Which plugin it is follows from the name that it
-//! is called by; under any other name, from the `type` in the configuration.
+//! It speaks CNI 0.3.0 to 1.1.0 (<https://www.cni.dev/docs/spec/>). Which plugin it is follows from
+//! the name that it is called by; under any other name, from the `type` in the configuration.
 //!
-//! It is started once for every pod, so it is built to be done quickly: one thread, no runtime, blocking netlink
-//! sockets, one message where one does (a veth pair is made, named, attached and moved in a single request), and
-//! host-local addresses are taken without starting another process.
+//! It is started once for every pod, so it is built to be done quickly: one thread, no runtime,
+//! blocking netlink sockets, one message where one does (a veth pair is made, named, attached and
+//! moved in a single request), and host-local addresses are taken without starting another process.
 #![forbid(unsafe_code)]
 
 mod bridge;
@@ -35,21 +36,32 @@ reads the CNI_* environment variables and a network configuration on standard in
 It acts as the plugin under whose name it is called, or else as the one that the configuration's `type` names.
 ";
 
-/// Reads the request from the environment and standard input, and writes the result to standard output.
+/// Reads the request from the environment and standard input, and writes the result to standard
+/// output.
 pub fn main() -> ExitCode {
-    if std::env::args_os().nth(1).is_some_and(|flag| flag == "--help" || flag == "-h") {
-        return std::io::stdout().write_all(USAGE.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|flag| flag == "--help" || flag == "-h")
+    {
+        return std::io::stdout()
+            .write_all(USAGE.as_bytes())
+            .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let name = std::env::args().next().unwrap_or_default();
     let environment = protocol::Environment::from_process();
     let mut input = Vec::new();
-    let read = std::io::stdin().lock().take(CONFIGURATION_LIMIT + 1).read_to_end(&mut input);
+    let read = std::io::stdin()
+        .lock()
+        .take(CONFIGURATION_LIMIT + 1)
+        .read_to_end(&mut input);
 
     let response = match read {
-        Err(error) => Err(protocol::Error::io(format!("reading the configuration: {error}"))),
-        Ok(_) if input.len() as u64 > CONFIGURATION_LIMIT => {
-            Err(protocol::Error::decoding(format!("configuration is larger than {CONFIGURATION_LIMIT} bytes")))
-        }
+        Err(error) => Err(protocol::Error::io(format!(
+            "reading the configuration: {error}"
+        ))),
+        Ok(_) if input.len() as u64 > CONFIGURATION_LIMIT => Err(protocol::Error::decoding(
+            format!("configuration is larger than {CONFIGURATION_LIMIT} bytes"),
+        )),
         Ok(_) => command::execute(&name, &environment, &input),
     };
     let (text, code) = match response {

@@ -1,7 +1,8 @@
 //! Entering network namespaces.
 //!
-//! The process has one thread, so changing its namespace and back concerns nobody else. A netlink socket stays in
-//! the namespace that it was opened in: most work is done by opening one there and coming straight back.
+//! The process has one thread, so changing its namespace and back concerns nobody else. A netlink
+//! socket stays in the namespace that it was opened in: most work is done by opening one there and
+//! coming straight back.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ pub struct NetworkNamespace {
 impl NetworkNamespace {
     pub fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref().to_path_buf();
-        let file = File::open(&path).map_err(|error| Error::io(format!("failed to open netns {:?}: {error}", path)))?;
+        let file = File::open(&path)
+            .map_err(|error| Error::io(format!("failed to open netns {:?}: {error}", path)))?;
         Ok(NetworkNamespace { path, file })
     }
 
@@ -27,7 +29,9 @@ impl NetworkNamespace {
         if path.is_empty() {
             return None;
         }
-        NetworkNamespace::open(path).ok().filter(|namespace| namespace.run(|| Ok(())).is_ok())
+        NetworkNamespace::open(path)
+            .ok()
+            .filter(|namespace| namespace.run(|| Ok(())).is_ok())
     }
 
     pub fn file(&self) -> &File {

@@ -39,11 +39,21 @@ impl Namespace {
         })
     }
 
-    /// The output of a command line, which has to succeed. `ip` and `nft` are in Debian's iproute2 and nftables.
+    /// The output of a command line, which has to succeed. `ip` and `nft` are in Debian's iproute2
+    /// and nftables.
     fn command(&self, line: &str) -> String {
         let (binary, words) = line.split_once(' ').expect("a binary and its arguments");
-        let output = self.run(|| Command::new(binary).args(words.split(' ')).output().expect(binary));
-        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = self.run(|| {
+            Command::new(binary)
+                .args(words.split(' '))
+                .output()
+                .expect(binary)
+        });
+        assert!(
+            output.status.success(),
+            "{line}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).expect("text")
     }
 }
@@ -55,7 +65,10 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        Node { namespace: Namespace::new(), directory: tempfile::tempdir().expect("directory") }
+        Node {
+            namespace: Namespace::new(),
+            directory: tempfile::tempdir().expect("directory"),
+        }
     }
 
     fn config(&self, subnet: &str) -> Value {
@@ -70,34 +83,57 @@ impl Node {
     }
 
     fn call(&self, command: &str, id: &str, netns: &str, config: &Value) -> Output {
-        self.namespace.run(|| call("bridge", command, id, netns, "eth0", config))
+        self.namespace
+            .run(|| call("bridge", command, id, netns, "eth0", config))
     }
 
     fn add(&self, id: &str, netns: &Namespace, config: &Value) -> Value {
         succeeded(self.call("ADD", id, &netns.path(), config))
     }
 
-    /// A machine elsewhere, on a link of the node's own: another bridge with a "container" that is that machine.
+    /// A machine elsewhere, on a link of the node's own: another bridge with a "container" that is
+    /// that machine.
     fn link_to(&self, id: &str, machine: &Namespace) {
         let mut link = self.config("192.168.77.0/24");
-        (link["name"], link["bridge"], link["ipMasq"]) = ("link".into(), "link0".into(), false.into());
+        (link["name"], link["bridge"], link["ipMasq"]) =
+            ("link".into(), "link0".into(), false.into());
         self.add(id, machine, &link);
     }
 
     fn reserved(&self) -> Vec<String> {
         let entries = std::fs::read_dir(self.directory.path().join("bridge")).expect("store");
-        let names = entries.map(|entry| entry.expect("entry").file_name().to_string_lossy().into_owned());
-        names.filter(|name| name.parse::<std::net::IpAddr>().is_ok()).collect()
+        let names = entries.map(|entry| {
+            entry
+                .expect("entry")
+                .file_name()
+                .to_string_lossy()
+                .into_owned()
+        });
+        names
+            .filter(|name| name.parse::<std::net::IpAddr>().is_ok())
+            .collect()
     }
 
     fn links(&self) -> Vec<String> {
-        let text = self.namespace.run(|| std::fs::read_to_string("/proc/thread-self/net/dev").expect("links"));
-        text.lines().skip(2).filter_map(|line| Some(line.split_once(':')?.0.trim().to_string())).collect()
+        let text = self
+            .namespace
+            .run(|| std::fs::read_to_string("/proc/thread-self/net/dev").expect("links"));
+        text.lines()
+            .skip(2)
+            .filter_map(|line| Some(line.split_once(':')?.0.trim().to_string()))
+            .collect()
     }
 }
 
 /// As a runtime calls it, in the namespace of the calling thread.
-fn call(plugin: &str, command: &str, id: &str, netns: &str, interface: &str, config: &Value) -> Output {
+fn call(
+    plugin: &str,
+    command: &str,
+    id: &str,
+    netns: &str,
+    interface: &str,
+    config: &Value,
+) -> Output {
     let mut child = Command::new(env!("CARGO_BIN_EXE_cni-bridge"));
     std::os::unix::process::CommandExt::arg0(&mut child, plugin);
     let mut child = child
@@ -110,18 +146,31 @@ fn call(plugin: &str, command: &str, id: &str, netns: &str, interface: &str, con
         .stdout(Stdio::piped())
         .spawn()
         .expect("start the plugin");
-    child.stdin.take().expect("stdin").write_all(config.to_string().as_bytes()).expect("write");
+    child
+        .stdin
+        .take()
+        .expect("stdin")
+        .write_all(config.to_string().as_bytes())
+        .expect("write");
     child.wait_with_output().expect("the plugin's result")
 }
 
 fn succeeded(output: Output) -> Value {
     let text = String::from_utf8(output.stdout).expect("UTF-8");
     assert!(output.status.success(), "{text}");
-    if text.is_empty() { Value::Null } else { serde_json::from_str(&text).expect("JSON") }
+    if text.is_empty() {
+        Value::Null
+    } else {
+        serde_json::from_str(&text).expect("JSON")
+    }
 }
 
 fn failed(output: Output) -> Value {
-    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        !output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stdout)
+    );
     serde_json::from_slice(&output.stdout).expect("an error result")
 }
 
@@ -154,7 +203,9 @@ fn two_containers_reach_each_other_and_their_gateway() {
     let (_, from) = listener.accept().expect("accept");
     assert_eq!(from, peer, "within the network nothing is masqueraded");
 
-    let gateway = node.namespace.run(|| TcpListener::bind("0.0.0.0:81").expect("listen"));
+    let gateway = node
+        .namespace
+        .run(|| TcpListener::bind("0.0.0.0:81").expect("listen"));
     one.run(|| TcpStream::connect("10.244.3.1:81").expect("connect to the gateway"));
     gateway.accept().expect("accept");
 }
@@ -165,9 +216,17 @@ fn the_host_forgets_who_had_an_address_before() {
     let config = node.config("10.244.3.0/24");
     let (one, two) = (Namespace::new(), Namespace::new());
     node.add("one", &one, &config);
-    node.namespace.command("ip neigh replace 10.244.3.3 dev cnio0 lladdr 02:00:00:00:00:01 nud reachable");
-    assert!(node.namespace.command("ip neigh show 10.244.3.3").contains("02:00:00:00:00:01"));
-    assert_eq!(node.add("two", &two, &config)["ips"][0]["address"], "10.244.3.3/24");
+    node.namespace
+        .command("ip neigh replace 10.244.3.3 dev cnio0 lladdr 02:00:00:00:00:01 nud reachable");
+    assert!(
+        node.namespace
+            .command("ip neigh show 10.244.3.3")
+            .contains("02:00:00:00:00:01")
+    );
+    assert_eq!(
+        node.add("two", &two, &config)["ips"][0]["address"],
+        "10.244.3.3/24"
+    );
     let known = node.namespace.command("ip neigh show 10.244.3.3");
     assert!(!known.contains("02:00:00:00:00:01"), "{known}");
 }
@@ -205,13 +264,24 @@ fn a_node_with_another_subnet_has_another_gateway() {
 
     let mut now = node.config("10.244.7.0/24");
     let error = failed(node.call("ADD", "two", &two.path(), &now));
-    assert!(error["msg"].as_str().is_some_and(|text| text.contains("already has an IP address")), "{error}");
+    assert!(
+        error["msg"]
+            .as_str()
+            .is_some_and(|text| text.contains("already has an IP address")),
+        "{error}"
+    );
     now["forceAddress"] = true.into();
     node.add("two", &two, &now);
     let addresses = node.namespace.command("ip -4 address show dev cnio0");
-    assert!(addresses.contains("10.244.7.1/24") && !addresses.contains("10.244.3.1"), "{addresses}");
+    assert!(
+        addresses.contains("10.244.7.1/24") && !addresses.contains("10.244.3.1"),
+        "{addresses}"
+    );
     let chains = node.namespace.command("nft list table ip keelson-cni");
-    assert!(chains.contains("10.244.7.0/24") && !chains.contains("10.244.3.0/24"), "{chains}");
+    assert!(
+        chains.contains("10.244.7.0/24") && !chains.contains("10.244.3.0/24"),
+        "{chains}"
+    );
     // What the first one had is still given back.
     succeeded(node.call("DEL", "one", &one.path(), &before));
     assert_eq!(node.reserved(), ["10.244.7.3"]);
@@ -258,7 +328,11 @@ fn ports_of_the_node_lead_to_pods() {
         (&web, "192.168.77.1:8080", Some("10.244.3.1")),
     ];
     for (from, address, seen) in &table {
-        assert_eq!(reach(from, address, &listener).as_deref(), *seen, "{address}");
+        assert_eq!(
+            reach(from, address, &listener).as_deref(),
+            *seen,
+            "{address}"
+        );
     }
 
     let names = web.run(|| UdpSocket::bind("10.244.3.2:53").expect("bind"));
@@ -269,26 +343,54 @@ fn ports_of_the_node_lead_to_pods() {
     client.set_read_timeout(timeout).expect("a limit");
     let (_, asking) = names.recv_from(&mut buffer).expect("the query");
     names.send_to(b"me", asking).expect("responded");
-    assert_eq!(client.recv_from(&mut buffer).expect("the response").1.to_string(), "192.168.77.1:5353");
+    assert_eq!(
+        client
+            .recv_from(&mut buffer)
+            .expect("the response")
+            .1
+            .to_string(),
+        "192.168.77.1:5353"
+    );
 
     // Somebody empties the node's tables: CHECK puts back what is ours.
     node.namespace.command("nft flush ruleset");
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener), None);
     let mut checked = with_previous(&config, &result, "1.0.0");
     succeeded(node.call("CHECK", "web", &web.path(), &checked));
-    assert_eq!(reach(&outside, "192.168.77.1:8080", &listener).as_deref(), Some("192.168.77.2"));
-    assert!(node.namespace.command("nft list ruleset").contains("masquerade-10.244.3.0/24"));
+    assert_eq!(
+        reach(&outside, "192.168.77.1:8080", &listener).as_deref(),
+        Some("192.168.77.2")
+    );
+    assert!(
+        node.namespace
+            .command("nft list ruleset")
+            .contains("masquerade-10.244.3.0/24")
+    );
 
     succeeded(node.call("DEL", "web", &web.path(), &config));
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener), None);
-    assert!(!node.namespace.command("nft list ruleset").contains("10.244.3.2"));
+    assert!(
+        !node
+            .namespace
+            .command("nft list ruleset")
+            .contains("10.244.3.2")
+    );
 
     // Behind another plugin it is `portmap` that opens them.
     checked["prevResult"]["ips"][0]["address"] = "10.244.3.3/24".into();
-    let portmap = |command| node.namespace.run(|| call("portmap", command, "other", &other.path(), "eth0", &checked));
-    assert_eq!(succeeded(portmap("ADD"))["ips"][0]["address"], "10.244.3.3/24");
+    let portmap = |command| {
+        node.namespace
+            .run(|| call("portmap", command, "other", &other.path(), "eth0", &checked))
+    };
+    assert_eq!(
+        succeeded(portmap("ADD"))["ips"][0]["address"],
+        "10.244.3.3/24"
+    );
     let listener = other.run(|| TcpListener::bind("10.244.3.3:80").expect("listen"));
-    assert_eq!(reach(&outside, "192.168.77.1:8080", &listener).as_deref(), Some("192.168.77.2"));
+    assert_eq!(
+        reach(&outside, "192.168.77.1:8080", &listener).as_deref(),
+        Some("192.168.77.2")
+    );
     succeeded(portmap("DEL"));
     assert_eq!(reach(&outside, "192.168.77.1:8080", &listener), None);
 }
@@ -297,27 +399,55 @@ fn ports_of_the_node_lead_to_pods() {
 fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
     let node = Node::new();
     let (outside, web, other) = (Namespace::new(), Namespace::new(), Namespace::new());
-    node.namespace.command(&format!("ip link add uplink type veth peer name eth0 netns {}", outside.path()));
-    for (namespace, link, address) in [(&node.namespace, "uplink", "2001:db8::1"), (&outside, "eth0", "2001:db8::2")] {
+    node.namespace.command(&format!(
+        "ip link add uplink type veth peer name eth0 netns {}",
+        outside.path()
+    ));
+    for (namespace, link, address) in [
+        (&node.namespace, "uplink", "2001:db8::1"),
+        (&outside, "eth0", "2001:db8::2"),
+    ] {
         namespace.command(&format!("ip address add {address}/64 dev {link} nodad"));
         namespace.command(&format!("ip link set {link} up"));
         namespace.command("ip link set lo up");
     }
 
     let mut plain = node.config("10.244.3.0/24");
-    plain["ipam"]["ranges"] = json!([[{ "subnet": "10.244.3.0/24" }], [{ "subnet": "fd00:3::/64" }]]);
+    plain["ipam"]["ranges"] =
+        json!([[{ "subnet": "10.244.3.0/24" }], [{ "subnet": "fd00:3::/64" }]]);
     plain["ipam"]["routes"] = json!([{ "dst": "0.0.0.0/0" }, { "dst": "::/0" }]);
     let mut config = plain.clone();
     config["runtimeConfig"] = json!({"portMappings": [{"hostPort": 8080, "containerPort": 80}]});
     let result = node.add("web", &web, &config);
     node.add("other", &other, &plain);
-    assert!(node.namespace.command("ip link show").contains("alias pod 10.244.3.2 fd00:3::2\n"));
+    assert!(
+        node.namespace
+            .command("ip link show")
+            .contains("alias pod 10.244.3.2 fd00:3::2\n")
+    );
     assert_eq!(web.command("ip -6 address show dev eth0 tentative"), "");
-    succeeded(node.call("CHECK", "web", &web.path(), &with_previous(&config, &result, "1.0.0")));
-    let setting =
-        |name: &str| node.namespace.run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")));
-    let settings = ["uplink/forwarding", "uplink/accept_ra", "cnio0/accept_ra", "cnio0/accept_dad"];
-    assert_eq!(settings.map(|name| setting(name).expect("a setting")).concat(), "1\n2\n0\n0\n");
+    succeeded(node.call(
+        "CHECK",
+        "web",
+        &web.path(),
+        &with_previous(&config, &result, "1.0.0"),
+    ));
+    let setting = |name: &str| {
+        node.namespace
+            .run(|| std::fs::read_to_string(format!("/proc/sys/net/ipv6/conf/{name}")))
+    };
+    let settings = [
+        "uplink/forwarding",
+        "uplink/accept_ra",
+        "cnio0/accept_ra",
+        "cnio0/accept_dad",
+    ];
+    assert_eq!(
+        settings
+            .map(|name| setting(name).expect("a setting"))
+            .concat(),
+        "1\n2\n0\n0\n"
+    );
 
     let listener = web.run(|| TcpListener::bind("[fd00:3::2]:80").expect("listen"));
     for (from, address, seen) in [
@@ -326,11 +456,19 @@ fn pods_have_ipv6_at_once_and_the_node_keeps_its_router_advertisements() {
         (&node.namespace, "[2001:db8::1]:8080", "2001:db8::1"),
         (&other, "[2001:db8::1]:8080", "fd00:3::1"),
     ] {
-        assert_eq!(reach(from, address, &listener).as_deref(), Some(seen), "{address}");
+        assert_eq!(
+            reach(from, address, &listener).as_deref(),
+            Some(seen),
+            "{address}"
+        );
     }
     let far = outside.run(|| TcpListener::bind("[2001:db8::2]:80").expect("listen"));
-    assert_eq!(reach(&web, "[2001:db8::2]:80", &far).as_deref(), Some("2001:db8::1"));
-    // The kernel routes no packet from ::1 to a pod: such a connection is refused, and does not hang.
+    assert_eq!(
+        reach(&web, "[2001:db8::2]:80", &far).as_deref(),
+        Some("2001:db8::1")
+    );
+    // The kernel routes no packet from ::1 to a pod: such a connection is refused, and does not
+    // hang.
     assert_eq!(reach(&node.namespace, "[::1]:8080", &listener), None);
 }
 
@@ -399,12 +537,26 @@ fn check_sees_what_changed() {
     let result = node.add("pod", &pod, &config);
     let checked = with_previous(&config, &result, "0.4.0");
     succeeded(node.call("CHECK", "pod", &pod.path(), &checked));
-    assert_eq!(failed(node.call("CHECK", "stranger", &pod.path(), &checked))["code"], 102);
+    assert_eq!(
+        failed(node.call("CHECK", "stranger", &pod.path(), &checked))["code"],
+        102
+    );
 
     let mut other = result.clone();
     other["ips"][0]["address"] = "10.244.3.9/24".into();
-    assert_eq!(failed(node.call("CHECK", "pod", &pod.path(), &with_previous(&config, &other, "1.0.0")))["code"], 102);
-    assert_eq!(failed(node.call("CHECK", "pod", &pod.path(), &config))["code"], 7);
+    assert_eq!(
+        failed(node.call(
+            "CHECK",
+            "pod",
+            &pod.path(),
+            &with_previous(&config, &other, "1.0.0")
+        ))["code"],
+        102
+    );
+    assert_eq!(
+        failed(node.call("CHECK", "pod", &pod.path(), &config))["code"],
+        7
+    );
 }
 
 #[test]
@@ -431,11 +583,16 @@ fn a_full_range_says_so_and_dual_stack_takes_one_of_each() {
     let (one, two) = (Namespace::new(), Namespace::new());
     node.add("one", &one, &config);
     let error = failed(node.call("ADD", "two", &two.path(), &config));
-    assert_eq!((error["code"].as_u64(), error["cniVersion"].as_str()), (Some(103), Some("0.3.1")), "{error}");
+    assert_eq!(
+        (error["code"].as_u64(), error["cniVersion"].as_str()),
+        (Some(103), Some("0.3.1")),
+        "{error}"
+    );
 
     let dual = Node::new();
     let mut config = dual.config("10.244.3.0/24");
-    config["ipam"]["ranges"] = json!([[{ "subnet": "10.244.3.0/24" }], [{ "subnet": "fd00:3::/64" }]]);
+    config["ipam"]["ranges"] =
+        json!([[{ "subnet": "10.244.3.0/24" }], [{ "subnet": "fd00:3::/64" }]]);
     config["ipam"]["routes"] = json!([{ "dst": "0.0.0.0/0" }, { "dst": "::/0" }]);
     config["cniVersion"] = "1.1.0".into();
     let result = dual.add("two", &two, &config);
@@ -456,7 +613,14 @@ fn loopback_comes_up_and_hands_on_what_it_got() {
     let listener = pod.run(|| TcpListener::bind("127.0.0.1:0").expect("listen on loopback"));
     let address = listener.local_addr().expect("address");
     pod.run(|| TcpStream::connect(address).expect("loopback carries traffic"));
-    succeeded(call("cni-bridge", "CHECK", "pod", &pod.path(), "lo", &config));
+    succeeded(call(
+        "cni-bridge",
+        "CHECK",
+        "pod",
+        &pod.path(),
+        "lo",
+        &config,
+    ));
 
     let previous = json!({ "cniVersion": "1.0.0", "ips": [{ "address": "10.0.0.9/24" }] });
     let chained = with_previous(&config, &previous, "1.0.0");
@@ -478,10 +642,19 @@ fn host_local_alone_serves_other_plugins() {
         },
     });
     let result = succeeded(call("host-local", "ADD", "c", "/unused", "eth0", &config));
-    assert_eq!(result["ips"], json!([{ "address": "10.9.0.50/24", "gateway": "10.9.0.254" }]));
-    assert_eq!(result["dns"], json!({ "nameservers": ["10.96.0.10"], "search": ["cluster.local"] }));
+    assert_eq!(
+        result["ips"],
+        json!([{ "address": "10.9.0.50/24", "gateway": "10.9.0.254" }])
+    );
+    assert_eq!(
+        result["dns"],
+        json!({ "nameservers": ["10.96.0.10"], "search": ["cluster.local"] })
+    );
     assert!(Path::new(&directory.path().join("other/10.9.0.50")).exists());
     succeeded(call("host-local", "CHECK", "c", "/unused", "eth0", &config));
     succeeded(call("host-local", "DEL", "c", "", "eth0", &config));
-    assert_eq!(failed(call("host-local", "CHECK", "c", "/unused", "eth0", &config))["code"], 102);
+    assert_eq!(
+        failed(call("host-local", "CHECK", "c", "/unused", "eth0", &config))["code"],
+        102
+    );
 }

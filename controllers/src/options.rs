@@ -24,7 +24,12 @@ pub struct Options {
     pub kubeconfig: PathBuf,
 
     /// The controllers to run: `*` stands for all, a name enables, `-name` disables.
-    #[arg(long, value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "*",
+        allow_hyphen_values = true
+    )]
     pub controllers: Vec<String>,
 
     /// IP address on which health checks and metrics are served.
@@ -35,7 +40,8 @@ pub struct Options {
     #[arg(long, default_value_t = 10257)]
     pub secure_port: u16,
 
-    /// Serving certificate for health checks and metrics. Without one they are served over plain HTTP.
+    /// Serving certificate for health checks and metrics. Without one they are served over plain
+    /// HTTP.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
 
@@ -55,7 +61,8 @@ pub struct Options {
     #[command(flatten)]
     pub concurrency: Concurrency,
 
-    /// CA bundle to publish in every namespace as the ConfigMap kube-root-ca.crt. Without it nothing is published.
+    /// CA bundle to publish in every namespace as the ConfigMap kube-root-ca.crt. Without it
+    /// nothing is published.
     #[arg(long, value_name = "FILE")]
     pub root_ca_file: Option<PathBuf>,
 
@@ -127,11 +134,13 @@ pub struct Nodes {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub allocate_node_cidrs: bool,
 
-    /// CIDR range of the cluster's pods. For dual stack, one of each address family, the primary one first.
+    /// CIDR range of the cluster's pods. For dual stack, one of each address family, the primary
+    /// one first.
     #[arg(long, default_value = "10.244.0.0/16", value_delimiter = ',', action = ArgAction::Set)]
     cluster_cidr: Vec<IpNet>,
 
-    /// Prefix length of a node's pod CIDR in the primary address family; 24 for IPv4 and 64 for IPv6 by default.
+    /// Prefix length of a node's pod CIDR in the primary address family; 24 for IPv4 and 64 for
+    /// IPv6 by default.
     #[arg(long)]
     pub node_cidr_mask_size: Option<u8>,
 
@@ -163,7 +172,8 @@ pub struct Nodes {
     #[arg(long, default_value_t = 0.01)]
     pub secondary_node_eviction_rate: f64,
 
-    /// A zone with more nodes than this is large. In a smaller zone that is unhealthy, no pods are evicted.
+    /// A zone with more nodes than this is large. In a smaller zone that is unhealthy, no pods are
+    /// evicted.
     #[arg(long, default_value_t = 50)]
     pub large_cluster_size_threshold: usize,
 
@@ -171,18 +181,22 @@ pub struct Nodes {
     #[arg(long, default_value_t = 0.55)]
     pub unhealthy_zone_threshold: f64,
 
-    /// Peer URLs of members of raftstore, which know whether a node holds its lease. Without any, no pod gets fast failover.
+    /// Peer URLs of members of raftstore, which know whether a node holds its lease. Without any,
+    /// no pod gets fast failover.
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub(crate) store_peers: Vec<String>,
 
-    /// With false, LoadBalancer Services get no addresses of nodes or pools. `keelson up --disable load-balancer` sets this.
+    /// With false, LoadBalancer Services get no addresses of nodes or pools.
+    /// `keelson up --disable load-balancer` sets this.
     #[arg(long, default_value_t = true, action = ArgAction::Set, hide = true)]
     pub(crate) load_balancer: bool,
 }
 
 impl Nodes {
     fn mask_in(&self, range: IpNet) -> u8 {
-        let of_primary = self.node_cidr_mask_size.filter(|_| self.cluster_cidr.first() == Some(&range));
+        let of_primary = self
+            .node_cidr_mask_size
+            .filter(|_| self.cluster_cidr.first() == Some(&range));
         match range {
             IpNet::V4(_) => self.node_cidr_mask_size_ipv4.or(of_primary).unwrap_or(24),
             IpNet::V6(_) => self.node_cidr_mask_size_ipv6.or(of_primary).unwrap_or(64),
@@ -191,7 +205,9 @@ impl Nodes {
 
     /// The ranges of pods, the primary one first, each with the prefix length of a node's part.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (IpNet, u8)> {
-        self.cluster_cidr.iter().map(|range| (*range, self.mask_in(*range)))
+        self.cluster_cidr
+            .iter()
+            .map(|range| (*range, self.mask_in(*range)))
     }
 }
 
@@ -213,7 +229,8 @@ pub struct Autoscaling {
     #[arg(long, default_value = "5m", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_cpu_initialization_period: Duration,
 
-    /// A pod that became unready within this period after its start counts as never having been ready.
+    /// A pod that became unready within this period after its start counts as never having been
+    /// ready.
     #[arg(long, default_value = "30s", value_parser = durations::parse)]
     pub horizontal_pod_autoscaler_initial_readiness_delay: Duration,
 }
@@ -293,13 +310,19 @@ impl Options {
     /// Whether the controller of that name is to run. A name wins over `*`.
     pub fn enables(&self, controller: &str) -> bool {
         let says = |text: &str| self.controllers.iter().any(|one| one == text);
-        let disabled = self.controllers.iter().any(|one| one.strip_prefix('-') == Some(controller));
+        let disabled = self
+            .controllers
+            .iter()
+            .any(|one| one.strip_prefix('-') == Some(controller));
         says(controller) || (says("*") && !disabled)
     }
 
     /// The names that `--controllers` enables or disables.
     pub fn named_controllers(&self) -> impl Iterator<Item = &str> {
-        let names = self.controllers.iter().map(|one| one.strip_prefix('-').unwrap_or(one));
+        let names = self
+            .controllers
+            .iter()
+            .map(|one| one.strip_prefix('-').unwrap_or(one));
         names.filter(|name| *name != "*")
     }
 }
@@ -323,24 +346,50 @@ mod tests {
         ];
         for (arguments, deployments, sets) in cases {
             let options = options(arguments);
-            assert_eq!(options.enables("deployment-controller"), deployments, "{arguments:?}");
-            assert_eq!(options.enables("replicaset-controller"), sets, "{arguments:?}");
+            assert_eq!(
+                options.enables("deployment-controller"),
+                deployments,
+                "{arguments:?}"
+            );
+            assert_eq!(
+                options.enables("replicaset-controller"),
+                sets,
+                "{arguments:?}"
+            );
         }
         let named = options(&["--controllers=*,-one,two"]);
-        assert_eq!(named.named_controllers().collect::<Vec<_>>(), ["one", "two"]);
+        assert_eq!(
+            named.named_controllers().collect::<Vec<_>>(),
+            ["one", "two"]
+        );
     }
 
     #[test]
     fn each_family_has_its_mask() {
         for (flags, expected) in [
-            ("--cluster-cidr=10.1.0.0/16,fd00::/56", "10.1.0.0/16 24, fd00::/56 64"),
-            ("--cluster-cidr=fd00::/56,10.1.0.0/16 --node-cidr-mask-size=72", "fd00::/56 72, 10.1.0.0/16 24"),
-            ("--cluster-cidr=10.1.0.0/16,fd00::/56 --node-cidr-mask-size-ipv6=60", "10.1.0.0/16 24, fd00::/56 60"),
-            ("--cluster-cidr=10.1.0.0/16,fd00::/56 --cluster-cidr=10.2.0.0/16", "10.2.0.0/16 24"),
+            (
+                "--cluster-cidr=10.1.0.0/16,fd00::/56",
+                "10.1.0.0/16 24, fd00::/56 64",
+            ),
+            (
+                "--cluster-cidr=fd00::/56,10.1.0.0/16 --node-cidr-mask-size=72",
+                "fd00::/56 72, 10.1.0.0/16 24",
+            ),
+            (
+                "--cluster-cidr=10.1.0.0/16,fd00::/56 --node-cidr-mask-size-ipv6=60",
+                "10.1.0.0/16 24, fd00::/56 60",
+            ),
+            (
+                "--cluster-cidr=10.1.0.0/16,fd00::/56 --cluster-cidr=10.2.0.0/16",
+                "10.2.0.0/16 24",
+            ),
             ("--node-cidr-mask-size-ipv4=26", "10.244.0.0/16 26"),
         ] {
             let nodes = options(&flags.split(' ').collect::<Vec<_>>()).nodes;
-            let ranges: Vec<String> = nodes.ranges().map(|(range, mask)| format!("{range} {mask}")).collect();
+            let ranges: Vec<String> = nodes
+                .ranges()
+                .map(|(range, mask)| format!("{range} {mask}"))
+                .collect();
             assert_eq!(ranges.join(", "), expected);
         }
     }
@@ -355,8 +404,14 @@ mod tests {
             "--secure-port=0",
         ]);
         assert!(!options.leader_election.leader_elect && options.nodes.allocate_node_cidrs);
-        assert_eq!(options.nodes.node_monitor_grace_period, Duration::from_secs(40));
-        assert_eq!(Vec::from_iter(options.nodes.ranges().map(|(_, mask)| mask)), [24]);
+        assert_eq!(
+            options.nodes.node_monitor_grace_period,
+            Duration::from_secs(40)
+        );
+        assert_eq!(
+            Vec::from_iter(options.nodes.ranges().map(|(_, mask)| mask)),
+            [24]
+        );
         assert_eq!(options.health_address(), None);
     }
 }

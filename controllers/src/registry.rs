@@ -5,20 +5,24 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::cluster::{
-    fencing, garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount, storageversionmigration,
+    fencing, garbage, namespace, nodeipam, nodelifecycle, podgc, rootca, serviceaccount,
+    storageversionmigration,
 };
 use crate::error::Error;
 use crate::framework::entry::Start;
 use crate::framework::{Context, Entry};
-use crate::network::{customdns, endpoints, endpointslice, endpointslicemirroring, servicecidr, servicelb};
+use crate::network::{
+    customdns, endpoints, endpointslice, endpointslicemirroring, servicecidr, servicelb,
+};
 use crate::options::Options;
 use crate::volumes::{
-    attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection, volumefailover, volumemove,
-    volumeoperation, volumesharing, volumesnapshot,
+    attachdetach, ephemeralvolume, localvolume, persistentvolume, storageprotection,
+    volumefailover, volumemove, volumeoperation, volumesharing, volumesnapshot,
 };
 use crate::workloads::{
-    configrollout, cronjob, daemonset, deployment, devicetaints, disruption, horizontalpodautoscaler, job, replicaset,
-    replicationcontroller, resourceclaim, statefulset, ttlafterfinished,
+    configrollout, cronjob, daemonset, deployment, devicetaints, disruption,
+    horizontalpodautoscaler, job, replicaset, replicationcontroller, resourceclaim, statefulset,
+    ttlafterfinished,
 };
 
 const ENTRIES: &[Entry] = &[
@@ -68,7 +72,9 @@ const ENTRIES: &[Entry] = &[
 impl Options {
     /// The names in `--controllers` that no controller has.
     pub fn unknown_controllers(&self) -> Vec<&str> {
-        self.named_controllers().filter(|name| ENTRIES.iter().all(|entry| entry.name != *name)).collect()
+        self.named_controllers()
+            .filter(|name| ENTRIES.iter().all(|entry| entry.name != *name))
+            .collect()
     }
 }
 
@@ -79,7 +85,10 @@ pub struct Prepared(Vec<(&'static Entry, Start)>, Arc<Options>);
 pub fn prepare(options: &Options) -> Result<Prepared, Error> {
     if let Some(&name) = options.unknown_controllers().first() {
         let known: Vec<_> = ENTRIES.iter().map(|entry| entry.name).collect();
-        return Err(Error::UnknownController { name: name.to_owned(), known: known.join(", ") });
+        return Err(Error::UnknownController {
+            name: name.to_owned(),
+            known: known.join(", "),
+        });
     }
     let mut prepared = Vec::new();
     for entry in ENTRIES.iter().filter(|entry| options.enables(entry.name)) {
@@ -94,7 +103,13 @@ pub async fn start(context: &Arc<Context>, Prepared(controllers, options): Prepa
         let (started, runs) = tokio::sync::oneshot::channel();
         keelson_process::supervision::vital::spawn(
             "controller-supervisor",
-            crate::framework::restart::keep(context.clone(), entry, options.clone(), start, started),
+            crate::framework::restart::keep(
+                context.clone(),
+                entry,
+                options.clone(),
+                start,
+                started,
+            ),
         );
         runs
     };
@@ -108,16 +123,30 @@ mod tests {
     use super::*;
 
     fn prepared(argument: &str) -> Result<usize, String> {
-        let options = Options::try_parse_from(["controllers", "--kubeconfig=/k", argument]).expect("options");
-        prepare(&options).map(|Prepared(controllers, _)| controllers.len()).map_err(|error| error.to_string())
+        let options =
+            Options::try_parse_from(["controllers", "--kubeconfig=/k", argument]).expect("options");
+        prepare(&options)
+            .map(|Prepared(controllers, _)| controllers.len())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn options_are_checked_before_anything_starts() {
-        assert_eq!(prepared("--controllers=deployment-controller,replicaset-controller"), Ok(2));
-        let unknown = prepared("--controllers=*,-nothing").expect_err("there is no such controller");
-        assert!(unknown.starts_with("--controllers names \"nothing\""), "{unknown}");
-        let missing = prepared("--root-ca-file=/does/not/exist").expect_err("there is no such file");
-        assert!(missing.contains("cannot read root CA file /does/not/exist"), "{missing}");
+        assert_eq!(
+            prepared("--controllers=deployment-controller,replicaset-controller"),
+            Ok(2)
+        );
+        let unknown =
+            prepared("--controllers=*,-nothing").expect_err("there is no such controller");
+        assert!(
+            unknown.starts_with("--controllers names \"nothing\""),
+            "{unknown}"
+        );
+        let missing =
+            prepared("--root-ca-file=/does/not/exist").expect_err("there is no such file");
+        assert!(
+            missing.contains("cannot read root CA file /does/not/exist"),
+            "{missing}"
+        );
     }
 }

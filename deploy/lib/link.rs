@@ -1,8 +1,10 @@
-//! The build script of every component: has the linker pack the binary's relocations, where that works.
+//! The build script of every component: has the linker pack the binary's relocations, where that
+//! works.
 //!
-//! Address-space randomization needs a relocation for each pointer in a binary. Unpacked they take 24 bytes each, about 2 MB in all,
-//! on disk and in the memory of the process. Packed ones need glibc 2.36, and the linker does not check that, so an empty binary is
-//! linked and run first. One for another kind of machine cannot be tried, and does without.
+//! Address-space randomization needs a relocation for each pointer in a binary. Unpacked they take
+//! 24 bytes each, about 2 MB in all, on disk and in the memory of the process. Packed ones need
+//! glibc 2.36, and the linker does not check that, so an empty binary is linked and run first. One
+//! for another kind of machine cannot be tried, and does without.
 
 use std::env;
 use std::io::Write;
@@ -30,6 +32,9 @@ fn runs_when_packed() -> Option<bool> {
         .stdin(Stdio::piped())
         .spawn()
         .ok()?;
-    let written = rustc.stdin.take().is_some_and(|mut source| source.write_all(b"fn main() {}").is_ok());
+    let written = rustc
+        .stdin
+        .take()
+        .is_some_and(|mut source| source.write_all(b"fn main() {}").is_ok());
     Some(rustc.wait().ok()?.success() && written && Command::new(binary).status().ok()?.success())
 }

@@ -1,16 +1,20 @@
-//! Writes a container's output to its log file, in the CRI format: `<RFC 3339 time> stdout|stderr F|P <text>`.
+//! Writes a container's output to its log file, in the CRI format:
+//! `<RFC 3339 time> stdout|stderr F|P <text>`.
 //!
-//! One runs beside each container, started by containerd's shim (`binary://`) or, where the container has a stdin, by
-//! the agent. It depends on neither after that: logging goes on while the agent is dead or replaced.
+//! One runs beside each container, started by containerd's shim (`binary://`) or, where the
+//! container has a stdin, by the agent. It depends on neither after that: logging goes on while the
+//! agent is dead or replaced.
 //!
-//! Descriptors: 3 is stdout, 4 is stderr, 5 is closed when it is ready. Arguments are pairs: `path FILE`,
-//! `bytes N` and `files N` (rotate at N bytes, keep N files: FILE, FILE.1, …), `partial 1` (a terminal: write what
-//! there is without waiting for the end of the line), `unstarted MARK` (drop the output while the file MARK exists: it comes from the OCI
-//! runtime, whose errors may quote a Secret).
+//! Descriptors: 3 is stdout, 4 is stderr, 5 is closed when it is ready. Arguments are pairs:
+//! `path FILE`, `bytes N` and `files N` (rotate at N bytes, keep N files: FILE, FILE.1, …),
+//! `partial 1` (a terminal: write what there is without waiting for the end of the line),
+//! `unstarted MARK` (drop the output while the file MARK exists: it comes from the OCI runtime,
+//! whose errors may quote a Secret).
 //!
-//! It ends when both outputs have ended, or on SIGTERM after taking what is in the pipes. A full disk loses lines and
-//! never stops the container. A file that was deleted, moved or truncated is noticed before the next write, and made anew
-//! with its directories. Only a file without any permissions in its place is left alone: that is how the agent discards a log.
+//! It ends when both outputs have ended, or on SIGTERM after taking what is in the pipes. A full
+//! disk loses lines and never stops the container. A file that was deleted, moved or truncated is
+//! noticed before the next write, and made anew with its directories. Only a file without any
+//! permissions in its place is left alone: that is how the agent discards a log.
 
 #![no_std]
 #![no_main]
@@ -51,8 +55,20 @@ struct Log {
 }
 
 static mut STREAMS: [Stream; 2] = [
-    Stream { descriptor: STDOUT, tag: b"stdout", buffer: [0; PREFIX + LINE_LIMIT + 1], length: 0, open: true },
-    Stream { descriptor: STDERR, tag: b"stderr", buffer: [0; PREFIX + LINE_LIMIT + 1], length: 0, open: true },
+    Stream {
+        descriptor: STDOUT,
+        tag: b"stdout",
+        buffer: [0; PREFIX + LINE_LIMIT + 1],
+        length: 0,
+        open: true,
+    },
+    Stream {
+        descriptor: STDERR,
+        tag: b"stderr",
+        buffer: [0; PREFIX + LINE_LIMIT + 1],
+        length: 0,
+        open: true,
+    },
 ];
 static mut LOG: Log = Log {
     path: [0; PATH_LIMIT],
@@ -69,7 +85,13 @@ static mut CHUNK: [u8; 8 * 1024] = [0; 8 * 1024];
 fn run(arguments: sys::Arguments) -> i32 {
     sys::block(&[sys::SIGTERM]);
     // SAFETY: one thread, and each static is borrowed here and nowhere else.
-    let (streams, log, chunk) = unsafe { (&mut *&raw mut STREAMS, &mut *&raw mut LOG, &mut *&raw mut CHUNK) };
+    let (streams, log, chunk) = unsafe {
+        (
+            &mut *&raw mut STREAMS,
+            &mut *&raw mut LOG,
+            &mut *&raw mut CHUNK,
+        )
+    };
     let mut partial = false;
     let mut index = 1;
     while let (Some(key), Some(value)) = (arguments.get(index), arguments.get(index + 1)) {
@@ -97,9 +119,21 @@ fn run(arguments: sys::Arguments) -> i32 {
     while !told_to_end && streams.iter().any(|stream| stream.open) {
         let wanted = |stream: &Stream| if stream.open { stream.descriptor } else { -1 };
         let mut polls = [
-            sys::Poll { descriptor: wanted(&streams[0]), events: sys::READABLE, returned: 0 },
-            sys::Poll { descriptor: wanted(&streams[1]), events: sys::READABLE, returned: 0 },
-            sys::Poll { descriptor: terminate, events: sys::READABLE, returned: 0 },
+            sys::Poll {
+                descriptor: wanted(&streams[0]),
+                events: sys::READABLE,
+                returned: 0,
+            },
+            sys::Poll {
+                descriptor: wanted(&streams[1]),
+                events: sys::READABLE,
+                returned: 0,
+            },
+            sys::Poll {
+                descriptor: terminate,
+                events: sys::READABLE,
+                returned: 0,
+            },
         ];
         if sys::poll(&mut polls) < 0 {
             continue;
@@ -134,8 +168,11 @@ impl Stream {
                 }
                 _ => {}
             }
-            // The mark is looked for after the read, so nothing that the container itself wrote is dropped.
-            log.unstarted_mark = log.unstarted_mark.filter(|mark| sys::Status::of_path(mark).is_some());
+            // The mark is looked for after the read, so nothing that the container itself wrote is
+            // dropped.
+            log.unstarted_mark = log
+                .unstarted_mark
+                .filter(|mark| sys::Status::of_path(mark).is_some());
             if log.unstarted_mark.is_none() {
                 log.check();
                 self.take(log, &chunk[..count as usize]);
@@ -202,7 +239,8 @@ impl Log {
         CStr::from_bytes_until_nul(&self.path).unwrap_or_default()
     }
 
-    /// The earlier file is closed in any case: if it was deleted, it would grow where nobody sees it.
+    /// The earlier file is closed in any case: if it was deleted, it would grow where nobody sees
+    /// it.
     fn open(&mut self) {
         let mut descriptor = sys::open_to_append(self.name());
         if descriptor == sys::ENOENT {
@@ -217,8 +255,12 @@ impl Log {
     fn make_directories(&mut self) {
         for end in 1..self.path_length {
             if self.path[end] == b'/' {
-                // The path is LOGS/POD/CONTAINER/FILE, and LOGS is closed to the machine's other users.
-                let levels_below = self.path[end..self.path_length].iter().filter(|byte| **byte == b'/').count();
+                // The path is LOGS/POD/CONTAINER/FILE, and LOGS is closed to the machine's other
+                // users.
+                let levels_below = self.path[end..self.path_length]
+                    .iter()
+                    .filter(|byte| **byte == b'/')
+                    .count();
                 self.path[end] = 0;
                 sys::make_directory(self.name(), if levels_below == 3 { 0o750 } else { 0o755 });
                 self.path[end] = b'/';
@@ -256,7 +298,8 @@ impl Log {
         self.size += written as u64;
     }
 
-    /// FILE.(n-2) becomes FILE.(n-1), …, FILE becomes FILE.1. If FILE cannot be renamed it is emptied, to keep the limit.
+    /// FILE.(n-2) becomes FILE.(n-1), …, FILE becomes FILE.1. If FILE cannot be renamed it is
+    /// emptied, to keep the limit.
     fn rotate(&mut self) {
         let mut to = [0; PATH_LIMIT];
         let mut from = [0; PATH_LIMIT];
@@ -264,9 +307,16 @@ impl Log {
         while number >= 1 {
             self.numbered(&mut to, number);
             self.numbered(&mut from, number - 1);
-            if let (Ok(from), Ok(to)) = (CStr::from_bytes_until_nul(&from), CStr::from_bytes_until_nul(&to)) {
+            if let (Ok(from), Ok(to)) = (
+                CStr::from_bytes_until_nul(&from),
+                CStr::from_bytes_until_nul(&to),
+            ) {
                 let outcome = sys::rename(from, to);
-                if number == 1 && outcome < 0 && outcome != sys::ENOENT && sys::truncate(self.descriptor, 0) {
+                if number == 1
+                    && outcome < 0
+                    && outcome != sys::ENOENT
+                    && sys::truncate(self.descriptor, 0)
+                {
                     self.size = 0;
                     return;
                 }
@@ -291,7 +341,13 @@ impl Log {
 
 fn number(text: &[u8]) -> u64 {
     text.iter().fold(0, |number: u64, digit| {
-        if digit.is_ascii_digit() { number.saturating_mul(10).saturating_add(u64::from(digit - b'0')) } else { number }
+        if digit.is_ascii_digit() {
+            number
+                .saturating_mul(10)
+                .saturating_add(u64::from(digit - b'0'))
+        } else {
+            number
+        }
     })
 }
 
@@ -317,11 +373,16 @@ fn write_time(buffer: &mut [u8], seconds: u64, nanoseconds: u32) {
     let days = seconds / 86_400 + 719_468;
     let era = days / 146_097;
     let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let year_of_era =
+        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
+    let month = if shifted_month < 10 {
+        shifted_month + 3
+    } else {
+        shifted_month - 9
+    };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
     let second_of_day = seconds % 86_400;
 

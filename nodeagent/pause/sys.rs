@@ -1,6 +1,7 @@
 //! The kernel, without a C library: what the two helpers need of it and nothing more.
 //!
-//! They run once for every pod and once for every container, so their size is what a pod costs: a page or two.
+//! They run once for every pod and once for every container, so their size is what a pod costs: a
+//! page or two.
 
 // Each helper uses its own part.
 #![allow(dead_code)]
@@ -70,7 +71,12 @@ global_asm!(".globl _start", "_start:", "mov x29, #0", "mov x0, sp", "bl {entry}
 /// The stack as the kernel leaves it: argc, then the arguments, then a null.
 unsafe extern "C" fn entry(stack: *const usize) -> ! {
     // SAFETY: `stack` is the process's initial stack, laid out by the kernel as said above.
-    let arguments = unsafe { Arguments { count: *stack, first: stack.add(1).cast() } };
+    let arguments = unsafe {
+        Arguments {
+            count: *stack,
+            first: stack.add(1).cast(),
+        }
+    };
     exit(crate::run(arguments))
 }
 
@@ -81,7 +87,8 @@ pub struct Arguments {
 
 impl Arguments {
     pub fn get(&self, index: usize) -> Option<&'static CStr> {
-        // SAFETY: the kernel keeps `count` strings, each ended by a null, for as long as the process lives.
+        // SAFETY: the kernel keeps `count` strings, each ended by a null, for as long as the
+        // process lives.
         (index < self.count).then(|| unsafe { CStr::from_ptr(*self.first.add(index)) })
     }
 }
@@ -124,18 +131,33 @@ const fn mask(signals: &[u32]) -> u64 {
     mask
 }
 
-/// Blocked signals wait for us, even where their default is to be ignored (as all are for process 1).
+/// Blocked signals wait for us, even where their default is to be ignored (as all are for process
+/// 1).
 pub fn block(signals: &[u32]) {
     const SIG_BLOCK: usize = 0;
     let mask = mask(signals);
-    syscall(number::RT_SIGPROCMASK, SIG_BLOCK, &raw const mask as usize, 0, 8, 0);
+    syscall(
+        number::RT_SIGPROCMASK,
+        SIG_BLOCK,
+        &raw const mask as usize,
+        0,
+        8,
+        0,
+    );
 }
 
 /// Sleeps until one of them comes.
 pub fn wait_for_signal(signals: &[u32]) -> u32 {
     let mask = mask(signals);
     loop {
-        let signal = syscall(number::RT_SIGTIMEDWAIT, &raw const mask as usize, 0, 0, 8, 0);
+        let signal = syscall(
+            number::RT_SIGTIMEDWAIT,
+            &raw const mask as usize,
+            0,
+            0,
+            8,
+            0,
+        );
         if signal > 0 {
             return signal as u32;
         }
@@ -145,7 +167,14 @@ pub fn wait_for_signal(signals: &[u32]) -> u32 {
 /// Becomes readable when one of them comes.
 pub fn signal_descriptor(signals: &[u32]) -> isize {
     let mask = mask(signals);
-    syscall(number::SIGNALFD4, usize::MAX, &raw const mask as usize, 8, 0, 0)
+    syscall(
+        number::SIGNALFD4,
+        usize::MAX,
+        &raw const mask as usize,
+        8,
+        0,
+        0,
+    )
 }
 
 /// One zombie less; false when there is none.
@@ -155,11 +184,25 @@ pub fn reap() -> bool {
 }
 
 pub fn read(descriptor: i32, buffer: &mut [u8]) -> isize {
-    syscall(number::READ, descriptor as usize, buffer.as_mut_ptr() as usize, buffer.len(), 0, 0)
+    syscall(
+        number::READ,
+        descriptor as usize,
+        buffer.as_mut_ptr() as usize,
+        buffer.len(),
+        0,
+        0,
+    )
 }
 
 pub fn write(descriptor: i32, bytes: &[u8]) -> isize {
-    syscall(number::WRITE, descriptor as usize, bytes.as_ptr() as usize, bytes.len(), 0, 0)
+    syscall(
+        number::WRITE,
+        descriptor as usize,
+        bytes.as_ptr() as usize,
+        bytes.len(),
+        0,
+        0,
+    )
 }
 
 pub fn close(descriptor: i32) {
@@ -168,19 +211,47 @@ pub fn close(descriptor: i32) {
 
 pub fn open_to_append(path: &CStr) -> isize {
     const O_WRONLY_CREAT_APPEND_CLOEXEC: usize = 0o1 | 0o100 | 0o2000 | 0o2000000;
-    syscall(number::OPENAT, AT_FDCWD, path.as_ptr() as usize, O_WRONLY_CREAT_APPEND_CLOEXEC, 0o640, 0)
+    syscall(
+        number::OPENAT,
+        AT_FDCWD,
+        path.as_ptr() as usize,
+        O_WRONLY_CREAT_APPEND_CLOEXEC,
+        0o640,
+        0,
+    )
 }
 
 pub fn rename(from: &CStr, to: &CStr) -> isize {
-    syscall(number::RENAMEAT, AT_FDCWD, from.as_ptr() as usize, AT_FDCWD, to.as_ptr() as usize, 0)
+    syscall(
+        number::RENAMEAT,
+        AT_FDCWD,
+        from.as_ptr() as usize,
+        AT_FDCWD,
+        to.as_ptr() as usize,
+        0,
+    )
 }
 
 pub fn make_directory(path: &CStr, mode: usize) {
-    syscall(number::MKDIRAT, AT_FDCWD, path.as_ptr() as usize, mode, 0, 0);
+    syscall(
+        number::MKDIRAT,
+        AT_FDCWD,
+        path.as_ptr() as usize,
+        mode,
+        0,
+        0,
+    );
 }
 
 pub fn truncate(descriptor: i32, size: u64) -> bool {
-    syscall(number::FTRUNCATE, descriptor as usize, size as usize, 0, 0, 0) == 0
+    syscall(
+        number::FTRUNCATE,
+        descriptor as usize,
+        size as usize,
+        0,
+        0,
+        0,
+    ) == 0
 }
 
 /// The kernel's struct stat.
@@ -190,13 +261,29 @@ pub struct Status([u64; 18]);
 impl Status {
     pub fn of_file(descriptor: i32) -> Option<Status> {
         let mut status = Status::default();
-        (syscall(number::FSTAT, descriptor as usize, status.0.as_mut_ptr() as usize, 0, 0, 0) == 0).then_some(status)
+        (syscall(
+            number::FSTAT,
+            descriptor as usize,
+            status.0.as_mut_ptr() as usize,
+            0,
+            0,
+            0,
+        ) == 0)
+            .then_some(status)
     }
 
     pub fn of_path(path: &CStr) -> Option<Status> {
         let mut status = Status::default();
         let into = status.0.as_mut_ptr() as usize;
-        (syscall(number::NEWFSTATAT, AT_FDCWD, path.as_ptr() as usize, into, 0, 0) == 0).then_some(status)
+        (syscall(
+            number::NEWFSTATAT,
+            AT_FDCWD,
+            path.as_ptr() as usize,
+            into,
+            0,
+            0,
+        ) == 0)
+            .then_some(status)
     }
 
     /// The device and the inode.
@@ -216,7 +303,14 @@ impl Status {
 pub fn set_nonblocking(descriptor: i32) {
     const F_SETFL: usize = 4;
     const O_NONBLOCK: usize = 0o4000;
-    syscall(number::FCNTL, descriptor as usize, F_SETFL, O_NONBLOCK, 0, 0);
+    syscall(
+        number::FCNTL,
+        descriptor as usize,
+        F_SETFL,
+        O_NONBLOCK,
+        0,
+        0,
+    );
 }
 
 #[repr(C)]
@@ -229,13 +323,27 @@ pub struct Poll {
 pub const READABLE: i16 = 1;
 
 pub fn poll(polls: &mut [Poll]) -> isize {
-    syscall(number::PPOLL, polls.as_mut_ptr() as usize, polls.len(), 0, 0, 8)
+    syscall(
+        number::PPOLL,
+        polls.as_mut_ptr() as usize,
+        polls.len(),
+        0,
+        0,
+        8,
+    )
 }
 
 /// Seconds and nanoseconds since 1970.
 pub fn now() -> (u64, u32) {
     let mut time = [0u64; 2];
-    syscall(number::CLOCK_GETTIME, 0, time.as_mut_ptr() as usize, 0, 0, 0);
+    syscall(
+        number::CLOCK_GETTIME,
+        0,
+        time.as_mut_ptr() as usize,
+        0,
+        0,
+        0,
+    );
     (time[0], time[1] as u32)
 }
 
@@ -248,7 +356,8 @@ fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
 #[unsafe(no_mangle)]
 pub extern "C" fn rust_eh_personality() {}
 
-/// The compiler asks for these by name. Volatile accesses keep it from turning a loop into a call of itself.
+/// The compiler asks for these by name. Volatile accesses keep it from turning a loop into a call
+/// of itself.
 ///
 /// # Safety
 /// As C's memcpy.
@@ -293,7 +402,12 @@ pub unsafe extern "C" fn memset(to: *mut u8, value: i32, count: usize) -> *mut u
 pub unsafe extern "C" fn memcmp(left: *const u8, right: *const u8, count: usize) -> i32 {
     for index in 0..count {
         // SAFETY: the caller promises `count` bytes at both addresses.
-        let (left, right) = unsafe { (left.add(index).read_volatile(), right.add(index).read_volatile()) };
+        let (left, right) = unsafe {
+            (
+                left.add(index).read_volatile(),
+                right.add(index).read_volatile(),
+            )
+        };
         if left != right {
             return i32::from(left) - i32::from(right);
         }

@@ -1,5 +1,6 @@
-//! `--config` with a KubeletConfiguration (kubelet.config.k8s.io/v1beta1): its fields become the flags of the same
-//! meaning, unless the command line has them. The files of `--config-dir` are laid over it.
+//! `--config` with a KubeletConfiguration (kubelet.config.k8s.io/v1beta1): its fields become the
+//! flags of the same meaning, unless the command line has them. The files of `--config-dir` are
+//! laid over it.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -10,11 +11,18 @@ use serde_json::Value;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the configuration file {path}: {source}")]
-    Read { path: PathBuf, source: std::io::Error },
+    Read {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("the configuration file {path} is not YAML: {reason}")]
     Form { path: PathBuf, reason: String },
     #[error("the KubeletConfiguration {path} has a duration in {field} that is none: {value}")]
-    Duration { path: PathBuf, field: String, value: String },
+    Duration {
+        path: PathBuf,
+        field: String,
+        value: String,
+    },
 }
 
 /// A field and the flag that it means.
@@ -30,7 +38,10 @@ const FIELDS: &[(&str, &str)] = &[
     ("cpuManagerPolicy", "cpu-manager-policy"),
     ("enforceNodeAllocatable", "enforce-node-allocatable"),
     ("evictionMaxPodGracePeriod", "eviction-max-pod-grace-period"),
-    ("evictionPressureTransitionPeriod", "eviction-pressure-transition-period"),
+    (
+        "evictionPressureTransitionPeriod",
+        "eviction-pressure-transition-period",
+    ),
     ("evictionSoftGracePeriod", "eviction-soft-grace-period"),
     ("healthzBindAddress", "healthz-bind-address"),
     ("healthzPort", "healthz-port"),
@@ -48,7 +59,10 @@ const FIELDS: &[(&str, &str)] = &[
     ("resolvConf", "resolv-conf"),
     ("seccompDefault", "seccomp-default"),
     ("shutdownGracePeriod", "shutdown-grace-period"),
-    ("shutdownGracePeriodCriticalPods", "shutdown-grace-period-critical-pods"),
+    (
+        "shutdownGracePeriodCriticalPods",
+        "shutdown-grace-period-critical-pods",
+    ),
     ("singleProcessOOMKill", "single-process-oom-kill"),
     ("staticPodPath", "pod-manifest-path"),
     ("systemReserved", "system-reserved"),
@@ -82,9 +96,9 @@ const MET: &[&str] = &[
     "volumeStatsAggPeriod",
 ];
 
-/// The arguments with a KubeletConfiguration's fields instead of its `--config`; other arguments, and configuration
-/// files of flag names, are left as they are. `warn` is told of each field that changes nothing here: such a file was written for
-/// upstream's agent, and never stops this one.
+/// The arguments with a KubeletConfiguration's fields instead of its `--config`; other arguments,
+/// and configuration files of flag names, are left as they are. `warn` is told of each field that
+/// changes nothing here: such a file was written for upstream's agent, and never stops this one.
 pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<OsString>, Error> {
     let (mut document, mut rest, mut source) = (Value::Null, arguments, PathBuf::new());
     if let Some((path, others)) = take("--config", &rest) {
@@ -94,10 +108,15 @@ pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<
         }
     }
     if let Some((directory, _)) = take("--config-dir", &rest) {
-        let entries =
-            std::fs::read_dir(&directory).map_err(|source| Error::Read { path: directory.clone(), source })?;
+        let entries = std::fs::read_dir(&directory).map_err(|source| Error::Read {
+            path: directory.clone(),
+            source,
+        })?;
         let files: BTreeSet<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        for file in files.iter().filter(|file| file.extension().is_some_and(|ending| ending == "conf")) {
+        for file in files
+            .iter()
+            .filter(|file| file.extension().is_some_and(|ending| ending == "conf"))
+        {
             json_patch::merge(&mut document, &read(file)?);
         }
         source = directory;
@@ -106,15 +125,32 @@ pub fn expand(arguments: Vec<OsString>, warn: impl FnMut(String)) -> Result<Vec<
     // Lists would be joined otherwise.
     flags.retain(|flag| take(flag.split('=').next().unwrap_or_default(), &rest).is_none());
     let mut rest = rest.into_iter();
-    Ok(rest.next().into_iter().chain(flags.into_iter().map(OsString::from)).chain(rest).collect())
+    Ok(rest
+        .next()
+        .into_iter()
+        .chain(flags.into_iter().map(OsString::from))
+        .chain(rest)
+        .collect())
 }
 
 fn read(path: &Path) -> Result<Value, Error> {
-    let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-    let document: Value = keelson_formats::yaml::from_slice(&text, &Default::default())
-        .map_err(|error| Error::Form { path: path.to_owned(), reason: error.to_string() })?;
+    let text = std::fs::read(path).map_err(|source| Error::Read {
+        path: path.to_owned(),
+        source,
+    })?;
+    let document: Value =
+        keelson_formats::yaml::from_slice(&text, &Default::default()).map_err(|error| {
+            Error::Form {
+                path: path.to_owned(),
+                reason: error.to_string(),
+            }
+        })?;
     // As a patch, an empty file would wipe out all before it.
-    Ok(if document.is_null() { serde_json::json!({}) } else { document })
+    Ok(if document.is_null() {
+        serde_json::json!({})
+    } else {
+        document
+    })
 }
 
 /// The path that `flag` names, and the arguments without it.
@@ -126,7 +162,10 @@ fn take(flag: &str, arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> 
         let text = argument.to_string_lossy();
         if text == flag {
             path = all.next().map(PathBuf::from);
-        } else if let Some(value) = text.strip_prefix(flag).and_then(|rest| rest.strip_prefix('=')) {
+        } else if let Some(value) = text
+            .strip_prefix(flag)
+            .and_then(|rest| rest.strip_prefix('='))
+        {
             path = Some(PathBuf::from(value));
         } else {
             rest.push(argument.clone());
@@ -135,13 +174,24 @@ fn take(flag: &str, arguments: &[OsString]) -> Option<(PathBuf, Vec<OsString>)> 
     Some((path?, rest))
 }
 
-fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<Vec<String>, Error> {
+fn flags(
+    path: &Path,
+    document: &Value,
+    mut warn: impl FnMut(String),
+) -> Result<Vec<String>, Error> {
     let mut flags = Vec::new();
     // Here an empty list is a choice: upstream's way to enforce nothing.
-    if document["enforceNodeAllocatable"].as_array().is_some_and(Vec::is_empty) {
+    if document["enforceNodeAllocatable"]
+        .as_array()
+        .is_some_and(Vec::is_empty)
+    {
         flags.push("--enforce-node-allocatable=none".to_owned());
     }
-    let said = document.as_object().into_iter().flatten().filter(|(_, value)| !is_unset(value));
+    let said = document
+        .as_object()
+        .into_iter()
+        .flatten()
+        .filter(|(_, value)| !is_unset(value));
     for (field, value) in said {
         match field.as_str() {
             "apiVersion" | "kind" => {}
@@ -152,29 +202,50 @@ fn flags(path: &Path, document: &Value, mut warn: impl FnMut(String)) -> Result<
             }
             "evictionHard" => flags.push(format!("--eviction-hard={}", pairs(value, "<"))),
             "evictionSoft" => flags.push(format!("--eviction-soft={}", pairs(value, "<"))),
-            "memorySwap" if matches!(value["swapBehavior"].as_str(), Some("NoSwap" | "LimitedSwap")) => {
+            "memorySwap"
+                if matches!(
+                    value["swapBehavior"].as_str(),
+                    Some("NoSwap" | "LimitedSwap")
+                ) =>
+            {
                 flags.push(format!("--swap-behavior={}", text(&value["swapBehavior"])));
             }
             "registerWithTaints" => {
                 let taints = value.as_array().into_iter().flatten().map(|taint| {
-                    let part = |name: &str| taint.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+                    let part = |name: &str| {
+                        taint
+                            .get(name)
+                            .and_then(Value::as_str)
+                            .unwrap_or_default()
+                            .to_owned()
+                    };
                     format!("{}={}:{}", part("key"), part("value"), part("effect"))
                 });
-                flags.push(format!("--register-with-taints={}", taints.collect::<Vec<_>>().join(",")));
+                flags.push(format!(
+                    "--register-with-taints={}",
+                    taints.collect::<Vec<_>>().join(",")
+                ));
             }
             "nodeStatusUpdateFrequency" => {
-                let seconds = value.as_str().and_then(seconds).ok_or_else(|| Error::Duration {
-                    path: path.to_owned(),
-                    field: field.clone(),
-                    value: text(value),
-                })?;
+                let seconds = value
+                    .as_str()
+                    .and_then(seconds)
+                    .ok_or_else(|| Error::Duration {
+                        path: path.to_owned(),
+                        field: field.clone(),
+                        value: text(value),
+                    })?;
                 flags.push(format!("--node-status-update-frequency={seconds}"));
             }
-            "cgroupsPerQOS" | "enableControllerAttachDetach" | "enableServer" | "registerNode" if value == true => {}
+            "cgroupsPerQOS" | "enableControllerAttachDetach" | "enableServer" | "registerNode"
+                if value == true => {}
             known if MET.contains(&known) => {}
             known => match FIELDS.iter().find(|(name, _)| *name == known) {
                 Some((_, flag)) => flags.push(format!("--{flag}={}", text(value))),
-                None => warn(format!("{}: the field {known} has no effect on this agent", path.display())),
+                None => warn(format!(
+                    "{}: the field {known} has no effect on this agent",
+                    path.display()
+                )),
             },
         }
     }
@@ -209,7 +280,10 @@ fn text(value: &Value) -> String {
 
 fn pairs(value: &Value, sign: &str) -> String {
     let pairs = value.as_object().into_iter().flatten();
-    pairs.map(|(name, value)| format!("{name}{sign}{}", text(value))).collect::<Vec<_>>().join(",")
+    pairs
+        .map(|(name, value)| format!("{name}{sign}{}", text(value)))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]
@@ -225,9 +299,17 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("config.yaml");
         std::fs::write(&path, file).expect("written");
-        let arguments = vec!["nodeagent".into(), format!("--config={}", path.display()).into(), "--port=1".into()];
-        let expanded = expand(arguments, |warning| warnings.push(warning)).map_err(|error| error.to_string())?;
-        let expanded = expanded.into_iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
+        let arguments = vec![
+            "nodeagent".into(),
+            format!("--config={}", path.display()).into(),
+            "--port=1".into(),
+        ];
+        let expanded = expand(arguments, |warning| warnings.push(warning))
+            .map_err(|error| error.to_string())?;
+        let expanded = expanded
+            .into_iter()
+            .map(|argument| argument.to_string_lossy().into_owned())
+            .collect();
         Ok((expanded, warnings))
     }
 
@@ -307,32 +389,58 @@ volumeStatsAggPeriod: 0s
         let directory = tempfile::tempdir().expect("a directory");
         for (name, text) in [
             ("10-own.conf", "maxPods: 7"),
-            ("00-k3s-defaults.conf", "maxPods: 5\nclusterDNS: [10.43.0.10]\npodPidsLimit: -1"),
+            (
+                "00-k3s-defaults.conf",
+                "maxPods: 5\nclusterDNS: [10.43.0.10]\npodPidsLimit: -1",
+            ),
             ("20-empty.conf", ""),
             ("30.conf.old", "maxPods: 9"),
         ] {
             std::fs::write(directory.path().join(name), text).expect("written");
         }
-        let given =
-            vec!["nodeagent".into(), "--cluster-dns=10.96.0.10".into(), "--config-dir".into(), directory.path().into()];
+        let given = vec![
+            "nodeagent".into(),
+            "--cluster-dns=10.96.0.10".into(),
+            "--config-dir".into(),
+            directory.path().into(),
+        ];
         let expanded = expand(given, |warning| panic!("{warning}")).expect("taken");
-        assert_eq!(expanded[1..4], ["--max-pods=7", "--pod-max-pids=-1", "--cluster-dns=10.96.0.10"]);
+        assert_eq!(
+            expanded[1..4],
+            [
+                "--max-pods=7",
+                "--pod-max-pids=-1",
+                "--cluster-dns=10.96.0.10"
+            ]
+        );
     }
 
     #[test]
     fn durations_are_those_of_go() {
-        for (text, want) in
-            [("10s", Some(10)), ("1m30s", Some(90)), ("1h", Some(3600)), ("0s", None), ("10ms", None), ("x", None)]
-        {
+        for (text, want) in [
+            ("10s", Some(10)),
+            ("1m30s", Some(90)),
+            ("1h", Some(3600)),
+            ("0s", None),
+            ("10ms", None),
+            ("x", None),
+        ] {
             assert_eq!(seconds(text), want, "{text}");
         }
     }
 
     #[test]
     fn unknown_fields_are_named_and_other_files_are_left_alone() {
-        let (arguments, warnings) = warned("kind: KubeletConfiguration\nnoSuch: 1\nmaxPods: 5\n").expect("taken");
+        let (arguments, warnings) =
+            warned("kind: KubeletConfiguration\nnoSuch: 1\nmaxPods: 5\n").expect("taken");
         assert_eq!(arguments, ["nodeagent", "--max-pods=5", "--port=1"]);
-        assert!(warnings.len() == 1 && warnings[0].contains("the field noSuch"), "{warnings:?}");
-        assert_eq!(expanded("port: 5\n").map(|arguments| arguments.len()), Ok(3));
+        assert!(
+            warnings.len() == 1 && warnings[0].contains("the field noSuch"),
+            "{warnings:?}"
+        );
+        assert_eq!(
+            expanded("port: 5\n").map(|arguments| arguments.len()),
+            Ok(3)
+        );
     }
 }

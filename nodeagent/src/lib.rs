@@ -1,4 +1,5 @@
-//! The node agent: registers its node, runs the pods that are bound to it on containerd, and reports on both.
+//! The node agent: registers its node, runs the pods that are bound to it on containerd, and
+//! reports on both.
 
 mod eviction;
 mod fencing;

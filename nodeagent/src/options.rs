@@ -21,10 +21,12 @@ pub const VOLUME_MOVE_RATE: &str = "80Mi";
 #[command(name = "nodeagent", version = keelson_process::version::text())]
 #[group(skip)]
 pub struct Options {
-    /// YAML file with a KubeletConfiguration, or with flag names and their values. The command line takes precedence.
+    /// YAML file with a KubeletConfiguration, or with flag names and their values. The command line
+    /// takes precedence.
     #[arg(long)]
     pub config: Option<PathBuf>,
-    /// A directory of KubeletConfigurations (*.conf), read in the order of their names after --config.
+    /// A directory of KubeletConfigurations (*.conf), read in the order of their names after
+    /// --config.
     #[arg(long)]
     pub config_dir: Option<PathBuf>,
     /// Path to the kubeconfig for the API server's gRPC port.
@@ -33,7 +35,8 @@ pub struct Options {
     /// Name of the Node; the host name by default.
     #[arg(long)]
     pub hostname_override: Option<String>,
-    /// IP address of the node, or with dual stack one of each family, the primary first; that of the default route by default.
+    /// IP address of the node, or with dual stack one of each family, the primary first; that of
+    /// the default route by default.
     #[arg(long)]
     pub node_ip: Option<DualStack<IpAddr>>,
     #[command(flatten)]
@@ -41,12 +44,19 @@ pub struct Options {
     /// Directory for pod volumes and the agent's state.
     #[arg(long, default_value = "/var/lib/keelson/kubelet")]
     pub root_dir: PathBuf,
-    /// Directory for state that does not survive a reboot: network namespaces, pipes, shared memory.
+    /// Directory for state that does not survive a reboot: network namespaces, pipes, shared
+    /// memory.
     #[arg(long, default_value = "/run/keelson/node")]
     pub runtime_dir: PathBuf,
-    /// Also offer the node's files where add-ons look for them, below this root: at /var/lib/kubelet, /etc/cni/net.d and
-    /// /run/containerd/containerd.sock if those are free. Network namespaces are then in /var/run/netns too. Empty disables it.
-    #[arg(long, value_name = "ROOT", default_value = "", hide_default_value = true)]
+    /// Also offer the node's files where add-ons look for them, below this root: at
+    /// /var/lib/kubelet, /etc/cni/net.d and /run/containerd/containerd.sock if those are free.
+    /// Network namespaces are then in /var/run/netns too. Empty disables it.
+    #[arg(
+        long,
+        value_name = "ROOT",
+        default_value = "",
+        hide_default_value = true
+    )]
     pub standard_paths_root: String,
     /// Directory for container logs.
     #[arg(long, default_value = "/var/log/pods")]
@@ -60,8 +70,9 @@ pub struct Options {
     /// State directory of the OCI runtime; containerd's default if not set.
     #[arg(long)]
     pub runtime_root: Option<PathBuf>,
-    /// Handlers that a RuntimeClass may name, beside those that are found installed: NAME=SHIM, NAME=/BINARY, or NAME= with
-    /// settings, e.g. vm=shim=io.containerd.kata.v2;config=/etc/vm.toml;pod-annotations=io.katacontainers.*
+    /// Handlers that a RuntimeClass may name, beside those that are found installed: NAME=SHIM,
+    /// NAME=/BINARY, or NAME= with settings, e.g.
+    /// vm=shim=io.containerd.kata.v2;config=/etc/vm.toml;pod-annotations=io.katacontainers.*
     #[arg(long, value_delimiter = ',', value_parser = nodeagent_runtime::handlers::validate_flag)]
     pub runtime_handler: Vec<String>,
     /// Runtime handler of new pods that name no RuntimeClass, e.g. crun or nvidia.
@@ -94,8 +105,8 @@ pub struct Options {
     /// DNS domain of the cluster.
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Resolver configuration for pods with dnsPolicy Default, and for the cluster DNS's queries about names outside the
-    /// cluster.
+    /// Resolver configuration for pods with dnsPolicy Default, and for the cluster DNS's queries
+    /// about names outside the cluster.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
     /// Parent cgroup of all pods; /keelson/NODE by default.
@@ -128,26 +139,31 @@ pub struct Options {
     /// Resources reserved for the cluster's own components, e.g. cpu=100m,memory=200Mi.
     #[arg(long, value_delimiter = ',')]
     pub kube_reserved: Vec<String>,
-    /// CPUs that no pod gets for itself, e.g. 0-1. Their number replaces cpu in --kube-reserved and --system-reserved.
+    /// CPUs that no pod gets for itself, e.g. 0-1. Their number replaces cpu in --kube-reserved and
+    /// --system-reserved.
     #[arg(long, value_name = "LIST", value_parser = nodeagent_resources::cpus::list::parse)]
     pub reserved_cpus: Option<nodeagent_resources::cpus::list::CpuSet>,
-    /// With "static", a container of a Guaranteed pod that requests whole CPUs gets them for itself.
+    /// With "static", a container of a Guaranteed pod that requests whole CPUs gets them for
+    /// itself.
     #[arg(long, default_value = "none", value_parser = ["none", "static"])]
     pub cpu_manager_policy: String,
-    /// With "LimitedSwap", the containers of Burstable pods may swap in proportion to their memory requests (cgroup v2).
+    /// With "LimitedSwap", the containers of Burstable pods may swap in proportion to their memory
+    /// requests (cgroup v2).
     #[arg(long, default_value = "NoSwap", value_parser = ["NoSwap", "LimitedSwap"])]
     pub swap_behavior: String,
-    /// Memory for --kube-reserved if neither that nor --system-reserved names any; at most a quarter of the machine's.
+    /// Memory for --kube-reserved if neither that nor --system-reserved names any; at most a
+    /// quarter of the machine's.
     #[arg(long, value_name = "QUANTITY")]
     pub default_reserved_memory: Option<Quantity>,
     /// Bytes per second that this node sends for all moves of volumes together; 0 is no limit.
     #[arg(long, value_name = "QUANTITY", default_value = VOLUME_MOVE_RATE)]
     pub volume_move_rate: Quantity,
-    /// Watchdog device that resets this machine whenever it has lost the majority of the store's voters, so that the CSI volumes of
-    /// pods with fast failover can be detached early.
+    /// Watchdog device that resets this machine whenever it has lost the majority of the store's
+    /// voters, so that the CSI volumes of pods with fast failover can be detached early.
     #[arg(long, value_name = "DEVICE")]
     pub fencing_watchdog: Option<PathBuf>,
-    /// With "pods", a cgroup keeps all pods together out of the reserved memory; "none" turns that off.
+    /// With "pods", a cgroup keeps all pods together out of the reserved memory; "none" turns that
+    /// off.
     #[arg(long, value_delimiter = ',', default_value = "pods")]
     pub enforce_node_allocatable: Vec<String>,
     /// Thresholds below which the node reports pressure and evicts pods at once.
@@ -172,43 +188,57 @@ pub struct Options {
     #[arg(long, default_value = "/etc/cni/net.d")]
     pub cni_conf_dir: PathBuf,
     /// Directories of CNI plugin binaries.
-    #[arg(long, value_delimiter = ',', default_value = "/opt/cni/bin,/usr/lib/cni")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "/opt/cni/bin,/usr/lib/cni"
+    )]
     pub cni_bin_dir: Vec<PathBuf>,
     /// Directory in which the results of CNI ADD are cached until DEL.
     #[arg(long, default_value = "/var/lib/cni/results")]
     pub cni_state_dir: PathBuf,
-    /// Name of the bridge in the CNI configuration that the agent writes when there is no other. If it is empty, the pod
-    /// network is left to another plugin: the agent writes no configuration, and makes no routes to other nodes.
+    /// Name of the bridge in the CNI configuration that the agent writes when there is no other. If
+    /// it is empty, the pod network is left to another plugin: the agent writes no configuration,
+    /// and makes no routes to other nodes.
     #[arg(long, default_value = "cnio0")]
     pub cni_bridge: String,
-    /// Upper limit on the MTU of new pods and of the tunnel, for a network that carries less than the node's interface says.
-    /// With IPv6, a value below 1280 counts as 1280.
+    /// Upper limit on the MTU of new pods and of the tunnel, for a network that carries less than
+    /// the node's interface says. With IPv6, a value below 1280 counts as 1280.
     #[arg(long, value_parser = clap::value_parser!(u32).range(576..=9000))]
     pub pod_mtu: Option<u32>,
-    /// Leave the routes between nodes to the tunnel process, and start no pod before it. `keelson up --encrypt-network` sets this.
+    /// Leave the routes between nodes to the tunnel process, and start no pod before it.
+    /// `keelson up --encrypt-network` sets this.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
     pub wireguard: bool,
-    /// Let only other nodes route to pods and cluster IPs, or send VXLAN. `keelson up` sets this where the network is not encrypted.
+    /// Let only other nodes route to pods and cluster IPs, or send VXLAN. `keelson up` sets this
+    /// where the network is not encrypted.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
     pub drop_strangers: bool,
     /// Directory of the offline cache. `keelson up --autonomous` sets this.
     #[arg(long, hide = true)]
     pub offline_cache_dir: Option<PathBuf>,
-    /// Traffic from pods to this range is not masqueraded. Set it to the controllers' --cluster-cidr: pods get addresses of
-    /// a second family only if it has a range of that family.
+    /// Traffic from pods to this range is not masqueraded. Set it to the controllers'
+    /// --cluster-cidr: pods get addresses of a second family only if it has a range of that family.
     #[arg(long, default_value = "10.244.0.0/16")]
     pub non_masquerade_cidr: DualStack<IpNet>,
-    /// Maximum number of parallel image pulls. A pull waits at most 15s for pulls from other registries.
+    /// Maximum number of parallel image pulls. A pull waits at most 15s for pulls from other
+    /// registries.
     #[arg(long, default_value_t = 4)]
     pub max_parallel_image_pulls: usize,
     /// Registry mirrors, as REGISTRY=MIRROR[;MIRROR], e.g. docker.io=http://10.0.0.5:5000.
     #[arg(long, value_delimiter = ',')]
     pub registry_mirror: Vec<String>,
-    /// Registries, as HOST[:PORT], that are reached over plain HTTP. Those on loopback need not be listed.
+    /// Registries, as HOST[:PORT], that are reached over plain HTTP. Those on loopback need not be
+    /// listed.
     #[arg(long, value_delimiter = ',')]
     pub insecure_registry: Vec<String>,
-    /// Directories with a subdirectory for each registry, which holds containerd's hosts.toml or Docker's certificate files.
-    #[arg(long, value_delimiter = ',', default_value = "/etc/containerd/certs.d,/etc/docker/certs.d")]
+    /// Directories with a subdirectory for each registry, which holds containerd's hosts.toml or
+    /// Docker's certificate files.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "/etc/containerd/certs.d,/etc/docker/certs.d"
+    )]
     pub registry_config_path: Vec<PathBuf>,
     /// Path to a CredentialProviderConfig.
     #[arg(long, requires = "image_credential_provider_bin_dir")]
@@ -246,11 +276,12 @@ pub struct Options {
     /// Maximum number of log files of a container, including the current one.
     #[arg(long, default_value_t = 5)]
     pub container_log_max_files: u32,
-    /// Terminate all running pods, each within its grace period but at most this many seconds, and exit. For a node that shuts
-    /// down, after its agent has stopped.
+    /// Terminate all running pods, each within its grace period but at most this many seconds, and
+    /// exit. For a node that shuts down, after its agent has stopped.
     #[arg(long, value_name = "SECONDS")]
     pub end_pods: Option<u32>,
-    /// Updates the standbys of the node's volumes once, and exits. `keelson down` calls it when the pods have ended.
+    /// Updates the standbys of the node's volumes once, and exits. `keelson down` calls it when the
+    /// pods have ended.
     #[arg(long, hide = true)]
     pub update_standbys: bool,
     /// Seconds between renewals of the node's Lease.
@@ -277,12 +308,20 @@ impl<T: FromStr<Err: ToString>> FromStr for DualStack<T> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parse = |item: &str| item.trim().parse().map_err(|error: T::Err| error.to_string());
+        let parse = |item: &str| {
+            item.trim()
+                .parse()
+                .map_err(|error: T::Err| error.to_string())
+        };
         match text.split_once(',') {
-            None => Ok(DualStack { first: parse(text)?, second: None }),
-            Some((first, second)) if first.contains(':') != second.contains(':') => {
-                Ok(DualStack { first: parse(first)?, second: Some(parse(second)?) })
-            }
+            None => Ok(DualStack {
+                first: parse(text)?,
+                second: None,
+            }),
+            Some((first, second)) if first.contains(':') != second.contains(':') => Ok(DualStack {
+                first: parse(first)?,
+                second: Some(parse(second)?),
+            }),
             Some(_) => Err("expected at most one of IPv4 and one of IPv6".to_owned()),
         }
     }
@@ -293,7 +332,9 @@ impl Options {
     pub(crate) fn as_kubelet_configuration(&self) -> Value {
         let map = |pairs: &[String], sign: char| -> BTreeMap<String, String> {
             let pairs = pairs.iter().filter_map(|pair| pair.split_once(sign));
-            pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+            pairs
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect()
         };
         let streaming = json!({
             "address": self.address,
@@ -346,9 +387,12 @@ impl Options {
             "shutdownGracePeriod": durations::text(self.shutdown_grace_period),
             "shutdownGracePeriodCriticalPods": durations::text(self.shutdown_grace_period_critical_pods),
         });
-        let mut all = json!({"kind": "KubeletConfiguration", "apiVersion": "kubelet.config.k8s.io/v1beta1"});
+        let mut all =
+            json!({"kind": "KubeletConfiguration", "apiVersion": "kubelet.config.k8s.io/v1beta1"});
         // A merge leaves out what is not set.
-        [streaming, pods, care].iter().for_each(|part| json_patch::merge(&mut all, part));
+        [streaming, pods, care]
+            .iter()
+            .for_each(|part| json_patch::merge(&mut all, part));
         all
     }
 }
@@ -367,17 +411,28 @@ mod tests {
     #[test]
     fn address_and_range_are_given_once_for_each_family() {
         let parse = |flags: &str| {
-            let line = format!("nodeagent --kubeconfig=k --cert=c --key=k --client-ca-file=ca {flags}");
+            let line =
+                format!("nodeagent --kubeconfig=k --cert=c --key=k --client-ca-file=ca {flags}");
             let parsed = Options::try_parse_from(line.split_whitespace()).ok()?;
-            let (first, second) = parsed.node_ip.map_or((None, None), |ips| (Some(ips.first), ips.second));
-            Some(format!("{first:?} {second:?} {:?}", parsed.non_masquerade_cidr.second))
+            let (first, second) = parsed
+                .node_ip
+                .map_or((None, None), |ips| (Some(ips.first), ips.second));
+            Some(format!(
+                "{first:?} {second:?} {:?}",
+                parsed.non_masquerade_cidr.second
+            ))
         };
         assert_eq!(parse("").as_deref(), Some("None None None"));
         assert_eq!(
-            parse("--node-ip=2001:db8::1,192.0.2.1 --non-masquerade-cidr=fd00::/56,10.1.0.0/16").as_deref(),
+            parse("--node-ip=2001:db8::1,192.0.2.1 --non-masquerade-cidr=fd00::/56,10.1.0.0/16")
+                .as_deref(),
             Some("Some(2001:db8::1) Some(192.0.2.1) Some(10.1.0.0/16)")
         );
-        for flags in ["--node-ip=192.0.2.1,192.0.2.2", "--node-ip=::1,", "--node-ip=192.0.2.1,::1,::2"] {
+        for flags in [
+            "--node-ip=192.0.2.1,192.0.2.2",
+            "--node-ip=::1,",
+            "--node-ip=192.0.2.1,::1,::2",
+        ] {
             assert_eq!(parse(flags), None, "{flags}");
         }
     }
@@ -385,19 +440,42 @@ mod tests {
     #[test]
     fn help_explains_every_flag() {
         let command = Options::command();
-        let silent = command.get_arguments().filter(|argument| argument.get_help().is_none());
-        assert_eq!(silent.map(|argument| argument.get_id().to_string()).collect::<Vec<_>>(), Vec::<String>::new());
+        let silent = command
+            .get_arguments()
+            .filter(|argument| argument.get_help().is_none());
+        assert_eq!(
+            silent
+                .map(|argument| argument.get_id().to_string())
+                .collect::<Vec<_>>(),
+            Vec::<String>::new()
+        );
     }
 
     #[test]
     fn what_is_shown_as_the_configuration_is_taken_as_one() {
         let given = "nodeagent --kubeconfig=k --cert=c --key=k --client-ca-file=ca --max-pods=7 --kube-reserved=cpu=1";
         let shown = Options::parse_from(given.split(' ')).as_kubelet_configuration();
-        assert_eq!((&shown["maxPods"], &shown["evictionHard"]["memory.available"]), (&json!(7), &json!("100Mi")));
+        assert_eq!(
+            (
+                &shown["maxPods"],
+                &shown["evictionHard"]["memory.available"]
+            ),
+            (&json!(7), &json!("100Mi"))
+        );
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, shown.to_string()).expect("written");
-        let arguments = vec!["nodeagent".into(), "--kubeconfig=k".into(), "--config".into(), file.path().into()];
-        let arguments = crate::kubelet_configuration::expand(arguments, |warning| panic!("{warning}")).expect("taken");
-        assert_eq!(Options::parse_from(arguments).as_kubelet_configuration(), shown);
+        let arguments = vec![
+            "nodeagent".into(),
+            "--kubeconfig=k".into(),
+            "--config".into(),
+            file.path().into(),
+        ];
+        let arguments =
+            crate::kubelet_configuration::expand(arguments, |warning| panic!("{warning}"))
+                .expect("taken");
+        assert_eq!(
+            Options::parse_from(arguments).as_kubelet_configuration(),
+            shown
+        );
     }
 }

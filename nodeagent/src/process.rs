@@ -1,6 +1,7 @@
 //! The process: what its flags say, until it is asked to end.
 //!
-//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one would be compiled twice.
+//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one
+//! would be compiled twice.
 
 use std::process::ExitCode;
 
@@ -10,8 +11,9 @@ use crate::kubelet_configuration;
 use crate::options::Options;
 
 pub fn process() -> ExitCode {
-    if let Some(code) =
-        nodeagent_volumes::copier::if_asked().or_else(crate::guard::if_asked).or_else(nodeagent_tunnel::if_asked)
+    if let Some(code) = nodeagent_volumes::copier::if_asked()
+        .or_else(crate::guard::if_asked)
+        .or_else(nodeagent_tunnel::if_asked)
     {
         return code;
     }
@@ -31,5 +33,7 @@ pub fn process() -> ExitCode {
         Err(error) => error.exit(),
     };
     let telemetry = options.telemetry.clone();
-    keelson_process::main("nodeagent", &telemetry, |process| crate::run::run(options, process))
+    keelson_process::main("nodeagent", &telemetry, |process| {
+        crate::run::run(options, process)
+    })
 }

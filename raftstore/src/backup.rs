@@ -1,7 +1,8 @@
 //! A backup of a member's state, streamed to an operator.
 //!
-//! The file is `KEELSNAP`, the format as four bytes, the records (length-delimited) of a snapshot in their order, zeros up
-//! to a multiple of 512 bytes (by which etcdctl knows that a sum follows), and the SHA-256 of all that in 32 bytes.
+//! The file is `KEELSNAP`, the format as four bytes, the records (length-delimited) of a snapshot
+//! in their order, zeros up to a multiple of 512 bytes (by which etcdctl knows that a sum follows),
+//! and the SHA-256 of all that in 32 bytes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,7 +40,11 @@ pub fn stream(
     Box::pin(ReceiverStream::new(stream))
 }
 
-fn send(header: impl Fn(i64) -> ResponseHeader, pinned: &Pinned, blobs: &Blobs) -> crate::disk::Result<()> {
+fn send(
+    header: impl Fn(i64) -> ResponseHeader,
+    pinned: &Pinned,
+    blobs: &Blobs,
+) -> crate::disk::Result<()> {
     let state = &pinned.state;
     let mut hash = Sha256::new();
     let mut remaining = state.live_bytes;
@@ -60,9 +65,14 @@ fn send(header: impl Fn(i64) -> ResponseHeader, pinned: &Pinned, blobs: &Blobs) 
     };
     for record in pinned.records() {
         let (key, value) = record?;
-        let record = Record { key: key.into(), value };
+        let record = Record {
+            key: key.into(),
+            value,
+        };
         blob.reserve(record.encoded_len() + 10);
-        record.encode_length_delimited(&mut blob).unwrap_or_else(|_| unreachable!("the buffer was reserved"));
+        record
+            .encode_length_delimited(&mut blob)
+            .unwrap_or_else(|_| unreachable!("the buffer was reserved"));
         if blob.len() >= BLOB {
             sent += blob.len();
             if !send_blob(&mut blob, &mut hash) {

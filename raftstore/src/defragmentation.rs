@@ -1,7 +1,7 @@
 //! Decides when a database that has been emptied is defragmented without being asked.
 //!
-//! sled keeps the file and the page table of its largest size. Only a copy gives that disk space and memory back. Writes wait
-//! while the copy is made, so it is made only of little data.
+//! sled keeps the file and the page table of its largest size. Only a copy gives that disk space
+//! and memory back. Writes wait while the copy is made, so it is made only of little data.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const MAX_LIVE_BYTES: u64 = 32 << 20;
 /// A file is sparse if it has this much more than [`SPARSE_FACTOR`] times its live data.
 const MIN_WASTED_BYTES: u64 = 64 << 20;
 const SPARSE_FACTOR: u64 = 4;
-/// How long the file must stay sparse. It is also the pause after an attempt, and between two measurements of the file.
+/// How long the file must stay sparse. It is also the pause after an attempt, and between two
+/// measurements of the file.
 const INTERVAL: Duration = Duration::from_secs(20);
 
 /// Remembers what the last measurement has found.
@@ -23,15 +24,25 @@ pub struct AutoDefragmentation {
 
 impl AutoDefragmentation {
     pub fn new(now: Instant) -> Self {
-        Self { measured: now, was_sparse: false }
+        Self {
+            measured: now,
+            was_sparse: false,
+        }
     }
 
-    /// Returns true if two measurements in a row have found the file sparse. `file_bytes` is called only if one is due.
-    pub fn is_due(&mut self, now: Instant, live_bytes: u64, file_bytes: impl FnOnce() -> u64) -> bool {
+    /// Returns true if two measurements in a row have found the file sparse. `file_bytes` is called
+    /// only if one is due.
+    pub fn is_due(
+        &mut self,
+        now: Instant,
+        live_bytes: u64,
+        file_bytes: impl FnOnce() -> u64,
+    ) -> bool {
         if now - self.measured < INTERVAL {
             return false;
         }
-        let is_sparse = live_bytes <= MAX_LIVE_BYTES && file_bytes() >= live_bytes * SPARSE_FACTOR + MIN_WASTED_BYTES;
+        let is_sparse = live_bytes <= MAX_LIVE_BYTES
+            && file_bytes() >= live_bytes * SPARSE_FACTOR + MIN_WASTED_BYTES;
         let is_due = is_sparse && self.was_sparse;
         (self.measured, self.was_sparse) = (now, is_sparse && !is_due);
         is_due
@@ -60,7 +71,11 @@ mod tests {
         ];
         for (seconds, live, file, expected) in turns {
             let now = start + Duration::from_secs(seconds);
-            assert_eq!(defragmentation.is_due(now, live << 20, || file << 20), expected, "at {seconds} s");
+            assert_eq!(
+                defragmentation.is_due(now, live << 20, || file << 20),
+                expected,
+                "at {seconds} s"
+            );
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Points at which a test run has this member killed, and bugs that it may be given to prove that the tests find them.
+//! Points at which a test run has this member killed, and bugs that it may be given to prove that
+//! the tests find them.
 //!
-//! Nothing of it is in a member that is built without the feature `failpoints`: every call is an empty function then.
-//! With it, `RAFTSTORE_KILL_AT=before-sync/200,after-vote/2` kills the process (SIGKILL, by itself) each time with a
-//! chance of one in 200, and one in 2; `RAFTSTORE_BUG=stale-read` plants that bug. In the crate's own tests the simulation
-//! decides instead.
+//! Nothing of it is in a member that is built without the feature `failpoints`: every call is an
+//! empty function then. With it, `RAFTSTORE_KILL_AT=before-sync/200,after-vote/2` kills the process
+//! (SIGKILL, by itself) each time with a chance of one in 200, and one in 2;
+//! `RAFTSTORE_BUG=stale-read` plants that bug. In the crate's own tests the simulation decides
+//! instead.
 
 /// Where a member may be killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,8 @@ mod switched {
         ("unsynced-state", Bug::UnsyncedState),
     ];
 
-    /// A name that is not known ends the process: a test that plants nothing must not pass for one that does.
+    /// A name that is not known ends the process: a test that plants nothing must not pass for one
+    /// that does.
     fn named<T: Copy>(table: &[(&str, T)], name: &str) -> T {
         match table.iter().find(|(known, _)| *known == name) {
             Some((_, found)) => *found,
@@ -108,7 +111,9 @@ mod switched {
     }
 
     pub fn reached(point: Point) {
-        let Some((_, chance)) = armed().iter().find(|(armed, _)| *armed == point) else { return };
+        let Some((_, chance)) = armed().iter().find(|(armed, _)| *armed == point) else {
+            return;
+        };
         if rand::random_range(0..(*chance).max(1)) == 0 {
             eprintln!("failpoints: killed at {point:?}");
             // SAFETY: the call takes plain numbers and ends this process.
@@ -118,7 +123,11 @@ mod switched {
 
     pub fn planted(bug: Bug) -> bool {
         static PLANTED: OnceLock<Option<Bug>> = OnceLock::new();
-        let planted = PLANTED.get_or_init(|| std::env::var("RAFTSTORE_BUG").ok().map(|name| named(&BUGS, &name)));
+        let planted = PLANTED.get_or_init(|| {
+            std::env::var("RAFTSTORE_BUG")
+                .ok()
+                .map(|name| named(&BUGS, &name))
+        });
         *planted == Some(bug)
     }
 }

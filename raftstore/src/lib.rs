@@ -1,8 +1,9 @@
 //! raftstore: the replicated store of a Keelson cluster, spoken to in etcd's v3 gRPC API.
 //!
-//! It promises that what it has acknowledged is on the disks of a quorum and is never lost; that every read is
-//! linearizable unless it asks not to be; that a watch sees every change once, in order, without a gap; and that each of
-//! its queues, caches and buffers has a bound. `raftstore/README.md` names the test that holds each promise.
+//! It promises that what it has acknowledged is on the disks of a quorum and is never lost; that
+//! every read is linearizable unless it asks not to be; that a watch sees every change once, in
+//! order, without a gap; and that each of its queues, caches and buffers has a bound.
+//! `raftstore/README.md` names the test that holds each promise.
 
 mod backup;
 pub mod bootstrap;
@@ -39,14 +40,22 @@ pub fn process() -> std::process::ExitCode {
     }
     let options: Options = keelson_process::configuration::parse();
     let mut telemetry = options.telemetry.clone();
-    // What openraft and sled call information is for their developers, and a member that is away is worth one line, not
-    // one for each attempt. A filter of the operator's own is left alone.
+    // What openraft and sled call information is for their developers, and a member that is away is
+    // worth one line, not one for each attempt. A filter of the operator's own is left alone.
     if !telemetry.log_level.contains(['=', ',']) {
-        telemetry.log_level.push_str(",openraft=warn,openraft::raft::responder=error,openraft::replication=error");
-        telemetry.log_level.push_str(",openraft::engine::handler::replication_handler=error");
-        telemetry.log_level.push_str(",openraft::core::heartbeat=error,sled=warn");
+        telemetry
+            .log_level
+            .push_str(",openraft=warn,openraft::raft::responder=error,openraft::replication=error");
+        telemetry
+            .log_level
+            .push_str(",openraft::engine::handler::replication_handler=error");
+        telemetry
+            .log_level
+            .push_str(",openraft::core::heartbeat=error,sled=warn");
     }
-    keelson_process::main("raftstore", &telemetry, |process| member::run(options, process))
+    keelson_process::main("raftstore", &telemetry, |process| {
+        member::run(options, process)
+    })
 }
 
 /// Why a member cannot start or cannot go on.

@@ -1,15 +1,16 @@
 //! Whether a founding member without data is new, or has lost what it had.
 //!
-//! The flags alone do not tell: both are started with the same ones, and both have the same id. But one that has lost its
-//! vote and its entries must not take part under that id again: it could vote a second time in a term, and make a quorum
-//! for a history without the entries that it acknowledged. So it asks the others first. (etcd asks, too, and goes on when
-//! nobody responds.)
+//! The flags alone do not tell: both are started with the same ones, and both have the same id. But
+//! one that has lost its vote and its entries must not take part under that id again: it could vote
+//! a second time in a term, and make a quorum for a history without the entries that it
+//! acknowledged. So it asks the others first. (etcd asks, too, and goes on when nobody responds.)
 //!
-//! It is new if a member with a history says so, after a read of what is committed; or if so many members are as young as
-//! this one that all of them together are a quorum, for then no quorum has a history that this member was needed for.
-//! What is not seen: a member that was lost within the moments between its first vote and its introduction to the others,
-//! and one that is lost while another founding member, on which nothing was ever stored, comes for the first time and the
-//! rest is away.
+//! It is new if a member with a history says so, after a read of what is committed; or if so many
+//! members are as young as this one that all of them together are a quorum, for then no quorum has
+//! a history that this member was needed for. What is not seen: a member that was lost within the
+//! moments between its first vote and its introduction to the others, and one that is lost while
+//! another founding member, on which nothing was ever stored, comes for the first time and the rest
+//! is away.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -54,14 +55,27 @@ fn check(founders: usize, responses: &[Reply]) -> Verdict {
     if let Some(id) = responses.iter().find_map(other) {
         return Verdict::OtherCluster(id);
     }
-    let young = 1 + responses.iter().filter(|response| **response == Reply::Young).count();
-    if responses.contains(&Reply::Knows(false)) || young > founders / 2 { Verdict::New } else { Verdict::AskAgain }
+    let young = 1 + responses
+        .iter()
+        .filter(|response| **response == Reply::Young)
+        .count();
+    if responses.contains(&Reply::Knows(false)) || young > founders / 2 {
+        Verdict::New
+    } else {
+        Verdict::AskAgain
+    }
 }
 
 async fn ask(dialer: &Dialer, identity: &Identity, other: &Peer) -> Reply {
-    let Ok(mut client) = dialer.client(other) else { return Reply::Nothing };
-    let asked = client.identify(wire::IdentifyRequest { asker: identity.member_id });
-    let Ok(Ok(response)) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await else { return Reply::Nothing };
+    let Ok(mut client) = dialer.client(other) else {
+        return Reply::Nothing;
+    };
+    let asked = client.identify(wire::IdentifyRequest {
+        asker: identity.member_id,
+    });
+    let Ok(Ok(response)) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await else {
+        return Reply::Nothing;
+    };
     let response = response.into_inner();
     match (response.knows_asker, response.is_young) {
         _ if response.cluster_id != identity.cluster_id => Reply::OtherCluster(response.cluster_id),
@@ -75,19 +89,29 @@ async fn ask(dialer: &Dialer, identity: &Identity, other: &Peer) -> Reply {
 pub struct Wiped(pub Identity);
 
 impl From<Wiped> for Error {
-    fn from(Wiped(Identity { member_id, name, .. }): Wiped) -> Self {
-        Error::Options(format!("member {name} ({member_id:x}) has already been bootstrapped, and its data is gone"))
+    fn from(
+        Wiped(Identity {
+            member_id, name, ..
+        }): Wiped,
+    ) -> Self {
+        Error::Options(format!(
+            "member {name} ({member_id:x}) has already been bootstrapped, and its data is gone"
+        ))
     }
 }
 
-/// Returns when this member is known to be new or wiped. It asks until then: a founding member alone can do nothing anyway.
+/// Returns when this member is known to be new or wiped. It asks until then: a founding member
+/// alone can do nothing anyway.
 pub async fn assure(
     dialer: &Dialer,
     identity: &Identity,
     founders: &BTreeMap<u64, Peer>,
 ) -> Result<Result<(), Wiped>, Error> {
-    let others: Vec<&Peer> =
-        founders.iter().filter(|(id, _)| **id != identity.member_id).map(|(_, peer)| peer).collect();
+    let others: Vec<&Peer> = founders
+        .iter()
+        .filter(|(id, _)| **id != identity.member_id)
+        .map(|(_, peer)| peer)
+        .collect();
     let mut reminded = Instant::now();
     loop {
         let asked = others.iter().map(|other| ask(dialer, identity, other));
@@ -126,15 +150,45 @@ mod tests {
         use Reply::*;
         let table: [(&str, usize, &[Reply], Verdict); 10] = [
             ("alone of three", 3, &[Nothing, Nothing], Verdict::AskAgain),
-            ("two young ones of three", 3, &[Young, Nothing], Verdict::New),
-            ("two young ones of five", 5, &[Young, Nothing, Nothing, Nothing], Verdict::AskAgain),
-            ("three young ones of five", 5, &[Young, Young, Nothing, Nothing], Verdict::New),
+            (
+                "two young ones of three",
+                3,
+                &[Young, Nothing],
+                Verdict::New,
+            ),
+            (
+                "two young ones of five",
+                5,
+                &[Young, Nothing, Nothing, Nothing],
+                Verdict::AskAgain,
+            ),
+            (
+                "three young ones of five",
+                5,
+                &[Young, Young, Nothing, Nothing],
+                Verdict::New,
+            ),
             ("one of two", 2, &[Nothing], Verdict::AskAgain),
             ("late", 3, &[Knows(false), Nothing], Verdict::New),
             ("wiped", 3, &[Nothing, Knows(true)], Verdict::Wiped),
-            ("wiped beside a young one", 3, &[Young, Knows(true)], Verdict::Wiped),
-            ("of another cluster", 3, &[Young, OtherCluster(7)], Verdict::OtherCluster(7)),
-            ("wiped, and another cluster", 3, &[OtherCluster(7), Knows(true)], Verdict::Wiped),
+            (
+                "wiped beside a young one",
+                3,
+                &[Young, Knows(true)],
+                Verdict::Wiped,
+            ),
+            (
+                "of another cluster",
+                3,
+                &[Young, OtherCluster(7)],
+                Verdict::OtherCluster(7),
+            ),
+            (
+                "wiped, and another cluster",
+                3,
+                &[OtherCluster(7), Knows(true)],
+                Verdict::Wiped,
+            ),
         ];
         for (name, founders, responses, expected) in table {
             assert_eq!(check(founders, responses), expected, "{name}");

@@ -44,7 +44,8 @@ pub struct Options {
     /// Initial members of the cluster, as NAME=PEER_URL,... [default: only this member].
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// `new` bootstraps a cluster; `existing` joins one to which this member has been added (member add).
+    /// `new` bootstraps a cluster; `existing` joins one to which this member has been added (member
+    /// add).
     #[arg(long, value_enum, default_value_t = InitialState::New)]
     pub initial_cluster_state: InitialState,
     /// Token that distinguishes clusters with the same URLs.
@@ -58,22 +59,31 @@ pub struct Options {
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(50..=50_000))]
     pub election_timeout: u64,
 
-    /// Size of the data in bytes above which the NOSPACE alarm is raised and writes that add data fail; 0 means 2 GiB.
+    /// Size of the data in bytes above which the NOSPACE alarm is raised and writes that add data
+    /// fail; 0 means 2 GiB.
     #[arg(long, default_value_t = 0)]
     pub quota_backend_bytes: u64,
-    /// Free disk space in bytes below which the NOSPACE alarm is raised and writes that add data fail.
+    /// Free disk space in bytes below which the NOSPACE alarm is raised and writes that add data
+    /// fail.
     #[arg(long, default_value_t = 64 << 20)]
     pub disk_reserve_bytes: u64,
     /// Size in bytes of the cache for stored records.
     #[arg(long, default_value_t = 24 << 20)]
     pub state_cache_bytes: u64,
-    /// Number of log entries between two checkpoints. After a crash, up to this many are applied again.
+    /// Number of log entries between two checkpoints. After a crash, up to this many are applied
+    /// again.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub snapshot_count: u64,
-    /// Number of log entries to keep before a checkpoint, so that a slightly lagging member needs no snapshot.
-    #[arg(long, default_value_t = 2_000, alias = "experimental-snapshot-catchup-entries")]
+    /// Number of log entries to keep before a checkpoint, so that a slightly lagging member needs
+    /// no snapshot.
+    #[arg(
+        long,
+        default_value_t = 2_000,
+        alias = "experimental-snapshot-catchup-entries"
+    )]
     pub snapshot_catchup_entries: u64,
-    /// Maximum number of client connections. It is capped at half of the process's limit on open files.
+    /// Maximum number of client connections. It is capped at half of the process's limit on open
+    /// files.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_connections: u32,
     /// Maximum number of operations in a transaction.
@@ -85,13 +95,19 @@ pub struct Options {
     /// Whether --auto-compaction-retention is a duration or a number of revisions.
     #[arg(long, value_enum, default_value_t = CompactionMode::Periodic)]
     pub auto_compaction_mode: CompactionMode,
-    /// History to keep: a duration (5m, 1h; a plain number is hours) or a number of revisions. 0 disables automatic compaction.
+    /// History to keep: a duration (5m, 1h; a plain number is hours) or a number of revisions. 0
+    /// disables automatic compaction.
     #[arg(long, default_value = "0")]
     pub auto_compaction_retention: String,
     /// Interval between progress notifications on an idle watch that has requested them.
-    #[arg(long, default_value = "10m", alias = "experimental-watch-progress-notify-interval")]
+    #[arg(
+        long,
+        default_value = "10m",
+        alias = "experimental-watch-progress-notify-interval"
+    )]
     pub watch_progress_notify_interval: String,
-    /// Close a watch stream whose client has not read its pending responses for this long. The client must watch again.
+    /// Close a watch stream whose client has not read its pending responses for this long. The
+    /// client must watch again.
     #[arg(long, default_value = "1m")]
     pub watch_stall_timeout: String,
 
@@ -104,7 +120,8 @@ pub struct Options {
     /// CA that verifies client certificates.
     #[arg(long)]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Require client certificates signed by --trusted-ca-file. This is always on if that file is given.
+    /// Require client certificates signed by --trusted-ca-file. This is always on if that file is
+    /// given.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
     pub client_cert_auth: bool,
     /// Common names of the allowed client certificates [default: all that the CA has signed].
@@ -120,19 +137,20 @@ pub struct Options {
     /// CA that verifies the other members' certificates.
     #[arg(long)]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Require peer certificates signed by --peer-trusted-ca-file. This is always on if that file is given.
+    /// Require peer certificates signed by --peer-trusted-ca-file. This is always on if that file
+    /// is given.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
     pub peer_client_cert_auth: bool,
     /// Common names of the allowed peer certificates [default: all that the CA has signed].
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub peer_cert_allowed_cn: Vec<String>,
 
-    /// File in which the member notes its ID and the other members. Outside --data-dir, it keeps a member whose disk did not mount from
-    /// starting empty [default: record.json in --data-dir].
+    /// File in which the member notes its ID and the other members. Outside --data-dir, it keeps a
+    /// member whose disk did not mount from starting empty [default: record.json in --data-dir].
     #[arg(long, value_name = "FILE")]
     pub member_record: Option<PathBuf>,
-    /// Vote and keep the data, but lead only until another member has caught up. The client URLs are advertised with the prefix
-    /// `witness+`, so that clients do not take them for endpoints.
+    /// Vote and keep the data, but lead only until another member has caught up. The client URLs
+    /// are advertised with the prefix `witness+`, so that clients do not take them for endpoints.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = ArgAction::Set)]
     pub witness: bool,
 
@@ -155,7 +173,9 @@ pub enum CompactionMode {
 /// A time as etcd's flags write it: 90s, 5m, 1h30m.
 pub fn duration(text: &str) -> Option<std::time::Duration> {
     // A bare 0 is a number of revisions or hours, where a flag takes those too.
-    keelson_formats::durations::parse(text).ok().filter(|_| text != "0")
+    keelson_formats::durations::parse(text)
+        .ok()
+        .filter(|_| text != "0")
 }
 
 #[cfg(test)]
@@ -175,7 +195,11 @@ mod tests {
             ("5d", None),
         ];
         for (text, milliseconds) in table {
-            assert_eq!(duration(text), milliseconds.map(Duration::from_millis), "{text}");
+            assert_eq!(
+                duration(text),
+                milliseconds.map(Duration::from_millis),
+                "{text}"
+            );
         }
     }
 
@@ -191,9 +215,14 @@ mod tests {
         ]);
         assert!(options.client_cert_auth && options.peer_client_cert_auth);
         assert_eq!(options.listen_client_urls.len(), 2);
-        let twice = ["raftstore", "--listen-client-urls=http://a:1", "--listen-client-urls=http://b:2"];
+        let twice = [
+            "raftstore",
+            "--listen-client-urls=http://a:1",
+            "--listen-client-urls=http://b:2",
+        ];
         let twice = twice.map(Into::into).to_vec();
-        let options: Options = keelson_process::configuration::parse_from(twice).expect("the last one counts");
+        let options: Options =
+            keelson_process::configuration::parse_from(twice).expect("the last one counts");
         assert_eq!(options.listen_client_urls, ["http://b:2"]);
     }
 }

@@ -1,4 +1,5 @@
-//! What the store refuses, in etcd's words: codes and texts are part of its API, and clients match on them.
+//! What the store refuses, in etcd's words: codes and texts are part of its API, and clients match
+//! on them.
 
 use keelson_grpc::raft as wire;
 use tonic::{Code, Status};
@@ -91,7 +92,9 @@ impl Rejection {
             | Self::NotEnoughStarted
             | Self::BadLeaderTransferee
             | Self::NotLeader => Code::FailedPrecondition,
-            Self::NoLeader | Self::LeaderChanged | Self::Stopped | Self::Timeout => Code::Unavailable,
+            Self::NoLeader | Self::LeaderChanged | Self::Stopped | Self::Timeout => {
+                Code::Unavailable
+            }
             Self::PermissionDenied => Code::PermissionDenied,
             Self::Corrupt => Code::DataLoss,
         }
@@ -106,6 +109,9 @@ impl From<Rejection> for Status {
 
 impl From<Rejection> for wire::Rejection {
     fn from(rejection: Rejection) -> Self {
-        Self { code: rejection.code() as i32, message: rejection.to_string() }
+        Self {
+            code: rejection.code() as i32,
+            message: rejection.to_string(),
+        }
     }
 }

@@ -1,10 +1,12 @@
 //! The scheduler: gives each pod that has none a node, by Kubernetes' own rules.
 //!
-//! The core is pure: [`cluster`] is what it knows, [`filters`] and [`scores`] evaluate nodes, [`decide`] chooses one,
-//! [`queue`] says whose turn it is, [`hints`] whom a change can help, [`preempt`] finds room for the important. The shell
-//! feeds it from caches and posts what it decides: `service` is the actor, `outcome` what it tells the API server.
+//! The core is pure: [`cluster`] is what it knows, [`filters`] and [`scores`] evaluate nodes,
+//! [`decide`] chooses one, [`queue`] says whose turn it is, [`hints`] whom a change can help,
+//! [`preempt`] finds room for the important. The shell feeds it from caches and posts what it
+//! decides: `service` is the actor, `outcome` what it tells the API server.
 //!
-//! A decision is *assumed* at once and bound in the background, so that deciding never waits for the network.
+//! A decision is *assumed* at once and bound in the background, so that deciding never waits for
+//! the network.
 
 #![forbid(unsafe_code)]
 

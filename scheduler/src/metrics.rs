@@ -13,9 +13,16 @@ use tokio::time::Instant;
 use crate::cluster::{Began, PodInfo};
 
 const MILLISECONDS: Buckets = Buckets::Exponential(0.001, 2.0, 15);
-static PENDING: Gauges = Gauges::new("scheduler_pending_pods", "Pods that wait for a node", &["queue"]);
-static ATTEMPTS: Counters =
-    Counters::new("scheduler_schedule_attempts_total", "Attempts to schedule a pod", &["profile", "result"]);
+static PENDING: Gauges = Gauges::new(
+    "scheduler_pending_pods",
+    "Pods that wait for a node",
+    &["queue"],
+);
+static ATTEMPTS: Counters = Counters::new(
+    "scheduler_schedule_attempts_total",
+    "Attempts to schedule a pod",
+    &["profile", "result"],
+);
 static ATTEMPT_SECONDS: Histograms = Histograms::new(
     "scheduler_scheduling_attempt_duration_seconds",
     "How long an attempt took, with its binding",
@@ -46,15 +53,22 @@ static STEP_SECONDS: Histograms = Histograms::new(
     &["extension_point", "profile", "status"],
     Buckets::Exponential(0.0001, 2.0, 12),
 );
-static PREEMPTIONS: Counters = Counters::new("scheduler_preemption_attempts_total", "Preemption attempts", &[]);
+static PREEMPTIONS: Counters = Counters::new(
+    "scheduler_preemption_attempts_total",
+    "Preemption attempts",
+    &[],
+);
 static VICTIMS: Histograms = Histograms::new(
     "scheduler_preemption_victims",
     "Number of victims of a preemption",
     &[],
     Buckets::Exponential(1.0, 2.0, 7),
 );
-static INCOMING: Counters =
-    Counters::new("scheduler_queue_incoming_pods_total", "Pods that entered a queue", &["event", "queue"]);
+static INCOMING: Counters = Counters::new(
+    "scheduler_queue_incoming_pods_total",
+    "Pods that entered a queue",
+    &["event", "queue"],
+);
 
 /// A step that upstream has an extension point for has ended. Returns when, for the next one.
 pub(crate) fn step(name: &str, pod: &PodInfo, status: &str, began: Instant) -> Instant {
@@ -70,14 +84,20 @@ pub(crate) fn queued(event: &str, queue: &str) {
 /// With the number of victims, if room can be made.
 pub(crate) fn preemption(victims: Option<usize>) {
     PREEMPTIONS.inc(&[]);
-    victims.into_iter().for_each(|victims| VICTIMS.observe(&[], victims as f64));
+    victims
+        .into_iter()
+        .for_each(|victims| VICTIMS.observe(&[], victims as f64));
 }
 
 pub(crate) fn bound(pod: &PodInfo, attempts: u32) {
     ended(pod, "scheduled", pod.began.get().copied());
     POD_ATTEMPTS.observe(&[], attempts.into());
     if let Some(began) = pod.began.get() {
-        let attempts = if attempts < 15 { attempts.to_string() } else { "15+".to_owned() };
+        let attempts = if attempts < 15 {
+            attempts.to_string()
+        } else {
+            "15+".to_owned()
+        };
         POD_SECONDS.time(&[&attempts], began.first.elapsed());
     }
 }
@@ -85,7 +105,9 @@ pub(crate) fn bound(pod: &PodInfo, attempts: u32) {
 fn ended(pod: &PodInfo, result: &str, began: Option<Began>) {
     let labels = [pod.scheduler_name(), result];
     ATTEMPTS.inc(&labels);
-    began.into_iter().for_each(|began| ATTEMPT_SECONDS.time(&labels, began.last.elapsed()));
+    began
+        .into_iter()
+        .for_each(|began| ATTEMPT_SECONDS.time(&labels, began.last.elapsed()));
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -117,13 +139,21 @@ impl Counts {
                 "Number of attempts to schedule a pod, by result",
                 Family::default(),
             ),
-            pending: metrics.register("pending_pods", "Number of pending pods, by queue", Family::default()),
+            pending: metrics.register(
+                "pending_pods",
+                "Number of pending pods, by queue",
+                Family::default(),
+            ),
             deciding: metrics.register(
                 "deciding_seconds",
                 "Seconds taken to choose a node or preemption victims for a pod",
                 seconds(),
             ),
-            binding: metrics.register("binding_seconds", "Seconds taken to bind a pod to its node", seconds()),
+            binding: metrics.register(
+                "binding_seconds",
+                "Seconds taken to bind a pod to its node",
+                seconds(),
+            ),
         }
     }
 
@@ -146,7 +176,9 @@ impl Counts {
     pub(crate) fn depth(&self, queues: [(&'static str, usize); 4]) {
         for (queue, pods) in queues {
             PENDING.set(&[queue], pods as f64);
-            self.pending.get_or_create(&QueueLabel { queue }).set(i64::try_from(pods).unwrap_or(i64::MAX));
+            self.pending
+                .get_or_create(&QueueLabel { queue })
+                .set(i64::try_from(pods).unwrap_or(i64::MAX));
         }
     }
 }

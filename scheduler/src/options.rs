@@ -14,7 +14,8 @@ use crate::configuration::Configuration;
 #[command(name = "scheduler", version = keelson_process::version::text(), about)]
 #[group(skip)]
 pub struct Options {
-    /// A KubeSchedulerConfiguration, or a YAML file that maps flag names to values. The command line takes precedence.
+    /// A KubeSchedulerConfiguration, or a YAML file that maps flag names to values. The command
+    /// line takes precedence.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 
@@ -30,7 +31,8 @@ pub struct Options {
     #[arg(long, default_value_t = 10259)]
     pub secure_port: u16,
 
-    /// Serving certificate for health checks and metrics. Without it they are served over plain HTTP.
+    /// Serving certificate for health checks and metrics. Without it they are served over plain
+    /// HTTP.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
 
@@ -38,7 +40,8 @@ pub struct Options {
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub tls_private_key_file: Option<PathBuf>,
 
-    /// Schedule only while holding the Lease, so that one of several schedulers is active at a time.
+    /// Schedule only while holding the Lease, so that one of several schedulers is active at a
+    /// time.
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub leader_elect: bool,
 
@@ -100,7 +103,9 @@ mod tests {
     #[test]
     fn leader_election_can_be_turned_off() {
         let parse = |flags: &[&str]| {
-            Options::try_parse_from([&["scheduler", "--kubeconfig=k"], flags].concat()).unwrap().leader_elect
+            Options::try_parse_from([&["scheduler", "--kubeconfig=k"], flags].concat())
+                .unwrap()
+                .leader_elect
         };
         assert!(parse(&[]));
         assert!(parse(&["--leader-elect"]));

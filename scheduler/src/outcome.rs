@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 pub(crate) use claims::ClaimWrites;
-use k8s_openapi::api::core::v1::{Binding, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{
+    Binding, ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod,
+};
 use keelson_client::events::{EventRecorder, EventType};
 use keelson_client::{Cached, Client, DeleteOptions, Error, Patch, reference, trace};
 use keelson_objects::time;
@@ -42,7 +44,10 @@ pub(crate) struct BindFailure {
 
 impl BindFailure {
     fn of(error: Error) -> BindFailure {
-        BindFailure { why: error.to_string(), is_gone: error.is_not_found() }
+        BindFailure {
+            why: error.to_string(),
+            is_gone: error.is_not_found(),
+        }
     }
 }
 
@@ -66,9 +71,18 @@ pub(crate) fn span(pod: &PodInfo) -> Span {
 }
 
 impl Outcomes {
-    pub(crate) fn new(client: Client, recorders: BTreeMap<Arc<str>, EventRecorder>, counts: Counts) -> Outcomes {
+    pub(crate) fn new(
+        client: Client,
+        recorders: BTreeMap<Arc<str>, EventRecorder>,
+        counts: Counts,
+    ) -> Outcomes {
         let slots = Arc::new(Semaphore::new(CONCURRENT));
-        Outcomes { client, recorders: Arc::new(recorders), slots, counts }
+        Outcomes {
+            client,
+            recorders: Arc::new(recorders),
+            slots,
+            counts,
+        }
     }
 
     /// An event about a pod that this one's scheduling is about, or about the pod itself.
@@ -79,7 +93,13 @@ impl Outcomes {
                 "Preempted" => "Preempting",
                 _ => "Scheduling",
             };
-            recorder.record(&about.pod.reference(), kind, reason, Some(action), limited(message));
+            recorder.record(
+                &about.pod.reference(),
+                kind,
+                reason,
+                Some(action),
+                limited(message),
+            );
         }
     }
 
@@ -90,7 +110,13 @@ impl Outcomes {
         pod: &PodInfo,
         nodes: Vec<Choice>,
     ) -> Result<Advice, extenders::Error> {
-        extenders::advise(extenders, pod, &extenders::whole(&self.client, pod).await?, nodes).await
+        extenders::advise(
+            extenders,
+            pod,
+            &extenders::whole(&self.client, pod).await?,
+            nodes,
+        )
+        .await
     }
 
     /// Asks extenders which victims will do.
@@ -100,7 +126,14 @@ impl Outcomes {
         pod: &PodInfo,
         offers: Vec<Offer>,
     ) -> Result<Vec<Offer>, extenders::Error> {
-        extenders::vet(extenders, &self.client, pod, &extenders::whole(&self.client, pod).await?, offers).await
+        extenders::vet(
+            extenders,
+            &self.client,
+            pod,
+            &extenders::whole(&self.client, pod).await?,
+            offers,
+        )
+        .await
     }
 
     pub(crate) fn extenders_failed(&self, pod: Arc<PodInfo>, why: String) {
@@ -121,14 +154,27 @@ impl Outcomes {
     {
         let outcomes = self.clone();
         keelson_process::spawn(async move {
-            let rejection = |why| BindFailure { why, is_gone: false };
+            let rejection = |why| BindFailure {
+                why,
+                is_gone: false,
+            };
             let binding = async {
                 match binder {
-                    None => outcomes.post_binding(&pod, &node).instrument(span).await.map_err(BindFailure::of),
-                    Some(binder) => binder.bind(&pod, &node).await.map_err(|error| rejection(error.to_string())),
+                    None => outcomes
+                        .post_binding(&pod, &node)
+                        .instrument(span)
+                        .await
+                        .map_err(BindFailure::of),
+                    Some(binder) => binder
+                        .bind(&pod, &node)
+                        .await
+                        .map_err(|error| rejection(error.to_string())),
                 }
             };
-            let result = caught("binding", binding).await.map_err(rejection).flatten();
+            let result = caught("binding", binding)
+                .await
+                .map_err(rejection)
+                .flatten();
             match &result {
                 Ok(()) => {
                     let message = format!("Successfully assigned {} to {node}", pod.key);
@@ -144,9 +190,15 @@ impl Outcomes {
         });
     }
 
-    /// Asks for the volumes that a pod is to have on its node; `done` learns which versions carry the request.
-    pub(crate) fn ask_for_volumes<Done>(&self, pod: Arc<PodInfo>, node: String, plan: Plan, done: Done)
-    where
+    /// Asks for the volumes that a pod is to have on its node; `done` learns which versions carry
+    /// the request.
+    pub(crate) fn ask_for_volumes<Done>(
+        &self,
+        pod: Arc<PodInfo>,
+        node: String,
+        plan: Plan,
+        done: Done,
+    ) where
         Done: FnOnce(Result<Written, Error>) + Send + 'static,
     {
         let outcomes = self.clone();
@@ -159,19 +211,28 @@ impl Outcomes {
     async fn write_plan(&self, pod: &PodInfo, node: &str, plan: &Plan) -> Result<Written, Error> {
         let _slot = self.slots.acquire().await;
         let volumes = self.client.all::<PersistentVolume>();
-        let claims = self.client.namespaced::<PersistentVolumeClaim>(&pod.key.namespace);
+        let claims = self
+            .client
+            .namespaced::<PersistentVolumeClaim>(&pod.key.namespace);
         let mut written = Written::default();
         for (claim, volume) in &plan.bindings {
             let patch = json!({
                 "metadata": {"resourceVersion": volume.resource_version(), "annotations": {BOUND_BY_CONTROLLER: "yes"}},
                 "spec": {"claimRef": reference(claim.as_ref())},
             });
-            let volume = volumes.patch(&volume.key().name, &Patch::Merge(patch)).await?;
+            let volume = volumes
+                .patch(&volume.key().name, &Patch::Merge(patch))
+                .await?;
             written.volumes.push(volume.resource_version().to_owned());
         }
         for claim in &plan.provisions {
             let metadata = json!({"uid": claim.uid(), "annotations": {SELECTED_NODE: node}});
-            let claim = claims.patch(&claim.key().name, &Patch::Merge(json!({"metadata": metadata}))).await?;
+            let claim = claims
+                .patch(
+                    &claim.key().name,
+                    &Patch::Merge(json!({"metadata": metadata})),
+                )
+                .await?;
             written.claims.push(claim.resource_version().to_owned());
         }
         Ok(written)
@@ -199,24 +260,48 @@ impl Outcomes {
         binding.metadata.namespace = pod.pod.metadata.namespace.clone();
         binding.metadata.uid = pod.pod.metadata.uid.clone();
         let api = self.client.namespaced::<Pod>(&pod.key.namespace);
-        let bound = api.create_subresource::<_, Value>(&pod.key.name, "binding", &binding).await;
+        let bound = api
+            .create_subresource::<_, Value>(&pod.key.name, "binding", &binding)
+            .await;
         self.counts.binding.observe(started.elapsed().as_secs_f64());
         bound.map(drop)
     }
 
     /// Says on the pod why it has no node, and on which node room is made for it.
-    pub(crate) fn unschedulable(&self, pod: Arc<PodInfo>, message: String, nominated: Option<String>) {
+    pub(crate) fn unschedulable(
+        &self,
+        pod: Arc<PodInfo>,
+        message: String,
+        nominated: Option<String>,
+    ) {
         self.say_why(pod, "Unschedulable", message, nominated);
     }
 
-    fn say_why(&self, pod: Arc<PodInfo>, reason: &'static str, message: String, nominated: Option<String>) {
+    fn say_why(
+        &self,
+        pod: Arc<PodInfo>,
+        reason: &'static str,
+        message: String,
+        nominated: Option<String>,
+    ) {
         let outcomes = self.clone();
         keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
-            outcomes.tell(&pod, &pod, EventType::Warning, "FailedScheduling", message.clone());
-            let Some(patch) = status_patch(&pod, reason, &message, nominated.as_deref()) else { return };
+            outcomes.tell(
+                &pod,
+                &pod,
+                EventType::Warning,
+                "FailedScheduling",
+                message.clone(),
+            );
+            let Some(patch) = status_patch(&pod, reason, &message, nominated.as_deref()) else {
+                return;
+            };
             let api = outcomes.client.namespaced::<Pod>(&pod.key.namespace);
-            match api.patch_status(&pod.key.name, &Patch::Strategic(patch)).await {
+            match api
+                .patch_status(&pod.key.name, &Patch::Strategic(patch))
+                .await
+            {
                 Ok(_) => {}
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
@@ -231,9 +316,13 @@ impl Outcomes {
         let outcomes = self.clone();
         keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
-            let patch = json!({"metadata": {"uid": pod.uid()}, "status": {"nominatedNodeName": null}});
+            let patch =
+                json!({"metadata": {"uid": pod.uid()}, "status": {"nominatedNodeName": null}});
             let api = outcomes.client.namespaced::<Pod>(&pod.key.namespace);
-            match api.patch_status(&pod.key.name, &Patch::Strategic(patch)).await {
+            match api
+                .patch_status(&pod.key.name, &Patch::Strategic(patch))
+                .await
+            {
                 Err(error) if !error.is_not_found() => {
                     tracing::warn!(pod = %pod.key, %error, "cannot clear a pod's nominatedNodeName");
                 }
@@ -246,15 +335,28 @@ impl Outcomes {
     pub(crate) fn evict(&self, preemptor: Arc<PodInfo>, candidate: Candidate) {
         let outcomes = self.clone();
         keelson_process::spawn(async move {
-            for victim in candidate.victims.iter().filter(|victim| !victim.is_terminating()) {
+            for victim in candidate
+                .victims
+                .iter()
+                .filter(|victim| !victim.is_terminating())
+            {
                 let _slot = outcomes.slots.acquire().await;
-                match outcomes.delete_victim(victim, preemptor.scheduler_name()).await {
+                match outcomes
+                    .delete_victim(victim, preemptor.scheduler_name())
+                    .await
+                {
                     Ok(()) => {
-                        let message = format!("Preempted by pod {} on node {}", preemptor.uid(), candidate.node);
+                        let message = format!(
+                            "Preempted by pod {} on node {}",
+                            preemptor.uid(),
+                            candidate.node
+                        );
                         outcomes.tell(&preemptor, victim, EventType::Normal, "Preempted", message);
                     }
                     Err(error) if error.is_not_found() => {}
-                    Err(error) => tracing::warn!(victim = %victim.key, %error, "cannot preempt a pod"),
+                    Err(error) => {
+                        tracing::warn!(victim = %victim.key, %error, "cannot preempt a pod")
+                    }
                 }
             }
         });
@@ -269,8 +371,11 @@ impl Outcomes {
             "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
             "lastTransitionTime": time::now_seconds(),
         });
-        let patch = json!({"metadata": {"uid": victim.uid()}, "status": {"conditions": [condition]}});
-        api.patch_status(&victim.key.name, &Patch::Strategic(patch)).await?;
-        api.delete(&victim.key.name, &DeleteOptions::of_uid(victim.uid())).await
+        let patch =
+            json!({"metadata": {"uid": victim.uid()}, "status": {"conditions": [condition]}});
+        api.patch_status(&victim.key.name, &Patch::Strategic(patch))
+            .await?;
+        api.delete(&victim.key.name, &DeleteOptions::of_uid(victim.uid()))
+            .await
     }
 }

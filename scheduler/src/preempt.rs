@@ -1,7 +1,7 @@
 //! Preemption: which pods of lower priority would have to go for a pod that fits nowhere.
 //!
-//! Pure: it names a node and the victims, or says why there are none. Disruption budgets are broken only where no node can do
-//! without that.
+//! Pure: it names a node and the victims, or says why there are none. Disruption budgets are broken
+//! only where no node can do without that.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -19,7 +19,9 @@ const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 /// Nodes on which victims are looked for: a tenth of all, and of small clusters so many.
 const MIN_NODES: usize = 100;
-/// In a cluster of more than [`MIN_NODES`] nodes, the search stops at this many candidates, once one of them violates no PodDisruptionBudget and costs only pods of the lowest priority there is. Other nodes could be better only by the number and age of their victims.
+/// In a cluster of more than [`MIN_NODES`] nodes, the search stops at this many candidates, once
+/// one of them violates no PodDisruptionBudget and costs only pods of the lowest priority there is.
+/// Other nodes could be better only by the number and age of their victims.
 const FEW: usize = 10;
 
 /// A node on which room can be made.
@@ -40,13 +42,17 @@ pub(crate) struct Offer {
     pub residents: Vec<Arc<PodInfo>>,
 }
 
-/// Upstream's preferences, the lowest first: the fewest budgets broken, the least important worst victim, the least important victims together,
-/// the fewest, and those that started last.
+/// Upstream's preferences, the lowest first: the fewest budgets broken, the least important worst
+/// victim, the least important victims together, the fewest, and those that started last.
 type Rank = (usize, i32, i64, usize, Reverse<Timestamp>);
 
 /// The best candidate, or the reason why there is none in upstream's words.
 pub fn preempt(cluster: &ClusterState, pod: &PodInfo, unfit: &Unfit) -> Result<Candidate, String> {
-    make_room(cluster, pod, &Rejections::of(cluster, unfit.rejections.iter().cloned()))
+    make_room(
+        cluster,
+        pod,
+        &Rejections::of(cluster, unfit.rejections.iter().cloned()),
+    )
 }
 
 pub(crate) fn make_room(
@@ -55,7 +61,11 @@ pub(crate) fn make_room(
     rejections: &Rejections<'_>,
 ) -> Result<Candidate, String> {
     let mut best: Option<(Rank, Candidate)> = None;
-    let few = if cluster.node_count() > MIN_NODES { FEW } else { usize::MAX };
+    let few = if cluster.node_count() > MIN_NODES {
+        FEW
+    } else {
+        usize::MAX
+    };
     search(cluster, pod, rejections, few, &mut |rank, node, victims| {
         if best.as_ref().is_none_or(|(best, _)| rank < *best) {
             best = Some((rank, candidate(node, victims)));
@@ -65,13 +75,27 @@ pub(crate) fn make_room(
 }
 
 /// All that [`make_room`] would choose among.
-pub(crate) fn offers(cluster: &ClusterState, pod: &PodInfo, rejections: &Rejections<'_>) -> Result<Vec<Offer>, String> {
+pub(crate) fn offers(
+    cluster: &ClusterState,
+    pod: &PodInfo,
+    rejections: &Rejections<'_>,
+) -> Result<Vec<Offer>, String> {
     let mut offers = Vec::new();
     // Extenders may strike out any of them.
-    search(cluster, pod, rejections, usize::MAX, &mut |(violations, ..), node, victims| {
-        let residents = node.pods.values().cloned().collect();
-        offers.push(Offer { candidate: candidate(node, victims), violations, residents });
-    })?;
+    search(
+        cluster,
+        pod,
+        rejections,
+        usize::MAX,
+        &mut |(violations, ..), node, victims| {
+            let residents = node.pods.values().cloned().collect();
+            offers.push(Offer {
+                candidate: candidate(node, victims),
+                violations,
+                residents,
+            });
+        },
+    )?;
     Ok(offers)
 }
 
@@ -81,14 +105,21 @@ pub(crate) fn best_of(offers: Vec<Offer>) -> Option<Candidate> {
         by_importance(&mut victims);
         rank(offer.violations, &victims)
     };
-    offers.into_iter().min_by_key(ranked).map(|offer| offer.candidate)
+    offers
+        .into_iter()
+        .min_by_key(ranked)
+        .map(|offer| offer.candidate)
 }
 
 fn candidate(node: &NodeInfo, victims: &[&Arc<PodInfo>]) -> Candidate {
-    Candidate { node: node.name().to_owned(), victims: victims.iter().copied().cloned().collect() }
+    Candidate {
+        node: node.name().to_owned(),
+        victims: victims.iter().copied().cloned().collect(),
+    }
 }
 
-/// Shows `each` the nodes on which room can be made, with their victims. It is an error if there is none.
+/// Shows `each` the nodes on which room can be made, with their victims. It is an error if there is
+/// none.
 fn search(
     cluster: &ClusterState,
     pod: &PodInfo,
@@ -107,14 +138,26 @@ fn search(
     }
     let nodes = cluster.node_count();
     let enough = (nodes / 10).max(MIN_NODES);
-    let (rivals, prepared) = (filters::rivals(cluster, pod), filters::prepare(cluster, pod));
-    let mut search = Search { cluster, pod, rivals, prepared, victims: Vec::new() };
+    let (rivals, prepared) = (
+        filters::rivals(cluster, pod),
+        filters::prepare(cluster, pod),
+    );
+    let mut search = Search {
+        cluster,
+        pod,
+        rivals,
+        prepared,
+        victims: Vec::new(),
+    };
     let (mut found, mut keeps_budgets, mut is_cheapest) = (0, false, false);
     let mut reasons = Reasons::default();
     for node in rejections.resolvable() {
         match search.on(node) {
             Ok(None) => reasons.add(NO_VICTIMS, 1),
-            Err(rejection) => rejection.reasons.iter().for_each(|reason| reasons.add(reason, 1)),
+            Err(rejection) => rejection
+                .reasons
+                .iter()
+                .for_each(|reason| reasons.add(reason, 1)),
             Ok(Some(rank)) => {
                 found += 1;
                 keeps_budgets |= rank.0 == 0;
@@ -129,23 +172,39 @@ fn search(
     if found > 0 {
         return Ok(());
     }
-    reasons.add(NOT_HELPFUL, nodes.saturating_sub(rejections.resolvable().count()));
+    reasons.add(
+        NOT_HELPFUL,
+        nodes.saturating_sub(rejections.resolvable().count()),
+    );
     Err(reasons.histogram(nodes))
 }
 
 /// The pod was promised a node, and pods of lower priority are leaving it.
 fn waits_for_victims(cluster: &ClusterState, pod: &PodInfo) -> bool {
     let node = cluster.promised(pod);
-    node.is_some_and(|node| node.pods.values().any(|other| other.is_terminating() && other.priority < pod.priority))
+    node.is_some_and(|node| {
+        node.pods
+            .values()
+            .any(|other| other.is_terminating() && other.priority < pod.priority)
+    })
 }
 
 fn started(pod: &PodInfo) -> Timestamp {
-    pod.pod.status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0)
+    pod.pod
+        .status
+        .start_time
+        .as_ref()
+        .map_or(Timestamp::MAX, |time| time.0)
 }
 
 /// The most important ones, and of equals those that run longest, come first.
 fn by_importance(pods: &mut [&Arc<PodInfo>]) {
-    pods.sort_by(|one, other| other.priority.cmp(&one.priority).then_with(|| started(one).cmp(&started(other))));
+    pods.sort_by(|one, other| {
+        other
+            .priority
+            .cmp(&one.priority)
+            .then_with(|| started(one).cmp(&started(other)))
+    });
 }
 
 /// The search for one pod's victims, node after node.
@@ -161,11 +220,15 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Finds the fewest pods that must leave the node. None: no pod of lower priority is in the way. An error: what it lacks even without
-    /// any of them.
+    /// Finds the fewest pods that must leave the node. None: no pod of lower priority is in the
+    /// way. An error: what it lacks even without any of them.
     fn on(&mut self, node: &'a NodeInfo) -> Result<Option<Rank>, SharedRejection> {
         let (cluster, pod) = (self.cluster, self.pod);
-        let mut lower: Vec<&Arc<PodInfo>> = node.pods.values().filter(|other| other.priority < pod.priority).collect();
+        let mut lower: Vec<&Arc<PodInfo>> = node
+            .pods
+            .values()
+            .filter(|other| other.priority < pod.priority)
+            .collect();
         if lower.is_empty() {
             return Ok(None);
         }
@@ -178,7 +241,9 @@ impl<'a> Search<'a> {
         let has_left = |key: &ObjectKey| lower.iter().any(|other| other.key == *key);
         let claims = |()| filters::claims(cluster, pod, node, has_left).map_err(Cow::Owned);
         if let Err(rejection) = self.evaluate(&trial, node).and_then(claims) {
-            lower.iter().for_each(|other| self.prepared.shift(cluster, other, node, 1));
+            lower
+                .iter()
+                .for_each(|other| self.prepared.shift(cluster, other, node, 1));
             return Err(rejection);
         }
         // Pods are reprieved in this order.
@@ -199,7 +264,9 @@ impl<'a> Search<'a> {
             violations += usize::from(index < protected);
             self.victims.push(other);
         }
-        self.victims.iter().for_each(|victim| self.prepared.shift(cluster, victim, node, 1));
+        self.victims
+            .iter()
+            .for_each(|victim| self.prepared.shift(cluster, victim, node, 1));
         by_importance(&mut self.victims);
         Ok((!self.victims.is_empty()).then(|| rank(violations, &self.victims)))
     }
@@ -213,10 +280,14 @@ impl<'a> Search<'a> {
 
 /// The victims come by their importance.
 fn rank(violations: usize, victims: &[&Arc<PodInfo>]) -> Rank {
-    let (worst, earliest) =
-        victims.first().map_or((i32::MIN, Timestamp::MAX), |worst| (worst.priority, started(worst)));
+    let (worst, earliest) = victims.first().map_or((i32::MIN, Timestamp::MAX), |worst| {
+        (worst.priority, started(worst))
+    });
     // Shifted to be positive, so that more victims never weigh less.
-    let sum = victims.iter().map(|victim| i64::from(victim.priority) + i64::from(i32::MAX) + 1).sum();
+    let sum = victims
+        .iter()
+        .map(|victim| i64::from(victim.priority) + i64::from(i32::MAX) + 1)
+        .sum();
     (violations, worst, sum, victims.len(), Reverse(earliest))
 }
 
@@ -231,13 +302,23 @@ mod tests {
 
     fn prioritized(name: &str, priority: i32, cpu: &str) -> Arc<PodInfo> {
         let containers = json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
-        pod(name, json!({"priority": priority, "containers": containers}))
+        pod(
+            name,
+            json!({"priority": priority, "containers": containers}),
+        )
     }
 
     fn outcome(cluster: &ClusterState, pod: &PodInfo) -> Result<(String, Vec<String>), String> {
         let unfit = decide(cluster, pod, 0, |_| 0).unwrap_err();
         let candidate = preempt(cluster, pod, &unfit)?;
-        Ok((candidate.node, candidate.victims.iter().map(|victim| victim.key.name.to_string()).collect()))
+        Ok((
+            candidate.node,
+            candidate
+                .victims
+                .iter()
+                .map(|victim| victim.key.name.to_string())
+                .collect(),
+        ))
     }
 
     #[test]
@@ -246,7 +327,10 @@ mod tests {
         place(&mut cluster, &prioritized("a1", 5, "2"), "a");
         place(&mut cluster, &prioritized("a2", 1, "2"), "a");
         place(&mut cluster, &prioritized("b1", 7, "4"), "b");
-        assert_eq!(outcome(&cluster, &prioritized("p", 10, "2")).unwrap(), ("a".to_owned(), vec!["a2".to_owned()]));
+        assert_eq!(
+            outcome(&cluster, &prioritized("p", 10, "2")).unwrap(),
+            ("a".to_owned(), vec!["a2".to_owned()])
+        );
         assert_eq!(
             outcome(&cluster, &prioritized("p", 10, "4")).unwrap(),
             ("a".to_owned(), vec!["a1".to_owned(), "a2".to_owned()])
@@ -258,17 +342,30 @@ mod tests {
         let names: Vec<String> = (0..150).map(|number| format!("n{number:03}")).collect();
         let mut cluster = cluster(&names.iter().map(String::as_str).collect::<Vec<_>>());
         for name in &names {
-            place(&mut cluster, &prioritized(name, if name == "n050" { 1 } else { 2 }, "4"), name);
+            place(
+                &mut cluster,
+                &prioritized(name, if name == "n050" { 1 } else { 2 }, "4"),
+                name,
+            );
         }
         let urgent = prioritized("urgent", 10, "4");
         let tried = |cluster: &ClusterState| {
             let unfit = decide(cluster, &urgent, 0, |_| 0).unwrap_err();
             let mut tried = 0;
             let rejections = Rejections::of(cluster, unfit.rejections.iter().cloned());
-            search(cluster, &urgent, &rejections, FEW, &mut |_, _, _| tried += 1).expect("victims");
+            search(cluster, &urgent, &rejections, FEW, &mut |_, _, _| {
+                tried += 1
+            })
+            .expect("victims");
             tried
         };
-        assert_eq!((tried(&cluster), outcome(&cluster, &urgent).expect("victims").0.as_str()), (51, "n050"));
+        assert_eq!(
+            (
+                tried(&cluster),
+                outcome(&cluster, &urgent).expect("victims").0.as_str()
+            ),
+            (51, "n050")
+        );
         cluster.remove_pod(&ObjectKey::new("default", "n050"));
         place(&mut cluster, &prioritized("other", 2, "4"), "n050");
         assert_eq!(tried(&cluster), FEW);
@@ -280,19 +377,31 @@ mod tests {
         place(&mut cluster, &prioritized("a1", 1, "4"), "a");
         place(&mut cluster, &prioritized("b1", 2, "4"), "b");
         cluster.nominate(prioritized("first", 10, "3"), "a");
-        assert_eq!(outcome(&cluster, &prioritized("second", 10, "3")).expect("victims").0, "b");
+        assert_eq!(
+            outcome(&cluster, &prioritized("second", 10, "3"))
+                .expect("victims")
+                .0,
+            "b"
+        );
     }
 
     #[test]
     fn a_host_port_is_freed_and_then_kept() {
         let listening = |name: &str, priority: i32| {
-            let containers = json!([{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]);
-            pod(name, json!({"priority": priority, "containers": containers}))
+            let containers =
+                json!([{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]);
+            pod(
+                name,
+                json!({"priority": priority, "containers": containers}),
+            )
         };
         let mut cluster = cluster(&["a"]);
         place(&mut cluster, &listening("web", 2), "a");
         place(&mut cluster, &prioritized("idle", 1, "1"), "a");
-        assert_eq!(outcome(&cluster, &listening("first", 5)), Ok(("a".to_owned(), vec!["web".to_owned()])));
+        assert_eq!(
+            outcome(&cluster, &listening("first", 5)),
+            Ok(("a".to_owned(), vec!["web".to_owned()]))
+        );
         cluster.nominate(listening("first", 5), "a");
         cluster.remove_pod(&ObjectKey::new("default", "web"));
         assert_eq!(
@@ -310,7 +419,11 @@ mod tests {
         };
         let database = |name: &str| {
             let containers = json!([{"name": "c", "resources": {"requests": {"cpu": "4"}}}]);
-            labelled_pod(name, json!({"app": "db"}), json!({"priority": 1, "containers": containers}))
+            labelled_pod(
+                name,
+                json!({"app": "db"}),
+                json!({"priority": 1, "containers": containers}),
+            )
         };
         let mut cluster = cluster(&["a", "b"]);
         place(&mut cluster, &database("a1"), "a");
@@ -319,7 +432,11 @@ mod tests {
         let urgent = prioritized("p", 10, "2");
         for (allowed, node) in [(1, "a"), (0, "b")] {
             cluster.set_budget(&key, budget(allowed));
-            assert_eq!(outcome(&cluster, &urgent).expect("victims").0, node, "{allowed}");
+            assert_eq!(
+                outcome(&cluster, &urgent).expect("victims").0,
+                node,
+                "{allowed}"
+            );
         }
         // Where nothing else helps, it is broken all the same.
         place(&mut cluster, &prioritized("b2", 20, "4"), "b");
@@ -332,20 +449,38 @@ mod tests {
         let mut cluster = cluster(&["a", "b"]);
         let labels = json!({"app": "web"});
         for (name, node) in [("a1", "a"), ("b1", "b")] {
-            place(&mut cluster, &labelled_pod(name, labels.clone(), json!({"priority": 1})), node);
+            place(
+                &mut cluster,
+                &labelled_pod(name, labels.clone(), json!({"priority": 1})),
+                node,
+            );
         }
-        place(&mut cluster, &labelled_pod("a2", json!({}), json!({"priority": 1})), "a");
-        place(&mut cluster, &labelled_pod("b2", labels.clone(), json!({"priority": 8})), "b");
+        place(
+            &mut cluster,
+            &labelled_pod("a2", json!({}), json!({"priority": 1})),
+            "a",
+        );
+        place(
+            &mut cluster,
+            &labelled_pod("b2", labels.clone(), json!({"priority": 8})),
+            "b",
+        );
         let term = json!({"labelSelector": {"matchLabels": labels}, "topologyKey": "kubernetes.io/hostname"});
         let alone = json!({"priority": 5, "affinity": {"podAntiAffinity": {
             "requiredDuringSchedulingIgnoredDuringExecution": [term]}}});
-        assert_eq!(outcome(&cluster, &pod("p", alone)), Ok(("a".to_owned(), vec!["a1".to_owned()])));
+        assert_eq!(
+            outcome(&cluster, &pod("p", alone)),
+            Ok(("a".to_owned(), vec!["a1".to_owned()]))
+        );
         // Two there and one here: only where there are more is one too many.
         let even = json!({"priority": 9, "nodeName": "", "nodeSelector": {"kubernetes.io/hostname": "b"},
             "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "kubernetes.io/hostname",
                 "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": labels}, "nodeAffinityPolicy": "Ignore"}]});
         let even = labelled_pod("q", labels, even);
-        assert_eq!(outcome(&cluster, &even), Ok(("b".to_owned(), vec!["b1".to_owned()])));
+        assert_eq!(
+            outcome(&cluster, &even),
+            Ok(("b".to_owned(), vec!["b1".to_owned()]))
+        );
     }
 
     #[test]
@@ -353,16 +488,33 @@ mod tests {
         let mut cluster = cluster(&["a", "b"]);
         place(&mut cluster, &prioritized("b1", 1, "1"), "b");
         let mut promised = (*prioritized("p", 5, "1").pod).clone();
-        assert_eq!(decide(&cluster, &PodInfo::new(Arc::new(promised.clone())), 0, |_| 0).as_deref(), Ok("a"));
+        assert_eq!(
+            decide(
+                &cluster,
+                &PodInfo::new(Arc::new(promised.clone())),
+                0,
+                |_| 0
+            )
+            .as_deref(),
+            Ok("a")
+        );
         promised.status.nominated_node_name = Some("b".to_owned());
-        assert_eq!(decide(&cluster, &PodInfo::new(Arc::new(promised)), 0, |_| 0).as_deref(), Ok("b"));
+        assert_eq!(
+            decide(&cluster, &PodInfo::new(Arc::new(promised)), 0, |_| 0).as_deref(),
+            Ok("b")
+        );
     }
 
     #[test]
     fn what_cannot_be_helped_is_said_node_by_node() {
         let mut cluster = cluster(&["a"]);
         place(&mut cluster, &prioritized("a1", 10, "3"), "a");
-        cluster.set_node(node("t", "4", json!({}), json!({"taints": [{"key": "k", "effect": "NoSchedule"}]})));
+        cluster.set_node(node(
+            "t",
+            "4",
+            json!({}),
+            json!({"taints": [{"key": "k", "effect": "NoSchedule"}]}),
+        ));
         assert_eq!(
             outcome(&cluster, &prioritized("p", 10, "2")).unwrap_err(),
             "0/2 nodes are available: 1 No preemption victims found for incoming pod, 1 Preemption is not helpful for scheduling."
@@ -372,7 +524,10 @@ mod tests {
             json!({"priority": 20, "preemptionPolicy": "Never",
             "containers": [{"name": "c", "resources": {"requests": {"cpu": "2"}}}]}),
         );
-        assert_eq!(outcome(&cluster, &polite).unwrap_err(), "not eligible due to preemptionPolicy=Never.");
+        assert_eq!(
+            outcome(&cluster, &polite).unwrap_err(),
+            "not eligible due to preemptionPolicy=Never."
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The process: what its flags say, until it is asked to end.
 //!
-//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one would be compiled twice.
+//! An async function is compiled in the crate that awaits it. From `main.rs`, much of this one
+//! would be compiled twice.
 
 use std::process::ExitCode;
 

@@ -29,7 +29,8 @@ pub enum Packing {
     LeastAllocated,
     /// Prefers nodes with fewer free resources, so that other nodes stay empty.
     MostAllocated,
-    /// Scores by linear interpolation between these points. Each is a utilization in per cent, ascending, and a score up to 100.
+    /// Scores by linear interpolation between these points. Each is a utilization in per cent,
+    /// ascending, and a score up to 100.
     RequestedToCapacityRatio(Vec<(i64, i64)>),
 }
 
@@ -43,7 +44,8 @@ pub struct Profile {
     /// The resources that count in packing, with their weights. Empty: CPU and memory, alike.
     pub packed: Vec<(String, i64)>,
     pub preempts: bool,
-    /// `percentageOfNodesToScore`: the search stops once this percentage of all nodes is found feasible. 0 selects upstream's formula.
+    /// `percentageOfNodesToScore`: the search stops once this percentage of all nodes is found
+    /// feasible. 0 selects upstream's formula.
     pub enough: u8,
     /// Resources that somebody else sees to.
     pub ignored: BTreeSet<String>,
@@ -51,7 +53,8 @@ pub struct Profile {
     pub ignored_groups: BTreeSet<String>,
     /// Holds for each pod, beside its own.
     pub added_affinity: NodeAffinity,
-    /// Labels of nodes and skews by which a controller's pods are spread if they say nothing. None: upstream's.
+    /// Labels of nodes and skews by which a controller's pods are spread if they say nothing. None:
+    /// upstream's.
     pub default_spread: Option<Vec<(String, i64)>>,
 }
 
@@ -88,7 +91,8 @@ impl Profile {
 
     pub fn ignores(&self, resource: &str) -> bool {
         let group = resource.split_once('/').map(|(group, _)| group);
-        self.ignored.contains(resource) || group.is_some_and(|group| self.ignored_groups.contains(group))
+        self.ignored.contains(resource)
+            || group.is_some_and(|group| self.ignored_groups.contains(group))
     }
 
     pub fn uses(&self, plugin: Plugin) -> bool {

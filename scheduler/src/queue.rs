@@ -1,8 +1,9 @@
 //! Pods that wait for a node: ready to be tried, backing off, or waiting for something to change.
 //!
-//! Pure: the time is passed in. Pods with a higher priority are tried first, of equals the one that waits longer. A pod
-//! that fits nowhere is left alone until an event may help it, at most five minutes; then it backs off for a time that
-//! doubles with its attempts (1 s to 10 s) — unless nothing else is to be tried, for then it need not wait.
+//! Pure: the time is passed in. Pods with a higher priority are tried first, of equals the one that
+//! waits longer. A pod that fits nowhere is left alone until an event may help it, at most five
+//! minutes; then it backs off for a time that doubles with its attempts (1 s to 10 s) — unless
+//! nothing else is to be tried, for then it need not wait.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -26,7 +27,8 @@ const FLUSH_AFTER: Duration = Duration::from_secs(300);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Active,
-    /// The pod backs off until `until`. An idle scheduler may take it earlier, unless `after_error` is set.
+    /// The pod backs off until `until`. An idle scheduler may take it earlier, unless `after_error`
+    /// is set.
     Backoff {
         until: Instant,
         after_error: bool,
@@ -66,8 +68,8 @@ pub struct Queue {
     next_number: u64,
 }
 
-/// The number of pods in each stage, and the keys of the unschedulable ones. They are updated with each move, because
-/// the scheduler reads them after every message and must not scan a long queue.
+/// The number of pods in each stage, and the keys of the unschedulable ones. They are updated with
+/// each move, because the scheduler reads them after every message and must not scan a long queue.
 #[derive(Default)]
 struct Stages {
     depth: Depth,
@@ -118,17 +120,31 @@ pub struct Depth {
 impl Depth {
     /// Returns each count with its queue's name, for metrics.
     pub(crate) fn by_name(self) -> [(&'static str, usize); 4] {
-        let Depth { active, backoff, unschedulable, gated } = self;
-        [("active", active), ("backoff", backoff), ("unschedulable", unschedulable), ("gated", gated)]
+        let Depth {
+            active,
+            backoff,
+            unschedulable,
+            gated,
+        } = self;
+        [
+            ("active", active),
+            ("backoff", backoff),
+            ("unschedulable", unschedulable),
+            ("gated", gated),
+        ]
     }
 }
 
 fn is_gated(pod: &PodInfo) -> bool {
-    pod.spec().scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty())
+    pod.spec()
+        .scheduling_gates
+        .as_ref()
+        .is_some_and(|gates| !gates.is_empty())
 }
 
 impl Queue {
-    /// Adds a pod or updates a queued one. A gated or unschedulable pod becomes active if the update may let it be scheduled.
+    /// Adds a pod or updates a queued one. A gated or unschedulable pod becomes active if the
+    /// update may let it be scheduled.
     pub fn set(&mut self, pod: Arc<PodInfo>) {
         let key = pod.key.clone();
         match self.pods.get_mut(&key) {
@@ -144,8 +160,12 @@ impl Queue {
                     Stage::Active if reordered => {
                         self.active.insert(active_key(waiting));
                     }
-                    Stage::Gated if !is_gated(&waiting.pod) => self.activate(&key, "UnschedulablePodUpdate"),
-                    Stage::Unschedulable { .. } if changed => self.activate(&key, "UnschedulablePodUpdate"),
+                    Stage::Gated if !is_gated(&waiting.pod) => {
+                        self.activate(&key, "UnschedulablePodUpdate")
+                    }
+                    Stage::Unschedulable { .. } if changed => {
+                        self.activate(&key, "UnschedulablePodUpdate")
+                    }
                     _ => {}
                 }
             }
@@ -154,8 +174,14 @@ impl Queue {
                 let gated = is_gated(&pod);
                 let number = self.next_number;
                 self.next_number += 1;
-                let waiting =
-                    Waiting { pod, stage: Stage::Gated, number, attempts: 0, began: None, failed: BTreeSet::new() };
+                let waiting = Waiting {
+                    pod,
+                    stage: Stage::Gated,
+                    number,
+                    attempts: 0,
+                    began: None,
+                    failed: BTreeSet::new(),
+                };
                 self.stages.enter(&waiting);
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
@@ -167,7 +193,9 @@ impl Queue {
 
     /// Removes a pod from the queue, because it was deleted, bound, or assumed on a node.
     pub fn remove(&mut self, key: &ObjectKey) {
-        let Some(waiting) = self.pods.remove(key) else { return };
+        let Some(waiting) = self.pods.remove(key) else {
+            return;
+        };
         self.stages.leave(&waiting);
         match waiting.stage {
             Stage::Active => {
@@ -199,17 +227,26 @@ impl Queue {
         let waiting = self.pods.get_mut(&key)?;
         self.stages.move_to(waiting, Stage::Trying);
         waiting.attempts += 1;
-        waiting.began = Some(Began { first: waiting.began.map_or(now, |began| began.first), last: now });
+        waiting.began = Some(Began {
+            first: waiting.began.map_or(now, |began| began.first),
+            last: now,
+        });
         Some((waiting.pod.clone(), waiting.attempts))
     }
 
-    /// Takes a pod out of its back-off early, for a scheduler that is otherwise idle. Pods that back off after an error
-    /// are skipped.
+    /// Takes a pod out of its back-off early, for a scheduler that is otherwise idle. Pods that
+    /// back off after an error are skipped.
     fn pop_from_backoff(&mut self) -> Option<ObjectKey> {
         let pods = &self.pods;
         let entry = self.backoff.iter().find(|(_, key)| {
             let stage = pods.get(key).map(|waiting| waiting.stage);
-            matches!(stage, Some(Stage::Backoff { after_error: false, .. }))
+            matches!(
+                stage,
+                Some(Stage::Backoff {
+                    after_error: false,
+                    ..
+                })
+            )
         })?;
         let entry = entry.clone();
         self.backoff.remove(&entry);
@@ -219,7 +256,8 @@ impl Queue {
     /// Marks a pod as unschedulable, and remembers the plugins that rejected it.
     pub fn unschedulable(&mut self, key: &ObjectKey, failed: BTreeSet<Plugin>, now: Instant) {
         if let Some(waiting) = self.pods.get_mut(key) {
-            self.stages.move_to(waiting, Stage::Unschedulable { since: now });
+            self.stages
+                .move_to(waiting, Stage::Unschedulable { since: now });
             waiting.failed = failed;
             queued("ScheduleAttemptFailure", "unschedulable");
         }
@@ -235,17 +273,33 @@ impl Queue {
             }
             waiting.attempts = waiting.attempts.max(attempts);
             let until = now + BACKOFF.after(waiting.attempts);
-            self.stages.move_to(waiting, Stage::Backoff { until, after_error: true });
+            self.stages.move_to(
+                waiting,
+                Stage::Backoff {
+                    until,
+                    after_error: true,
+                },
+            );
             queued("ScheduleAttemptFailure", "backoff");
             self.backoff.insert((until, key));
         }
     }
 
-    /// Requeues the unschedulable pods that a cluster event may help. `helps` gets each pod and the plugins that rejected it.
+    /// Requeues the unschedulable pods that a cluster event may help. `helps` gets each pod and the
+    /// plugins that rejected it.
     pub fn release(&mut self, now: Instant, helps: impl Fn(&PodInfo, &BTreeSet<Plugin>) -> bool) {
-        let is_helped =
-            |key: &&ObjectKey| self.pods.get(*key).is_some_and(|waiting| helps(&waiting.pod, &waiting.failed));
-        let keys: Vec<ObjectKey> = self.stages.unschedulable.iter().filter(is_helped).cloned().collect();
+        let is_helped = |key: &&ObjectKey| {
+            self.pods
+                .get(*key)
+                .is_some_and(|waiting| helps(&waiting.pod, &waiting.failed))
+        };
+        let keys: Vec<ObjectKey> = self
+            .stages
+            .unschedulable
+            .iter()
+            .filter(is_helped)
+            .cloned()
+            .collect();
         for key in keys {
             self.wake(&key, now, "ClusterEvent");
         }
@@ -262,12 +316,13 @@ impl Queue {
         }
     }
 
-    /// Requeues the pods that have been unschedulable for five minutes. It scans the whole queue, so it should be
-    /// called rarely.
+    /// Requeues the pods that have been unschedulable for five minutes. It scans the whole queue,
+    /// so it should be called rarely.
     pub fn flush(&mut self, now: Instant) {
         let mut due = Vec::new();
         for (key, waiting) in &self.pods {
-            if matches!(waiting.stage, Stage::Unschedulable { since } if since + FLUSH_AFTER <= now) {
+            if matches!(waiting.stage, Stage::Unschedulable { since } if since + FLUSH_AFTER <= now)
+            {
                 due.push(key.clone());
             }
         }
@@ -285,18 +340,25 @@ impl Queue {
         self.stages.depth
     }
 
-    /// Moves an unschedulable pod to the active queue, or to the back-off queue if its last attempt was too recent.
+    /// Moves an unschedulable pod to the active queue, or to the back-off queue if its last attempt
+    /// was too recent.
     fn wake(&mut self, key: &ObjectKey, now: Instant, event: &str) {
-        let Some(waiting) = self.pods.get_mut(key) else { return };
-        let Stage::Unschedulable { since } = waiting.stage else { return };
+        let Some(waiting) = self.pods.get_mut(key) else {
+            return;
+        };
+        let Stage::Unschedulable { since } = waiting.stage else {
+            return;
+        };
         let until = since + BACKOFF.after(waiting.attempts);
         if until <= now {
             return self.activate(key, event);
         }
         queued(event, "backoff");
-        // Every cluster event wakes a pod that an extender rejected, and the extender must not be called at that rate.
+        // Every cluster event wakes a pod that an extender rejected, and the extender must not be
+        // called at that rate.
         let after_error = waiting.failed.contains(&Plugin::Extender);
-        self.stages.move_to(waiting, Stage::Backoff { until, after_error });
+        self.stages
+            .move_to(waiting, Stage::Backoff { until, after_error });
         self.backoff.insert((until, key.clone()));
     }
 
@@ -311,10 +373,15 @@ impl Queue {
 }
 
 fn active_key(waiting: &Waiting) -> ActiveKey {
-    (Reverse(waiting.pod.priority), waiting.number, waiting.pod.key.clone())
+    (
+        Reverse(waiting.pod.priority),
+        waiting.number,
+        waiting.pod.key.clone(),
+    )
 }
 
-/// Returns true if an update changes something that the filters read. Conditions and annotations do not count.
+/// Returns true if an update changes something that the filters read. Conditions and annotations do
+/// not count.
 fn affects_scheduling(old: &PodInfo, new: &PodInfo) -> bool {
     old.labels() != new.labels()
         || old.requests != new.requests

@@ -1,7 +1,8 @@
 //! Pods that have a node and wait for their volumes there: they are bound when all of these are.
 //!
-//! Pure: what has become of the claims is read from the cluster's state. The scheduler asks for volumes by writing to claims
-//! and volumes, and others make and bind them; who fails to make one takes the node away from its claim.
+//! Pure: what has become of the claims is read from the cluster's state. The scheduler asks for
+//! volumes by writing to claims and volumes, and others make and bind them; who fails to make one
+//! takes the node away from its claim.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -49,12 +50,16 @@ impl Reservation {
         if now.duration_since(self.since) > TIMEOUT {
             return Progress::Failed("binding volumes: context deadline exceeded".to_owned());
         }
-        let Some(written) = &self.written else { return Progress::Waits };
+        let Some(written) = &self.written else {
+            return Progress::Waits;
+        };
         let failed = |why| Progress::Failed(format!("binding volumes: {why}"));
         for ((claim, volume), version) in self.plan.bindings.iter().zip(&written.volumes) {
             let name = volume.metadata.name.as_deref().unwrap_or_default();
             let Some(volume) = cluster.storage.volume(name) else {
-                return failed(format!("failed to check binding: could not find v1.PersistentVolume {name:?}"));
+                return failed(format!(
+                    "failed to check binding: could not find v1.PersistentVolume {name:?}"
+                ));
             };
             if is_later(version, volume.resource_version()) {
                 return Progress::Waits;
@@ -78,12 +83,18 @@ impl Reservation {
                 return failed(format!("provisioning failed for PVC {:?}", key.name));
             }
         }
-        let mut claims = self.plan.claims().map(|claim| cluster.storage.claim(&claim.key()));
+        let mut claims = self
+            .plan
+            .claims()
+            .map(|claim| cluster.storage.claim(&claim.key()));
         if !claims.all(|claim| claim.is_some_and(|claim| is_bound(claim))) {
             return Progress::Waits;
         }
         match self.unreachable(cluster) {
-            Some(volume) => failed(format!("pv {volume:?} node affinity doesn't match node {:?}", self.node)),
+            Some(volume) => failed(format!(
+                "pv {volume:?} node affinity doesn't match node {:?}",
+                self.node
+            )),
             None => Progress::Done,
         }
     }
@@ -91,7 +102,11 @@ impl Reservation {
     /// A volume that was made or bound where the pod is not to be.
     fn unreachable(&self, cluster: &ClusterState) -> Option<String> {
         let node = cluster.node(&self.node)?;
-        let volume = |claim: &ObjectKey| cluster.storage.volume(volume_name(cluster.storage.claim(claim)?)?);
+        let volume = |claim: &ObjectKey| {
+            cluster
+                .storage
+                .volume(volume_name(cluster.storage.claim(claim)?)?)
+        };
         let mut volumes = self.plan.claims().filter_map(|claim| volume(&claim.key()));
         let volume = volumes.find(|volume| !is_reachable(volume, |key| node.label(key)))?;
         volume.metadata.name.clone()
@@ -109,13 +124,19 @@ impl Reservations {
     /// Keeps the volumes from others, too.
     pub fn add(&mut self, reservation: Reservation, storage: &mut Storage) {
         for (claim, volume) in &reservation.plan.bindings {
-            storage.promise(volume.metadata.name.as_deref().unwrap_or_default(), &claim.key());
+            storage.promise(
+                volume.metadata.name.as_deref().unwrap_or_default(),
+                &claim.key(),
+            );
         }
         for claim in &reservation.plan.provisions {
             storage.place(&claim.key(), &reservation.node);
         }
         for claim in reservation.plan.claims() {
-            self.claims.entry(claim.key()).or_default().insert(reservation.pod.key.clone());
+            self.claims
+                .entry(claim.key())
+                .or_default()
+                .insert(reservation.pod.key.clone());
         }
         self.pods.insert(reservation.pod.key.clone(), reservation);
     }
@@ -144,7 +165,12 @@ impl Reservations {
 
     /// The pods that wait for this claim.
     pub fn of_claim(&self, claim: &ObjectKey) -> Vec<ObjectKey> {
-        self.claims.get(claim).into_iter().flatten().cloned().collect()
+        self.claims
+            .get(claim)
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     pub fn all(&self) -> Vec<ObjectKey> {
@@ -161,8 +187,7 @@ mod tests {
     use crate::testing::{cluster, pod};
 
     fn claim(version: &str, more: Value) -> Arc<PersistentVolumeClaim> {
-        let mut claim =
-            json!({"metadata": {"name": "data", "namespace": "default", "resourceVersion": version}, "spec": {}});
+        let mut claim = json!({"metadata": {"name": "data", "namespace": "default", "resourceVersion": version}, "spec": {}});
         keelson_objects::value::merge_patch(&mut claim, &more);
         Arc::new(serde_json::from_value(claim).expect("a claim"))
     }
@@ -172,9 +197,19 @@ mod tests {
         let mut cluster = cluster(&["a"]);
         let key = ObjectKey::new("default", "data");
         let (pod, since) = (pod("p", json!({})), Instant::now());
-        let plan = Plan { provisions: vec![claim("5", json!({}))], ..Plan::default() };
-        let reservation =
-            Reservation { pod, node: "a".to_owned(), attempts: 1, span: Span::none(), since, plan, written: None };
+        let plan = Plan {
+            provisions: vec![claim("5", json!({}))],
+            ..Plan::default()
+        };
+        let reservation = Reservation {
+            pod,
+            node: "a".to_owned(),
+            attempts: 1,
+            span: Span::none(),
+            since,
+            plan,
+            written: None,
+        };
         let mut reservations = Reservations::default();
         reservations.add(reservation, &mut cluster.storage);
         let pod = reservations.of_claim(&key).remove(0);
@@ -182,8 +217,10 @@ mod tests {
         let mut after = |claim: Arc<PersistentVolumeClaim>, written: Option<&str>| {
             cluster.storage.set_claim(&key, Some(claim));
             let reservation = reservations.get_mut(&pod).expect("it is reserved");
-            reservation.written =
-                written.map(|version| Written { claims: vec![version.to_owned()], ..Written::default() });
+            reservation.written = written.map(|version| Written {
+                claims: vec![version.to_owned()],
+                ..Written::default()
+            });
             reservation.progress(&cluster, since)
         };
         let placed = json!({"metadata": {"annotations": {SELECTED_NODE: "a"}}});
@@ -191,14 +228,24 @@ mod tests {
         bound["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"] = "yes".into();
         bound["spec"]["volumeName"] = "v".into();
         assert_eq!(after(claim("5", json!({})), None), Progress::Waits);
-        assert_eq!(after(claim("5", json!({})), Some("10")), Progress::Waits, "the cache is behind");
+        assert_eq!(
+            after(claim("5", json!({})), Some("10")),
+            Progress::Waits,
+            "the cache is behind"
+        );
         assert_eq!(after(claim("10", placed), Some("10")), Progress::Waits);
         assert_eq!(after(claim("12", bound), Some("10")), Progress::Done);
         let failed = "binding volumes: provisioning failed for PVC \"data\"".to_owned();
-        assert_eq!(after(claim("12", json!({})), Some("10")), Progress::Failed(failed));
+        assert_eq!(
+            after(claim("12", json!({})), Some("10")),
+            Progress::Failed(failed)
+        );
 
         let late = since + TIMEOUT + Duration::from_secs(1);
-        assert!(matches!(reservations.pods[&pod].progress(&cluster, late), Progress::Failed(_)));
+        assert!(matches!(
+            reservations.pods[&pod].progress(&cluster, late),
+            Progress::Failed(_)
+        ));
         reservations.remove(&pod, &mut cluster.storage);
         assert!(reservations.all().is_empty() && reservations.of_claim(&key).is_empty());
     }

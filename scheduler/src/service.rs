@@ -1,7 +1,8 @@
-//! The actor: takes changes from the caches, decides for the pods whose turn it is, hands the outcomes over.
+//! The actor: takes changes from the caches, decides for the pods whose turn it is, hands the
+//! outcomes over.
 //!
-//! A message names what has changed; what it has become is read from the caches. So one can be lost with an actor that
-//! failed: the next one starts from the caches.
+//! A message names what has changed; what it has become is read from the caches. So one can be lost
+//! with an actor that failed: the next one starts from the caches.
 
 mod consulting;
 mod devices;
@@ -102,10 +103,19 @@ pub(crate) struct Caches {
 impl Caches {
     /// Resolves when all are complete; false if the process ended before.
     pub async fn synced(&self) -> bool {
-        let cluster = self.pods.synced().await && self.nodes.synced().await && self.namespaces.synced().await;
-        let storage = self.claims.synced().await && self.volumes.synced().await && self.classes.synced().await;
-        let drivers = self.drivers.synced().await && self.driver_nodes.synced().await && self.devices.synced().await;
-        cluster && storage && drivers && self.capacities.synced().await && self.budgets.synced().await
+        let cluster =
+            self.pods.synced().await && self.nodes.synced().await && self.namespaces.synced().await;
+        let storage = self.claims.synced().await
+            && self.volumes.synced().await
+            && self.classes.synced().await;
+        let drivers = self.drivers.synced().await
+            && self.driver_nodes.synced().await
+            && self.devices.synced().await;
+        cluster
+            && storage
+            && drivers
+            && self.capacities.synced().await
+            && self.budgets.synced().await
     }
 }
 
@@ -210,9 +220,14 @@ impl Scheduler {
         match self.caches.nodes.get_key(key) {
             Some(node) => {
                 // Extenders keep what they know of a node in its annotations.
-                let known = self.cluster.node(&key.name).and_then(|known| known.node.as_ref());
+                let known = self
+                    .cluster
+                    .node(&key.name)
+                    .and_then(|known| known.node.as_ref());
                 let is_annotated = !self.extenders.is_empty()
-                    && known.is_some_and(|known| known.metadata.annotations != node.metadata.annotations);
+                    && known.is_some_and(|known| {
+                        known.metadata.annotations != node.metadata.annotations
+                    });
                 changes.volumes |= known.and_then(|known| Room::of(&known.metadata.annotations))
                     != Room::of(&node.metadata.annotations);
                 if self.cluster.set_node(node) == NodeChange::Relevant || is_annotated {
@@ -229,7 +244,8 @@ impl Scheduler {
 
     fn take_namespace(&mut self, key: &ObjectKey, changes: &mut Changes) {
         let namespace = self.caches.namespaces.get_key(key);
-        let labels = namespace.map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
+        let labels =
+            namespace.map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
         if self.cluster.namespace_labels(&key.name) != labels.as_ref() {
             self.cluster.set_namespace(&key.name, labels);
             changes.elsewhere = true;
@@ -238,7 +254,8 @@ impl Scheduler {
 
     fn take_budget(&mut self, key: &ObjectKey) {
         let budget = self.caches.budgets.get_key(key);
-        self.cluster.set_budget(key, budget.and_then(|budget| Budget::of(&budget)));
+        self.cluster
+            .set_budget(key, budget.and_then(|budget| Budget::of(&budget)));
     }
 
     fn take_pod(&mut self, key: &ObjectKey, changes: &mut Changes) {
@@ -246,13 +263,18 @@ impl Scheduler {
     }
 
     fn set_pod(&mut self, key: &ObjectKey, pod: Option<Arc<Pod>>, changes: &mut Changes) {
-        let Some(pod) = pod.filter(|pod| !pod.is_finished()).map(|pod| self.evaluated(pod)) else {
+        let Some(pod) = pod
+            .filter(|pod| !pod.is_finished())
+            .map(|pod| self.evaluated(pod))
+        else {
             self.queue.remove(key);
             self.reservations.remove(key, &mut self.cluster.storage);
             changes.nodes.extend(self.cluster.remove_pod(key));
             return;
         };
-        changes.nodes.extend(self.cluster.remove_predecessor(key, pod.uid()));
+        changes
+            .nodes
+            .extend(self.cluster.remove_predecessor(key, pod.uid()));
         if pod.node_name().is_some() {
             self.queue.remove(key);
             changes.nodes.extend(self.cluster.set_pod(pod));
@@ -260,7 +282,11 @@ impl Scheduler {
             self.queue.set(pod);
         } else if pod.is_terminating() {
             self.queue.remove(key);
-            if self.reservations.remove(key, &mut self.cluster.storage).is_some() {
+            if self
+                .reservations
+                .remove(key, &mut self.cluster.storage)
+                .is_some()
+            {
                 changes.nodes.extend(self.cluster.forget(key, pod.uid()));
             }
             changes.nodes.extend(self.cluster.end_nomination(key));
@@ -274,7 +300,10 @@ impl Scheduler {
     /// A pod that is to be placed is evaluated by the rules of its profile.
     fn evaluated(&self, pod: Arc<Pod>) -> Arc<PodInfo> {
         let pod = PodInfo::new(pod);
-        let profile = self.profiles.get(pod.scheduler_name()).filter(|_| pod.node_name().is_none());
+        let profile = self
+            .profiles
+            .get(pod.scheduler_name())
+            .filter(|_| pod.node_name().is_none());
         Arc::new(match profile {
             Some(profile) => pod.under(profile).with_classes(&self.cluster.devices),
             None => pod,
@@ -288,7 +317,9 @@ impl Scheduler {
         if !changes.is_empty() {
             self.line.is_outdated = true;
             let cluster = &self.cluster;
-            self.queue.release(Instant::now(), |pod, failed| changes.may_help(cluster, pod, failed));
+            self.queue.release(Instant::now(), |pod, failed| {
+                changes.may_help(cluster, pod, failed)
+            });
         }
     }
 
@@ -296,8 +327,14 @@ impl Scheduler {
     fn work(&mut self) {
         let mut changes = Changes::default();
         for _ in 0..BATCH {
-            let Some((pod, attempts)) = self.queue.pop(Instant::now()) else { break };
-            match self.extenders.iter().any(|extender| extender.is_concerned(&pod)) {
+            let Some((pod, attempts)) = self.queue.pop(Instant::now()) else {
+                break;
+            };
+            match self
+                .extenders
+                .iter()
+                .any(|extender| extender.is_concerned(&pod))
+            {
                 true => self.line.join(pod, attempts),
                 false => self.try_pod(pod, attempts, &mut changes),
             }
@@ -313,16 +350,24 @@ impl Scheduler {
             self.turns.now.notify_one();
         }
         let next = self.queue.next_due();
-        self.turns.at.send_if_modified(|at| std::mem::replace(at, next) != next);
+        self.turns
+            .at
+            .send_if_modified(|at| std::mem::replace(at, next) != next);
     }
 
     /// A binding did not come about: what was assumed is free again.
     fn unbound(&mut self, pod: &PodInfo, attempts: u32, changes: &mut Changes) {
         self.counts.failed(pod, "error", pod.began.get().copied());
-        changes.nodes.extend(self.cluster.forget(&pod.key, pod.uid()));
+        changes
+            .nodes
+            .extend(self.cluster.forget(&pod.key, pod.uid()));
         let present = self.caches.pods.get_key(&pod.key);
-        let present = present.filter(|present| !present.is_finished()).map(|present| self.evaluated(present));
-        if let Some(present) = present.filter(|present| present.node_name().is_none() && self.is_mine(present)) {
+        let present = present
+            .filter(|present| !present.is_finished())
+            .map(|present| self.evaluated(present));
+        if let Some(present) =
+            present.filter(|present| present.node_name().is_none() && self.is_mine(present))
+        {
             self.queue.failed(present, attempts, Instant::now());
         }
     }
@@ -340,14 +385,30 @@ impl Actor for Scheduler {
         let mut changes = Changes::default();
         match message {
             Message::Pods(keys) => keys.iter().for_each(|key| self.take_pod(key, &mut changes)),
-            Message::Nodes(keys) => keys.iter().for_each(|key| self.take_node(key, &mut changes)),
-            Message::Namespaces(keys) => keys.iter().for_each(|key| self.take_namespace(key, &mut changes)),
-            Message::Claims(keys) => keys.iter().for_each(|key| self.take_claim(key, &mut changes)),
-            Message::Volumes(keys) => keys.iter().for_each(|key| self.take_volume(key, &mut changes)),
-            Message::Classes(keys) => keys.iter().for_each(|key| self.take_class(key, &mut changes)),
-            Message::Drivers(keys) => keys.iter().for_each(|key| self.take_driver(key, &mut changes)),
-            Message::DriverNodes(keys) => keys.iter().for_each(|key| self.take_driver_node(key, &mut changes)),
-            Message::Capacities(keys) => keys.iter().for_each(|key| self.take_capacity(key, &mut changes)),
+            Message::Nodes(keys) => keys
+                .iter()
+                .for_each(|key| self.take_node(key, &mut changes)),
+            Message::Namespaces(keys) => keys
+                .iter()
+                .for_each(|key| self.take_namespace(key, &mut changes)),
+            Message::Claims(keys) => keys
+                .iter()
+                .for_each(|key| self.take_claim(key, &mut changes)),
+            Message::Volumes(keys) => keys
+                .iter()
+                .for_each(|key| self.take_volume(key, &mut changes)),
+            Message::Classes(keys) => keys
+                .iter()
+                .for_each(|key| self.take_class(key, &mut changes)),
+            Message::Drivers(keys) => keys
+                .iter()
+                .for_each(|key| self.take_driver(key, &mut changes)),
+            Message::DriverNodes(keys) => keys
+                .iter()
+                .for_each(|key| self.take_driver_node(key, &mut changes)),
+            Message::Capacities(keys) => keys
+                .iter()
+                .for_each(|key| self.take_capacity(key, &mut changes)),
             Message::Budgets(keys) => keys.iter().for_each(|key| self.take_budget(key)),
             Message::DeviceClasses(keys) => {
                 self.take_device_classes(&keys);
@@ -356,16 +417,27 @@ impl Actor for Scheduler {
             Message::DeviceTaintRules => self.take_taint_rules(),
             Message::ResourceSlices(keys) => self.take_slices(&keys),
             Message::ResourceClaims(keys) => self.take_resource_claims(&keys),
-            Message::Allocated { pod, attempts, writes } => self.allocated(pod, attempts, writes, &mut changes),
+            Message::Allocated {
+                pod,
+                attempts,
+                writes,
+            } => self.allocated(pod, attempts, writes, &mut changes),
             Message::Asked { pod, outcome } => self.asked(&pod, outcome, &mut changes),
             Message::Unbound { pod, attempts } => self.unbound(&pod, attempts, &mut changes),
-            Message::Responded { pod, attempts, response } => self.responded(&pod, attempts, response, &mut changes),
+            Message::Responded {
+                pod,
+                attempts,
+                response,
+            } => self.responded(&pod, attempts, response, &mut changes),
             Message::Continue => {}
             Message::Reload => self.load(),
             Message::Flush => {
                 self.queue.flush(Instant::now());
                 self.end_doubts();
-                self.reservations.all().iter().for_each(|pod| self.sync_volumes(pod, &mut changes));
+                self.reservations
+                    .all()
+                    .iter()
+                    .for_each(|pod| self.sync_volumes(pod, &mut changes));
             }
         }
         self.release(changes);

@@ -30,7 +30,10 @@ pub fn pod(name: &str, spec: Value) -> Arc<PodInfo> {
 
 /// A pod that asks for CPU.
 pub fn asking(name: &str, cpu: &str) -> Arc<PodInfo> {
-    pod(name, json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu}}}]}))
+    pod(
+        name,
+        json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu}}}]}),
+    )
 }
 
 pub fn node(name: &str, cpu: &str, labels: Value, spec: Value) -> Arc<Node> {

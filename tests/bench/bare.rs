@@ -1,7 +1,8 @@
 //! The same delivery without anything of ours: what the kernel takes for it on this machine.
 //!
-//! One thread reads a message, syncs it to the disk, and writes it to half of the readers; another writes to the other half.
-//! No TLS, no HTTP, no other process. Whoever reads is like the watchers of [`super::rows::api::watch`].
+//! One thread reads a message, syncs it to the disk, and writes it to half of the readers; another
+//! writes to the other half. No TLS, no HTTP, no other process. Whoever reads is like the watchers
+//! of [`super::rows::api::watch`].
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -19,9 +20,14 @@ const MESSAGE: usize = 300;
 /// Readers that are written to before others may run, as in the API server.
 const GROUP: usize = 8;
 
-/// Each message's time from its sending until it is read, for each of `readers`, with a pause after each message. What is
-/// synced is a file in `directory`.
-pub fn deliveries(directory: &Path, readers: usize, messages: usize, pause: Duration) -> Result<Vec<Duration>> {
+/// Each message's time from its sending until it is read, for each of `readers`, with a pause after
+/// each message. What is synced is a file in `directory`.
+pub fn deliveries(
+    directory: &Path,
+    readers: usize,
+    messages: usize,
+    pause: Duration,
+) -> Result<Vec<Duration>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let connect = || -> Result<(TcpStream, TcpStream)> {
         let ours = TcpStream::connect(listener.local_addr()?)?;
@@ -37,7 +43,8 @@ pub fn deliveries(directory: &Path, readers: usize, messages: usize, pause: Dura
         let (ours, theirs) = connect()?;
         ours.set_nonblocking(true)?;
         let mut ours = mio::net::TcpStream::from_std(ours);
-        poll.registry().register(&mut ours, Token(reader), Interest::READABLE)?;
+        poll.registry()
+            .register(&mut ours, Token(reader), Interest::READABLE)?;
         reading.push(ours);
         written.push(theirs);
     }
@@ -69,7 +76,10 @@ pub fn deliveries(directory: &Path, readers: usize, messages: usize, pause: Dura
 fn serve(mut source: TcpStream, file: &File, mut readers: Vec<TcpStream>) -> std::io::Result<()> {
     let mut others = readers.split_off(readers.len() / 2);
     let (tell, told) = mpsc::channel::<[u8; MESSAGE]>();
-    let second = std::thread::spawn(move || told.iter().try_for_each(|message| write(&mut others, &message)));
+    let second = std::thread::spawn(move || {
+        told.iter()
+            .try_for_each(|message| write(&mut others, &message))
+    });
     let mut message = [0; MESSAGE];
     let mut offset = 0;
     while source.read_exact(&mut message).is_ok() {
@@ -80,12 +90,16 @@ fn serve(mut source: TcpStream, file: &File, mut readers: Vec<TcpStream>) -> std
         write(&mut readers, &message)?;
     }
     drop(tell);
-    second.join().map_err(|_| std::io::Error::other("the second thread panicked"))?
+    second
+        .join()
+        .map_err(|_| std::io::Error::other("the second thread panicked"))?
 }
 
 fn write(readers: &mut [TcpStream], message: &[u8]) -> std::io::Result<()> {
     for group in readers.chunks_mut(GROUP) {
-        group.iter_mut().try_for_each(|reader| reader.write_all(message))?;
+        group
+            .iter_mut()
+            .try_for_each(|reader| reader.write_all(message))?;
         std::thread::yield_now();
     }
     Ok(())

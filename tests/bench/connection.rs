@@ -1,4 +1,5 @@
-//! One kept-alive HTTP/1.1 connection over TLS, with the admin's certificate: what a client library has.
+//! One kept-alive HTTP/1.1 connection over TLS, with the admin's certificate: what a client library
+//! has.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub struct Server {
     address: String,
     tls: TlsConnector,
     ca: PathBuf,
-    /// A line that [`PlainConnection`](crate::plain::PlainConnection) adds to each head, or nothing.
+    /// A line that [`PlainConnection`](crate::plain::PlainConnection) adds to each head, or
+    /// nothing.
     pub authorization: String,
 }
 
@@ -35,7 +37,14 @@ impl Server {
     /// The cluster whose configuration lies in `directory`, at `port`.
     pub fn new(directory: &Path, port: u16) -> Result<Self> {
         let pki = directory.join("pki");
-        Self::with_identity(&TlsFiles::new(pki.join("ca.crt"), pki.join("admin.crt"), pki.join("admin.key")), port)
+        Self::with_identity(
+            &TlsFiles::new(
+                pki.join("ca.crt"),
+                pki.join("admin.crt"),
+                pki.join("admin.key"),
+            ),
+            port,
+        )
     }
 
     pub fn with_identity(files: &TlsFiles, port: u16) -> Result<Self> {
@@ -45,17 +54,30 @@ impl Server {
     /// Any server whose certificate is for `localhost`.
     pub fn at(files: &TlsFiles, address: String) -> Result<Self> {
         let tls = TlsConnector::from(Arc::new(files.client_config()?));
-        Ok(Self { address, tls, ca: files.ca.clone(), authorization: String::new() })
+        Ok(Self {
+            address,
+            tls,
+            ca: files.ca.clone(),
+            authorization: String::new(),
+        })
     }
 
     /// The same server, with a bearer token instead of a certificate.
     pub fn with_token(&self, token: &str) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&self.ca)?)?;
-        let config = ClientConfig::builder_with_provider(self.tls.config().crypto_provider().clone());
-        let config = config.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+        let config =
+            ClientConfig::builder_with_provider(self.tls.config().crypto_provider().clone());
+        let config = config
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let authorization = format!("Authorization: Bearer {token}\r\n");
-        Ok(Self { tls: TlsConnector::from(Arc::new(config)), authorization, ..self.clone() })
+        Ok(Self {
+            tls: TlsConnector::from(Arc::new(config)),
+            authorization,
+            ..self.clone()
+        })
     }
 
     /// Waits for a server that has just been started.
@@ -63,7 +85,9 @@ impl Server {
         let deadline = Instant::now() + START;
         loop {
             match async { self.connect().await?.call(Method::GET, "/readyz", "").await }.await {
-                Err(_) if Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(100)).await,
+                Err(_) if Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(100)).await
+                }
                 outcome => return outcome.map(drop),
             }
         }
@@ -77,7 +101,10 @@ impl Server {
 
     /// A connection as it is, before any request.
     pub async fn stream(&self) -> Result<TlsStream<TcpStream>> {
-        Ok(self.tls.connect(ServerName::try_from("localhost")?, self.tcp_stream().await?).await?)
+        Ok(self
+            .tls
+            .connect(ServerName::try_from("localhost")?, self.tcp_stream().await?)
+            .await?)
     }
 
     /// The same without a runtime; the handshake is still to come.
@@ -85,7 +112,10 @@ impl Server {
         let stream = std::net::TcpStream::connect(&self.address)?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from("localhost")?;
-        Ok((ClientConnection::new(self.tls.config().clone(), name)?, stream))
+        Ok((
+            ClientConnection::new(self.tls.config().clone(), name)?,
+            stream,
+        ))
     }
 
     pub async fn connect(&self) -> Result<Connection> {
@@ -101,9 +131,18 @@ pub struct Connection {
 
 impl Connection {
     /// Sends a request and reads the whole response; a response that is no success is an error.
-    pub async fn call(&mut self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<Bytes> {
+    pub async fn call(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<Bytes> {
         let (code, body) = self.attempt(method, path, "application/json", body).await?;
-        if code < 300 { Ok(body) } else { Err(format!("{path}: {code} {}", String::from_utf8_lossy(&body)).into()) }
+        if code < 300 {
+            Ok(body)
+        } else {
+            Err(format!("{path}: {code} {}", String::from_utf8_lossy(&body)).into())
+        }
     }
 
     pub async fn attempt(

@@ -10,11 +10,17 @@ use nix::sched::{CloneFlags, setns};
 /// Runs the work on a thread of its own inside a network namespace. What it opens stays there.
 pub fn inside<T: Send>(network: &Path, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let whole = || {
-        let file = File::open(network).map_err(|error| format!("open {}: {error}", network.display()))?;
+        let file =
+            File::open(network).map_err(|error| format!("open {}: {error}", network.display()))?;
         setns(file, CloneFlags::CLONE_NEWNET)?;
         work()
     };
-    thread::scope(|scope| scope.spawn(whole).join().map_err(|_| "a measuring thread panicked")?)
+    thread::scope(|scope| {
+        scope
+            .spawn(whole)
+            .join()
+            .map_err(|_| "a measuring thread panicked")?
+    })
 }
 
 /// The network of a pod, found by a process of its containers.

@@ -1,4 +1,5 @@
-//! Closed loops: so many clients, each sending its next request when it has the response to the last.
+//! Closed loops: so many clients, each sending its next request when it has the response to the
+//! last.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,12 @@ pub struct Load {
 
 impl Load {
     pub fn text(&self) -> String {
-        format!("{:.0}/s, p50 {:.2} ms, p99 {:.2} ms", self.per_second, milliseconds(self.p50), milliseconds(self.p99))
+        format!(
+            "{:.0}/s, p50 {:.2} ms, p99 {:.2} ms",
+            self.per_second,
+            milliseconds(self.p50),
+            milliseconds(self.p99)
+        )
     }
 }
 

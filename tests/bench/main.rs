@@ -1,9 +1,11 @@
-//! Benchmarks of a whole cluster on this machine, printed as a table. They assert nothing, except [`budget`].
+//! Benchmarks of a whole cluster on this machine, printed as a table. They assert nothing, except
+//! [`budget`].
 //!
 //!     bench [--secs 6] [--only GROUP]... [--root DIR]
 //!
-//! Makes a cluster of one node and one store member in a directory of its own, measures, and purges it. Every figure is
-//! measured in the run that prints it; `--only upstream` adds rows for upstream's API server on the same machine.
+//! Makes a cluster of one node and one store member in a directory of its own, measures, and purges
+//! it. Every figure is measured in the run that prints it; `--only upstream` adds rows for
+//! upstream's API server on the same machine.
 
 mod authority;
 mod bare;
@@ -34,23 +36,25 @@ struct Options {
     /// Seconds that each closed loop runs; `workloads` watches a node at rest ten times as long
     #[arg(long, default_value_t = 6)]
     secs: u64,
-    /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named; may be given again. `network` runs only if named,
-    /// and takes Debian's dnsperf, knot and unbound
-    /// (also only if named: `idle`, `upgrade`, `fleet`, `join`, and `killed` and `frozen`, which take etcd)
-    /// (`wireguard`: the encrypted network; takes iperf3, wireguard-go and wireguard-tools)
-    /// (`upstream`: the groups watch, api, list and writes on upstream's control plane and `etcd` from the PATH)
-    /// (`gateway`: beside nginx and Traefik, and with as many Ingresses as --nodes says; takes nginx and traefik)
-    /// (and of custom kinds: `definitions`, `objects`, `rules`)
-    /// (`sharing`, only by itself: audit, encryption at rest, and priority and fairness, on an API server without a cluster)
-    /// (`history`, likewise: what it costs a write and the disk, and its queries)
-    /// (`workloads`, likewise: Deployments and a Job, beside upstream's control plane, kubelet and kube-proxy from the PATH)
+    /// Only rows whose group (api, watch, list, writes, schedule, pods, start, memory) is named;
+    /// may be given again. `network` runs only if named, and takes Debian's dnsperf, knot and
+    /// unbound (also only if named: `idle`, `upgrade`, `fleet`, `join`, and `killed` and `frozen`,
+    /// which take etcd) (`wireguard`: the encrypted network; takes iperf3, wireguard-go and
+    /// wireguard-tools) (`upstream`: the groups watch, api, list and writes on upstream's control
+    /// plane and `etcd` from the PATH) (`gateway`: beside nginx and Traefik, and with as many
+    /// Ingresses as --nodes says; takes nginx and traefik) (and of custom kinds: `definitions`,
+    /// `objects`, `rules`) (`sharing`, only by itself: audit, encryption at rest, and priority and
+    /// fairness, on an API server without a cluster) (`history`, likewise: what it costs a write
+    /// and the disk, and its queries) (`workloads`, likewise: Deployments and a Job, beside
+    /// upstream's control plane, kubelet and kube-proxy from the PATH)
     #[arg(long)]
     only: Vec<String>,
-    /// Nodes that the groups `placing`, `full`, `heartbeats` and `explain` play; each of these runs only if named, and alone
+    /// Nodes that the groups `placing`, `full`, `heartbeats` and `explain` play; each of these runs
+    /// only if named, and alone
     #[arg(long, default_value_t = 5000)]
     nodes: usize,
-    /// Replicas of the large Deployments of `workloads`; its large Job has ten times as many pods, and its small ones run beside a
-    /// tenth as many and twice as many
+    /// Replicas of the large Deployments of `workloads`; its large Job has ten times as many pods,
+    /// and its small ones run beside a tenth as many and twice as many
     #[arg(long, default_value_t = 100)]
     pods: usize,
     /// How `workloads` runs each cluster in a sandbox of its own
@@ -65,12 +69,18 @@ struct Options {
 
 fn main() -> Result<()> {
     let options = Options::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     if let Some(budget) = &options.counting.budget {
         return runtime.block_on(budget::run(budget, &options.counting, &options.only));
     }
     if let Some(side) = options.side {
-        return runtime.block_on(rows::workloads::measure_side(side, options.pods, options.secs));
+        return runtime.block_on(rows::workloads::measure_side(
+            side,
+            options.pods,
+            options.secs,
+        ));
     }
     if options.only == ["sharing"] || options.only == ["history"] || options.only == ["workloads"] {
         let mut table = table::Table::default();
@@ -82,17 +92,33 @@ fn main() -> Result<()> {
         println!("\n{}", table.render());
         return Ok(());
     }
-    let directory = tempfile::Builder::new().prefix("keelson-bench-").tempdir_in("/tmp")?;
+    let directory = tempfile::Builder::new()
+        .prefix("keelson-bench-")
+        .tempdir_in("/tmp")?;
     let own = options.root.is_none();
-    let root = options.root.clone().unwrap_or_else(|| directory.path().to_owned());
+    let root = options
+        .root
+        .clone()
+        .unwrap_or_else(|| directory.path().to_owned());
     let mut cluster = Cluster::at(&root)?;
     if own {
-        cluster
-            .up(Shape { nodes: 1, members: 1, network: Network::Namespaces }, &keelson_e2e::scenarios::test_flags())?;
+        cluster.up(
+            Shape {
+                nodes: 1,
+                members: 1,
+                network: Network::Namespaces,
+            },
+            &keelson_e2e::scenarios::test_flags(),
+        )?;
     } else {
         cluster.keep();
     }
-    let table = runtime.block_on(rows::measure(&cluster, options.secs, options.nodes, &options.only))?;
+    let table = runtime.block_on(rows::measure(
+        &cluster,
+        options.secs,
+        options.nodes,
+        &options.only,
+    ))?;
     if own {
         cluster.purge()?;
     }

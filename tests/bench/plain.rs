@@ -1,5 +1,6 @@
-//! HTTP/1.1 as plain as `wrk` speaks it, usually over TLS. The client shares the CPUs with the server, so its own work is
-//! part of every number; an HTTP library's was a fifth of a lone create's time.
+//! HTTP/1.1 as plain as `wrk` speaks it, usually over TLS. The client shares the CPUs with the
+//! server, so its own work is part of every number; an HTTP library's was a fifth of a lone
+//! create's time.
 
 use http::Method;
 use keelson_harness::Result;
@@ -27,7 +28,10 @@ pub struct PlainConnection {
 
 impl PlainConnection {
     pub async fn open(server: &Server) -> Result<Self> {
-        Ok(Self { authorization: server.authorization.clone(), ..Self::over(server.stream().await?) })
+        Ok(Self {
+            authorization: server.authorization.clone(),
+            ..Self::over(server.stream().await?)
+        })
     }
 
     pub fn over(stream: impl Stream + 'static) -> Self {
@@ -44,17 +48,27 @@ impl PlainConnection {
     pub async fn call(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<()> {
         let head = self.open_response(method, path, body).await?;
         let length = content_length(&self.response[..head]);
-        // Upstream sends what is larger than 2 KiB in chunks. JSON has no line breaks that could be taken for their end.
-        while length.map_or(!self.response.ends_with(b"\r\n0\r\n\r\n"), |length| self.response.len() < head + length) {
+        // Upstream sends what is larger than 2 KiB in chunks. JSON has no line breaks that could be
+        // taken for their end.
+        while length.map_or(!self.response.ends_with(b"\r\n0\r\n\r\n"), |length| {
+            self.response.len() < head + length
+        }) {
             self.read().await?;
         }
         succeeded(&self.response).map_err(|error| format!("{path}: {error}").into())
     }
 
-    /// Sends a request and reads the response's head: how long it is. A part of the body may have come with it.
+    /// Sends a request and reads the response's head: how long it is. A part of the body may have
+    /// come with it.
     async fn open_response(&mut self, method: &Method, path: &str, body: &[u8]) -> Result<usize> {
         self.request.clear();
-        let head = typed_head(method, path, self.content_type, &self.authorization, body.len());
+        let head = typed_head(
+            method,
+            path,
+            self.content_type,
+            &self.authorization,
+            body.len(),
+        );
         self.request.extend_from_slice(head.as_bytes());
         self.request.extend_from_slice(body);
         self.stream.write_all(&self.request).await?;
@@ -93,7 +107,13 @@ pub fn head(method: &Method, path: &str, length: usize) -> String {
     typed_head(method, path, JSON, "", length)
 }
 
-fn typed_head(method: &Method, path: &str, content_type: &str, authorization: &str, length: usize) -> String {
+fn typed_head(
+    method: &Method,
+    path: &str,
+    content_type: &str,
+    authorization: &str,
+    length: usize,
+) -> String {
     format!(
         "{method} {path} HTTP/1.1\r\nHost: localhost\r\nAccept: application/json\r\n\
          {authorization}Content-Type: {content_type}\r\nContent-Length: {length}\r\n\r\n"
@@ -101,13 +121,20 @@ fn typed_head(method: &Method, path: &str, content_type: &str, authorization: &s
 }
 
 pub fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|window| window == wanted)
+    bytes
+        .windows(wanted.len())
+        .position(|window| window == wanted)
 }
 
 fn content_length(head: &[u8]) -> Option<usize> {
     const NAME: &[u8] = b"content-length:";
-    let line = head
-        .split(|byte| *byte == b'\n')
-        .find(|line| line.get(..NAME.len()).is_some_and(|name| name.eq_ignore_ascii_case(NAME)))?;
-    std::str::from_utf8(&line[NAME.len()..]).ok()?.trim().parse().ok()
+    let line = head.split(|byte| *byte == b'\n').find(|line| {
+        line.get(..NAME.len())
+            .is_some_and(|name| name.eq_ignore_ascii_case(NAME))
+    })?;
+    std::str::from_utf8(&line[NAME.len()..])
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }

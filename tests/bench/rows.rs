@@ -38,14 +38,24 @@ pub struct World {
 
 impl World {
     fn prepare(cluster: &Cluster) -> Result<Self> {
-        let registry = Registry::start(&cluster.gateway()?, REGISTRY_PORT, &cluster.root().join("registry"))?;
+        let registry = Registry::start(
+            &cluster.gateway()?,
+            REGISTRY_PORT,
+            &cluster.root().join("registry"),
+        )?;
         let image = registry.push(&busybox()?, "busybox", "1")?;
         Ok(Self { registry, image })
     }
 }
 
-/// Measures the groups that are named, or all but the network, in the order in which they disturb each other least.
-pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[String]) -> Result<Table> {
+/// Measures the groups that are named, or all but the network, in the order in which they disturb
+/// each other least.
+pub async fn measure(
+    cluster: &Cluster,
+    seconds: u64,
+    nodes: usize,
+    only: &[String],
+) -> Result<Table> {
     let wanted = |group: &str| only.is_empty() || only.iter().any(|name| name == group);
     let mut table = Table::default();
     let server = Server::new(&cluster.configuration(), api_port(cluster)?)?;
@@ -53,7 +63,10 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
         start::restart(cluster, &server, &mut table).await?;
     }
     if wanted("memory") {
-        table.add("memory of the control plane, idle", format!("{:.0} MB", megabytes(cluster, &CONTROL_PLANE)?));
+        table.add(
+            "memory of the control plane, idle",
+            format!("{:.0} MB", megabytes(cluster, &CONTROL_PLANE)?),
+        );
     }
     if only.iter().any(|name| name == "upgrade") {
         upgrade::measure(&mut table)?;
@@ -76,8 +89,10 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
         let created = api::create_and_get(&server, seconds, &mut table).await?;
         if wanted("memory") {
             let memory = megabytes(cluster, &CONTROL_PLANE)?;
-            table
-                .add("memory of the control plane after the load", format!("{memory:.0} MB with {created} ConfigMaps"));
+            table.add(
+                "memory of the control plane after the load",
+                format!("{memory:.0} MB with {created} ConfigMaps"),
+            );
         }
     }
     if wanted("list") {
@@ -113,7 +128,14 @@ pub async fn measure(cluster: &Cluster, seconds: u64, nodes: usize, only: &[Stri
     }
     // It takes servers to compare with, which the others do without.
     if only.iter().any(|name| name == "network") {
-        network::measure(cluster, &server, &World::prepare(cluster)?, seconds, &mut table).await?;
+        network::measure(
+            cluster,
+            &server,
+            &World::prepare(cluster)?,
+            seconds,
+            &mut table,
+        )
+        .await?;
     }
     Ok(table)
 }

@@ -1,4 +1,5 @@
-//! An API server on a store of one member, without the rest of a cluster, and with a CA by which it knows any user.
+//! An API server on a store of one member, without the rest of a cluster, and with a CA by which it
+//! knows any user.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -20,14 +21,25 @@ pub struct Standalone {
 impl Standalone {
     /// `prepare` may write files into the directory, and returns further flags of the API server.
     pub async fn start(prepare: impl FnOnce(&Path) -> Result<Vec<String>>) -> Result<Standalone> {
-        let directory = tempfile::Builder::new().prefix("keelson-bench-").tempdir_in("/tmp")?;
+        let directory = tempfile::Builder::new()
+            .prefix("keelson-bench-")
+            .tempdir_in("/tmp")?;
         let authority = Authority::create(directory.path())?;
         let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0"));
-        let [port, peer_port] = free.map(|listener| listener?.local_addr().map(|address| address.port()));
+        let [port, peer_port] =
+            free.map(|listener| listener?.local_addr().map(|address| address.port()));
         let (port, peers) = (port?, format!("http://127.0.0.1:{}", peer_port?));
-        let mut server = Standalone { processes: Vec::new(), directory, authority, port };
+        let mut server = Standalone {
+            processes: Vec::new(),
+            directory,
+            authority,
+            port,
+        };
 
-        let (files, root) = (server.authority.issue("localhost", "")?, server.directory.path().display().to_string());
+        let (files, root) = (
+            server.authority.issue("localhost", "")?,
+            server.directory.path().display().to_string(),
+        );
         let store = format!(
             "--name=one --data-dir={root}/store --listen-client-urls=unix://{root}/store.sock --listen-peer-urls={peers}
              --initial-advertise-peer-urls={peers} --initial-cluster=one={peers}"
@@ -40,10 +52,22 @@ impl Standalone {
             prepare(server.directory.path())?.join(" ")
         );
         for (name, flags) in [("raftstore", store), ("apiserver", api)] {
-            server.processes.push(Background::start(program(name)?, &flags.split_whitespace().collect::<Vec<_>>())?);
+            server.processes.push(Background::start(
+                program(name)?,
+                &flags.split_whitespace().collect::<Vec<_>>(),
+            )?);
         }
-        let printed = || server.processes.iter().map(Background::printed).collect::<String>();
-        let ready = server.as_user("admin", "system:masters")?.until_ready().await;
+        let printed = || {
+            server
+                .processes
+                .iter()
+                .map(Background::printed)
+                .collect::<String>()
+        };
+        let ready = server
+            .as_user("admin", "system:masters")?
+            .until_ready()
+            .await;
         ready.map_err(|error| format!("the API server is not ready: {error}\n{}", printed()))?;
         Ok(server)
     }

@@ -15,7 +15,10 @@ pub struct Table {
 impl Table {
     /// Adds a row, and prints it at once so that long runs show progress.
     pub fn add(&mut self, what: impl Into<String>, result: impl Into<String>) {
-        let row = Row { what: format!("{}{}", self.about, what.into()), result: result.into() };
+        let row = Row {
+            what: format!("{}{}", self.about, what.into()),
+            result: result.into(),
+        };
         println!("{}: {}", row.what, row.result);
         self.rows.push(row);
     }

@@ -1,7 +1,8 @@
 //! Many connections that one thread serves, with nothing between it and the kernel but TLS.
 //!
-//! A hundred watchers share two CPUs with the server that they measure: what a runtime costs for each of them is
-//! a part of every delivery. So their sockets wait together, and a response is looked at where it was decrypted.
+//! A hundred watchers share two CPUs with the server that they measure: what a runtime costs for
+//! each of them is a part of every delivery. So their sockets wait together, and a response is
+//! looked at where it was decrypted.
 
 use std::io::{self, BufRead as _, Read, Write as _};
 use std::time::{Duration, Instant};
@@ -31,7 +32,8 @@ struct Wire {
     pending: Vec<u8>,
 }
 
-/// Reads, and notes whether there was less than room for it: then nothing is left, and the kernel tells when more comes.
+/// Reads, and notes whether there was less than room for it: then nothing is left, and the kernel
+/// tells when more comes.
 struct Drained<'a> {
     socket: &'a mut mio::net::TcpStream,
     is_drained: bool,
@@ -47,7 +49,11 @@ impl Read for Drained<'_> {
 
 impl Wires {
     pub fn new(most: usize) -> Result<Self> {
-        Ok(Self { poll: Poll::new()?, events: Events::with_capacity(most), wires: Vec::new() })
+        Ok(Self {
+            poll: Poll::new()?,
+            events: Events::with_capacity(most),
+            wires: Vec::new(),
+        })
     }
 
     /// Opens another one, and waits until it may be used.
@@ -62,12 +68,19 @@ impl Wires {
         socket.set_nonblocking(true)?;
         let mut socket = mio::net::TcpStream::from_std(socket);
         let id = WireId(self.wires.len());
-        self.poll.registry().register(&mut socket, Token(id.0), Interest::READABLE)?;
-        self.wires.push(Wire { socket, tls, pending });
+        self.poll
+            .registry()
+            .register(&mut socket, Token(id.0), Interest::READABLE)?;
+        self.wires.push(Wire {
+            socket,
+            tls,
+            pending,
+        });
         Ok(id)
     }
 
-    /// Sends a request; what came before is forgotten. Requests are small: there is always room for one.
+    /// Sends a request; what came before is forgotten. Requests are small: there is always room for
+    /// one.
     pub fn send(&mut self, id: WireId, method: &Method, path: &str, body: &[u8]) -> Result<()> {
         let wire = &mut self.wires[id.0];
         wire.pending.clear();
@@ -80,9 +93,13 @@ impl Wires {
         Ok(())
     }
 
-    /// Waits for what comes until `until` at the latest; calls `inspect` with all that has come on a connection and is not
-    /// done with, which says how many bytes of it are done with.
-    pub fn wait(&mut self, until: Instant, mut inspect: impl FnMut(WireId, &[u8]) -> Result<usize>) -> Result<()> {
+    /// Waits for what comes until `until` at the latest; calls `inspect` with all that has come on
+    /// a connection and is not done with, which says how many bytes of it are done with.
+    pub fn wait(
+        &mut self,
+        until: Instant,
+        mut inspect: impl FnMut(WireId, &[u8]) -> Result<usize>,
+    ) -> Result<()> {
         // The kernel counts in milliseconds, and rounds up.
         let timeout = until.saturating_duration_since(Instant::now());
         match self.poll.poll(&mut self.events, Some(timeout)) {
@@ -123,7 +140,10 @@ impl Wires {
 impl Wire {
     fn read(&mut self) -> Result<()> {
         loop {
-            let mut source = Drained { socket: &mut self.socket, is_drained: false };
+            let mut source = Drained {
+                socket: &mut self.socket,
+                is_drained: false,
+            };
             match self.tls.read_tls(&mut source) {
                 Ok(0) => return Err("the server ended the connection".into()),
                 Ok(_) => {}

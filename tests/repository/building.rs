@@ -4,7 +4,8 @@ use keelson_harness::{Result, run};
 
 use crate::top;
 
-/// Runs a script in an empty directory, with the functions that the scripts in `deploy` share. Returns what it prints.
+/// Runs a script in an empty directory, with the functions that the scripts in `deploy` share.
+/// Returns what it prints.
 fn printed_by(script: &str) -> Result<String> {
     let directory = tempfile::tempdir()?;
     let script = format!(
@@ -32,7 +33,10 @@ fn free_memory_is_the_least_of_the_machine_and_of_each_cgroup_above() -> Result<
 
 #[test]
 fn compilers_are_limited_by_memory_and_by_cpus() -> Result<()> {
-    assert_eq!(printed_by("jobs_for 500 4; jobs_for 2048 4; jobs_for 3800 4; jobs_for 64000 4")?, "1 1 2 4");
+    assert_eq!(
+        printed_by("jobs_for 500 4; jobs_for 2048 4; jobs_for 3800 4; jobs_for 64000 4")?,
+        "1 1 2 4"
+    );
     Ok(())
 }
 

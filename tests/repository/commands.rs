@@ -1,4 +1,5 @@
-//! Generates `docs/reference/commands.md` from the `--help` of every binary, and fails if the page in the repository differs.
+//! Generates `docs/reference/commands.md` from the `--help` of every binary, and fails if the page
+//! in the repository differs.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +11,8 @@ const REGENERATE: &str = "sudo deploy/test docs";
 /// With this variable set, the test writes the page instead of comparing it.
 const WRITE: &str = "KEELSON_WRITE_DOCS";
 
-/// Where the page starts. Subcommands are found in the help texts; those of `raftstore` have a parser of their own.
+/// Where the page starts. Subcommands are found in the help texts; those of `raftstore` have a
+/// parser of their own.
 const COMMANDS: [&str; 11] = [
     "keelson",
     "apiserver",
@@ -27,8 +29,14 @@ const COMMANDS: [&str; 11] = [
 
 /// Returns the path of a binary in the build for the tests.
 fn binary(name: &str) -> PathBuf {
-    let binary = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).with_file_name("debug").join(name);
-    assert!(binary.exists(), "{} is not built: run `cargo build --workspace --bins`", binary.display());
+    let binary = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
+        .with_file_name("debug")
+        .join(name);
+    assert!(
+        binary.exists(),
+        "{} is not built: run `cargo build --workspace --bins`",
+        binary.display()
+    );
     binary
 }
 
@@ -36,23 +44,45 @@ fn binary(name: &str) -> PathBuf {
 fn help(command: &str) -> String {
     let mut words = command.split(' ');
     let binary = binary(words.next().expect("a command has a name"));
-    let output = Command::new(binary).args(words).arg("--help").env_clear().output().expect("the binary runs");
-    assert!(output.status.success(), "{command} --help: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(binary)
+        .args(words)
+        .arg("--help")
+        .env_clear()
+        .output()
+        .expect("the binary runs");
+    assert!(
+        output.status.success(),
+        "{command} --help: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let text = String::from_utf8(output.stdout).expect("help is UTF-8");
-    text.trim_end().lines().map(str::trim_end).collect::<Vec<_>>().join("\n")
+    text.trim_end()
+        .lines()
+        .map(str::trim_end)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
-/// Finds the lines that have an indented name and a summary in a second column, under whatever heading.
+/// Finds the lines that have an indented name and a summary in a second column, under whatever
+/// heading.
 fn subcommands(help: &str) -> Vec<&str> {
-    let names = help.lines().filter_map(|line| Some(line.strip_prefix("  ")?.split_once("  ")?.0));
-    names.filter(|name| name.starts_with(char::is_lowercase) && !name.contains(' ') && *name != "help").collect()
+    let names = help
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("  ")?.split_once("  ")?.0));
+    names
+        .filter(|name| {
+            name.starts_with(char::is_lowercase) && !name.contains(' ') && *name != "help"
+        })
+        .collect()
 }
 
 fn describe(command: &str, page: &mut String) {
     let help = help(command);
     let heading = "#".repeat(1 + command.split(' ').count());
     page.push_str(&format!("\n{heading} {command}\n\n```text\n{help}\n```\n"));
-    for subcommand in subcommands(&help).into_iter().filter(|_| help.contains("COMMAND>") || help.contains("[COMMAND]"))
+    for subcommand in subcommands(&help)
+        .into_iter()
+        .filter(|_| help.contains("COMMAND>") || help.contains("[COMMAND]"))
     {
         describe(&format!("{command} {subcommand}"), page);
     }
@@ -83,26 +113,43 @@ fn the_command_reference_is_current() {
         std::fs::write(&path, &generated).expect("the page is writable");
     }
     let stored = std::fs::read_to_string(&path).unwrap_or_default();
-    let first_change = generated.lines().zip(stored.lines()).find(|(generated, stored)| generated != stored);
-    assert!(generated == stored, "{PAGE} is stale: run `{REGENERATE}` and commit it. (--help, page): {first_change:?}");
+    let first_change = generated
+        .lines()
+        .zip(stored.lines())
+        .find(|(generated, stored)| generated != stored);
+    assert!(
+        generated == stored,
+        "{PAGE} is stale: run `{REGENERATE}` and commit it. (--help, page): {first_change:?}"
+    );
 }
 
 #[test]
 fn subcommands_are_read_from_a_help_text() {
-    let help =
-        "Usage: x\n\nCommands:\n  up    Start\n          and go on\n  down  Stop\n  help  Print\n\nOptions:\n  -h";
+    let help = "Usage: x\n\nCommands:\n  up    Start\n          and go on\n  down  Stop\n  help  Print\n\nOptions:\n  -h";
     assert_eq!(subcommands(help), ["up", "down"]);
     assert!(subcommands("Usage: x\n\nOptions:\n  -h").is_empty());
 }
 
 #[test]
 fn every_component_has_the_version_of_the_changelog_and_a_commit() {
-    let changelog = std::fs::read_to_string(top().join("CHANGELOG.md")).expect("there is a changelog");
-    let version = changelog.lines().find_map(|line| line.strip_prefix("## ")?.split(',').next()).expect("a heading");
-    let components = COMMANDS.into_iter().filter(|name| !name.contains(' ') && *name != "cni-bridge");
+    let changelog =
+        std::fs::read_to_string(top().join("CHANGELOG.md")).expect("there is a changelog");
+    let version = changelog
+        .lines()
+        .find_map(|line| line.strip_prefix("## ")?.split(',').next())
+        .expect("a heading");
+    let components = COMMANDS
+        .into_iter()
+        .filter(|name| !name.contains(' ') && *name != "cni-bridge");
     for name in components.chain(["kubectl-keelson"]) {
-        let output = Command::new(binary(name)).arg("--version").output().expect("the binary runs");
+        let output = Command::new(binary(name))
+            .arg("--version")
+            .output()
+            .expect("the binary runs");
         let printed = String::from_utf8_lossy(&output.stdout);
-        assert!(printed.starts_with(&format!("{name} {version} (commit ")), "{printed}");
+        assert!(
+            printed.starts_with(&format!("{name} {version} (commit ")),
+            "{printed}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Every relative link in every Markdown file leads to a file that exists, and to a heading that exists.
+//! Every relative link in every Markdown file leads to a file that exists, and to a heading that
+//! exists.
 //!
 //! Links to other sites are not followed. Anchors are derived from headings as GitHub does it.
 
@@ -22,10 +23,19 @@ fn targets(markdown: &str) -> Vec<String> {
     let mut targets = Vec::new();
     for line in prose(markdown) {
         let without_code: String = line.split('`').step_by(2).collect();
-        let inline = without_code.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
+        let inline = without_code
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split([')', ' ']).next());
         targets.extend(inline.map(str::to_owned));
-        let definition = line.strip_prefix('[').and_then(|rest| rest.split_once(']')?.1.strip_prefix(": "));
-        targets.extend(definition.and_then(|rest| rest.split_whitespace().next()).map(str::to_owned));
+        let definition = line
+            .strip_prefix('[')
+            .and_then(|rest| rest.split_once(']')?.1.strip_prefix(": "));
+        targets.extend(
+            definition
+                .and_then(|rest| rest.split_whitespace().next())
+                .map(str::to_owned),
+        );
     }
     targets
 }
@@ -33,8 +43,15 @@ fn targets(markdown: &str) -> Vec<String> {
 fn anchors(markdown: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     for line in prose(markdown).filter(|line| line.starts_with('#')) {
-        let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        let plain: String = heading.chars().filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c)).collect();
+        let heading = line
+            .trim_start_matches('#')
+            .trim()
+            .to_lowercase()
+            .replace(' ', "-");
+        let plain: String = heading
+            .chars()
+            .filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c))
+            .collect();
         let (mut anchor, mut repeats) = (plain.clone(), 0);
         while !anchors.insert(anchor) {
             repeats += 1;
@@ -50,7 +67,11 @@ fn check(page: &Path, target: &str) -> Result<(), &'static str> {
         return Ok(());
     }
     let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-    let file = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    let file = if file.is_empty() {
+        page.to_owned()
+    } else {
+        page.with_file_name(file)
+    };
     if !file.exists() {
         return Err("no such file");
     }
@@ -61,7 +82,11 @@ fn check(page: &Path, target: &str) -> Result<(), &'static str> {
         return Err("line numbers go stale: link to the whole file");
     }
     let markdown = std::fs::read_to_string(file).map_err(|_| "unreadable")?;
-    if anchors(&markdown).contains(anchor) { Ok(()) } else { Err("no such heading") }
+    if anchors(&markdown).contains(anchor) {
+        Ok(())
+    } else {
+        Err("no such heading")
+    }
 }
 
 fn read(page: &str) -> String {
@@ -85,12 +110,19 @@ fn every_link_leads_somewhere() {
 
 #[test]
 fn the_summary_lists_every_page() {
-    // Messages of released binaries name `encryption-at-rest.md`, which only points to the page's present path.
+    // Messages of released binaries name `encryption-at-rest.md`, which only points to the page's
+    // present path.
     const UNLISTED: [&str; 2] = ["SUMMARY.md", "encryption-at-rest.md"];
     let listed = targets(&read("docs/SUMMARY.md"));
-    for page in tracked_files().iter().filter_map(|file| file.strip_prefix("docs/")) {
+    for page in tracked_files()
+        .iter()
+        .filter_map(|file| file.strip_prefix("docs/"))
+    {
         if page.ends_with(".md") && !UNLISTED.contains(&page) {
-            assert!(listed.iter().any(|target| target == page), "docs/SUMMARY.md has no link to {page}");
+            assert!(
+                listed.iter().any(|target| target == page),
+                "docs/SUMMARY.md has no link to {page}"
+            );
         }
     }
 }
@@ -105,7 +137,10 @@ fn broken_links_are_noticed() {
     std::fs::write(&page, markdown).expect("a page");
     std::fs::write(directory.path().join("lib.rs"), "").expect("a source file");
     let targets = targets(markdown);
-    let broken: Vec<_> = targets.iter().filter(|target| check(&page, target).is_err()).collect();
+    let broken: Vec<_> = targets
+        .iter()
+        .filter(|target| check(&page, target).is_err())
+        .collect();
     assert_eq!(targets.len(), 8);
     assert_eq!(broken, ["gone.md", "#comment", "lib.rs#L3", "lost.md"]);
 }

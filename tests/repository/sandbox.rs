@@ -12,12 +12,22 @@ use crate::top;
 fn a_killed_sandbox_takes_its_daemons_along_and_the_next_removes_its_files() -> Result<()> {
     let sandbox = top().join("tests/sandbox");
     let script = "setsid sleep infinity & mkdir $TMPDIR/disk; mount -t tmpfs none $TMPDIR/disk; echo $TMPDIR; wait";
-    let mut first = Command::new(&sandbox).args(["sh", "-ec", script]).stdout(Stdio::piped()).spawn()?;
+    let mut first = Command::new(&sandbox)
+        .args(["sh", "-ec", script])
+        .stdout(Stdio::piped())
+        .spawn()?;
     let mut lines = BufReader::new(first.stdout.take().ok_or("standard output was piped")?).lines();
     let directory = PathBuf::from(lines.next().ok_or("it printed nothing")??);
 
-    assert_eq!(run(&sandbox, &["pgrep", "sleep"], None)?.code, 1, "another sandbox sees its processes");
-    assert!(directory.exists(), "another sandbox has removed the files of one that lives");
+    assert_eq!(
+        run(&sandbox, &["pgrep", "sleep"], None)?.code,
+        1,
+        "another sandbox sees its processes"
+    );
+    assert!(
+        directory.exists(),
+        "another sandbox has removed the files of one that lives"
+    );
 
     first.kill()?;
     first.wait()?;
@@ -25,6 +35,10 @@ fn a_killed_sandbox_takes_its_daemons_along_and_the_next_removes_its_files() -> 
     assert!(lines.next().is_none());
     eventually("its files are removed", || {
         assert!(run(&sandbox, &["true"], None)?.succeeded());
-        if directory.exists() { Err("they are left".into()) } else { Ok(()) }
+        if directory.exists() {
+            Err("they are left".into())
+        } else {
+            Ok(())
+        }
     })
 }

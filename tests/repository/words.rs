@@ -1,4 +1,5 @@
-//! The sources use the words of Kubernetes, Linux, HTTP and Raft, and no private ones in their stead.
+//! The sources use the words of Kubernetes, Linux, HTTP and Raft, and no private ones in their
+//! stead.
 
 use crate::{top, tracked_files};
 
@@ -37,9 +38,14 @@ fn words(name: &str) -> Vec<String> {
 
 /// What to write instead, if the name has such a word.
 fn better(name: &str) -> Option<&'static str> {
-    let is_form =
-        |word: &str, stem: &str| word.strip_prefix(stem).is_some_and(|end| ["", "s", "d", "es", "ed"].contains(&end));
-    words(name).iter().find_map(|word| PRIVATE.iter().find(|(stem, _)| is_form(word, stem))).map(|(_, better)| *better)
+    let is_form = |word: &str, stem: &str| {
+        word.strip_prefix(stem)
+            .is_some_and(|end| ["", "s", "d", "es", "ed"].contains(&end))
+    };
+    words(name)
+        .iter()
+        .find_map(|word| PRIVATE.iter().find(|(stem, _)| is_form(word, stem)))
+        .map(|(_, better)| *better)
 }
 
 #[test]
@@ -55,9 +61,12 @@ fn the_sources_have_no_private_words() {
             let lower = line.to_lowercase();
             if PRIVATE.iter().any(|(stem, _)| lower.contains(stem)) {
                 let names = line.split(|sign: char| !sign.is_alphanumeric() && sign != '_');
-                found.extend(
-                    names.filter_map(|name| Some(format!("{file}:{number}: for {name}, write {}", better(name)?))),
-                );
+                found.extend(names.filter_map(|name| {
+                    Some(format!(
+                        "{file}:{number}: for {name}, write {}",
+                        better(name)?
+                    ))
+                }));
             }
         }
     }

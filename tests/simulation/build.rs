@@ -1,4 +1,5 @@
-//! The crate `getrandom` looks its function up at run time, and must find the one in `src/machine.rs`.
+//! The crate `getrandom` looks its function up at run time, and must find the one in
+//! `src/machine.rs`.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

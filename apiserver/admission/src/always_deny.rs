@@ -20,6 +20,9 @@ impl Plugin for AlwaysDeny {
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
-        Err(forbidden(attributes, "admission control is denying all modifications"))
+        Err(forbidden(
+            attributes,
+            "admission control is denying all modifications",
+        ))
     }
 }

@@ -1,4 +1,5 @@
-//! AlwaysPullImages: every image is pulled with the pod's own credentials, so no pod runs what another tenant left on the node.
+//! AlwaysPullImages: every image is pulled with the pod's own credentials, so no pod runs what
+//! another tenant left on the node.
 //!
 //! Unlike upstream's plugin, this one also covers ephemeral containers.
 
@@ -40,8 +41,14 @@ impl Plugin for AlwaysPullImages {
         for (list, index, field) in pull_policies(attributes) {
             let policy = attributes.object.sub("spec").items(list)[index].at(field);
             if policy != "Always" {
-                let path = Path::new("spec").child(list).index(index).child(&field.join("."));
-                return Err(forbidden(attributes, FieldError::not_supported(&path, policy.clone(), &["Always"])));
+                let path = Path::new("spec")
+                    .child(list)
+                    .index(index)
+                    .child(&field.join("."));
+                return Err(forbidden(
+                    attributes,
+                    FieldError::not_supported(&path, policy.clone(), &["Always"]),
+                ));
             }
         }
         Ok(())
@@ -49,8 +56,13 @@ impl Plugin for AlwaysPullImages {
 }
 
 /// The fields that must say `Always`: a list in the spec, an index in it, and a path in that item.
-fn pull_policies(attributes: &Attributes<'_>) -> Vec<(&'static str, usize, &'static [&'static str])> {
-    let (spec, old) = (attributes.object.sub("spec"), attributes.old_object.unwrap_or(&Value::Null).sub("spec"));
+fn pull_policies(
+    attributes: &Attributes<'_>,
+) -> Vec<(&'static str, usize, &'static [&'static str])> {
+    let (spec, old) = (
+        attributes.object.sub("spec"),
+        attributes.old_object.unwrap_or(&Value::Null).sub("spec"),
+    );
     let is_ephemeral = attributes.subresource == EPHEMERAL_CONTAINERS;
     if !is_ephemeral && attributes.old_object.is_some() && images(spec).is_subset(&images(old)) {
         return Vec::new();
@@ -58,7 +70,11 @@ fn pull_policies(attributes: &Attributes<'_>) -> Vec<(&'static str, usize, &'sta
     let mut policies: Vec<(&str, usize, &[&str])> = Vec::new();
     for list in CONTAINER_LISTS {
         for (index, container) in spec.items(list).iter().enumerate() {
-            let is_new = || old.items(list).iter().all(|other| other.text("name") != container.text("name"));
+            let is_new = || {
+                old.items(list)
+                    .iter()
+                    .all(|other| other.text("name") != container.text("name"))
+            };
             if container.is_object() && (!is_ephemeral || is_new()) {
                 policies.push((list, index, &["imagePullPolicy"]));
             }
@@ -73,5 +89,9 @@ fn pull_policies(attributes: &Attributes<'_>) -> Vec<(&'static str, usize, &'sta
 }
 
 fn images(spec: &Value) -> HashSet<&str> {
-    CONTAINER_LISTS.iter().flat_map(|list| spec.items(list)).map(|container| container.text("image")).collect()
+    CONTAINER_LISTS
+        .iter()
+        .flat_map(|list| spec.items(list))
+        .map(|container| container.text("image"))
+        .collect()
 }

@@ -37,7 +37,11 @@ pub fn admission_request(attributes: &Attributes<'_>, kind: &Kind) -> Value {
     });
     // A namespace is in itself.
     let is_namespace = attributes.kind.group.is_empty() && attributes.kind.resource == "namespaces";
-    let namespace = if is_namespace { attributes.name } else { attributes.namespace };
+    let namespace = if is_namespace {
+        attributes.name
+    } else {
+        attributes.namespace
+    };
     for (field, text) in [
         ("subResource", subresource),
         ("requestSubResource", subresource),
@@ -51,8 +55,14 @@ pub fn admission_request(attributes: &Attributes<'_>, kind: &Kind) -> Value {
     request
 }
 
-/// What a subresource shows of one version of a resource, as another version has it. Null stays null.
-pub async fn converted(mut object: Value, from: &Kind, to: &Kind, subresource: &str) -> Result<Value, StatusError> {
+/// What a subresource shows of one version of a resource, as another version has it. Null stays
+/// null.
+pub async fn converted(
+    mut object: Value,
+    from: &Kind,
+    to: &Kind,
+    subresource: &str,
+) -> Result<Value, StatusError> {
     if object.is_object() && from.shown_at(subresource) != to.shown_at(subresource) {
         relabel(&mut object, from, subresource);
         object = match (to.converter(), from.translation, to.translation) {
@@ -69,7 +79,10 @@ pub async fn converted(mut object: Value, from: &Kind, to: &Kind, subresource: &
 fn relabel(object: &mut Value, kind: &Kind, subresource: &str) {
     let (group, version, name) = kind.shown_at(subresource);
     if let Some(members) = object.as_object_mut() {
-        members.insert("apiVersion".to_owned(), meta::join_api_version(group, version).into());
+        members.insert(
+            "apiVersion".to_owned(),
+            meta::join_api_version(group, version).into(),
+        );
         members.insert("kind".to_owned(), name.into());
     }
 }

@@ -21,7 +21,11 @@ impl Plugin for CertificateApproval {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
-        let Some(old) = attributes.old_object else { return Ok(()) };
-        permit(attributes.cluster, attributes.user, "approve", old).await.map_err(|why| forbidden(attributes, why))
+        let Some(old) = attributes.old_object else {
+            return Ok(());
+        };
+        permit(attributes.cluster, attributes.user, "approve", old)
+            .await
+            .map_err(|why| forbidden(attributes, why))
     }
 }

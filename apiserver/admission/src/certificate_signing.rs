@@ -30,6 +30,8 @@ impl Plugin for CertificateSigning {
             )
         });
         let Some(old) = changed else { return Ok(()) };
-        permit(attributes.cluster, attributes.user, "sign", old).await.map_err(|why| forbidden(attributes, why))
+        permit(attributes.cluster, attributes.user, "sign", old)
+            .await
+            .map_err(|why| forbidden(attributes, why))
     }
 }

@@ -1,4 +1,5 @@
-//! CertificateSubjectRestriction: nobody asks for a certificate of `system:masters`, whose rights cannot be taken back.
+//! CertificateSubjectRestriction: nobody asks for a certificate of `system:masters`, whose rights
+//! cannot be taken back.
 
 use apiserver_cluster::certificates::signers::CLIENT;
 use apiserver_cluster::certificates::{SigningRequest, is_request};
@@ -27,8 +28,13 @@ impl Plugin for CertificateSubjectRestriction {
         if attributes.object.sub("spec").text("signerName") != CLIENT {
             return Ok(());
         }
-        let request = SigningRequest::of(attributes.object).map_err(|why| forbidden(attributes, why))?;
-        if request.organizations.iter().any(|group| group == User::MASTERS) {
+        let request =
+            SigningRequest::of(attributes.object).map_err(|why| forbidden(attributes, why))?;
+        if request
+            .organizations
+            .iter()
+            .any(|group| group == User::MASTERS)
+        {
             return Err(forbidden(
                 attributes,
                 format!("use of {CLIENT} signer with system:masters group is not allowed"),

@@ -1,4 +1,5 @@
-//! ClusterTrustBundleAttest: writing the ClusterTrustBundle of a signer takes the verb `attest` on that signer.
+//! ClusterTrustBundleAttest: writing the ClusterTrustBundle of a signer takes the verb `attest` on
+//! that signer.
 
 use apiserver_cluster::certificates::{GROUP, permit};
 use apiserver_pipeline::{Attributes, Operation, Plugin};
@@ -9,8 +10,13 @@ use keelson_objects::status::StatusError;
 
 use super::forbidden;
 
-/// What pods and clients rely on. The garbage collector may change owners and finalizers without the verb.
-const ATTESTED: [&[&str]; 3] = [&["spec"], &["metadata", "labels"], &["metadata", "annotations"]];
+/// What pods and clients rely on. The garbage collector may change owners and finalizers without
+/// the verb.
+const ATTESTED: [&[&str]; 3] = [
+    &["spec"],
+    &["metadata", "labels"],
+    &["metadata", "annotations"],
+];
 
 pub struct ClusterTrustBundleAttest;
 
@@ -29,14 +35,22 @@ impl Plugin for ClusterTrustBundleAttest {
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let bundle = &*attributes.object;
         let signer = bundle.sub("spec").text("signerName");
-        let is_unchanged =
-            attributes.old_object.is_some_and(|old| ATTESTED.iter().all(|path| same(old.at(path), bundle.at(path))));
+        let is_unchanged = attributes.old_object.is_some_and(|old| {
+            ATTESTED
+                .iter()
+                .all(|path| same(old.at(path), bundle.at(path)))
+        });
         if signer.is_empty()
             || is_unchanged
-            || permit(attributes.cluster, attributes.user, "attest", bundle).await.is_ok()
+            || permit(attributes.cluster, attributes.user, "attest", bundle)
+                .await
+                .is_ok()
         {
             return Ok(());
         }
-        Err(forbidden(attributes, format!("user not permitted to attest for signerName {signer:?}")))
+        Err(forbidden(
+            attributes,
+            format!("user not permitted to attest for signerName {signer:?}"),
+        ))
     }
 }

@@ -24,23 +24,41 @@ impl Plugin for DefaultIngressClass {
     }
 
     fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
-        operation == Operation::Create && kind.resource == "ingresses" && kind.group == GROUP && subresource.is_empty()
+        operation == Operation::Create
+            && kind.resource == "ingresses"
+            && kind.group == GROUP
+            && subresource.is_empty()
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         let ingress = &*attributes.object;
-        if ingress.sub("spec").present("ingressClassName") || meta::annotation(ingress, CLASS).is_some() {
+        if ingress.sub("spec").present("ingressClassName")
+            || meta::annotation(ingress, CLASS).is_some()
+        {
             return Ok(());
         }
-        // A chart makes its class a moment before its Ingress, and nothing would mend that one later.
+        // A chart makes its class a moment before its Ingress, and nothing would mend that one
+        // later.
         attributes.cluster.caught_up().await?;
         let classes = assumed::list(attributes.cluster, (GROUP, "ingressclasses"), "");
-        let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
-        let defaults = || classes.iter().filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true"));
-        // The built-in class is the default only if no other is, even one that was made in the cluster's first second.
-        let installed = defaults().filter(|class| class.sub("spec").text("controller") != keys::GATEWAY);
+        let classes: Vec<Value> = classes
+            .iter()
+            .filter_map(|class| class.value().ok())
+            .collect();
+        let defaults = || {
+            classes
+                .iter()
+                .filter(|class| meta::annotation(class, IS_DEFAULT) == Some("true"))
+        };
+        // The built-in class is the default only if no other is, even one that was made in the
+        // cluster's first second.
+        let installed =
+            defaults().filter(|class| class.sub("spec").text("controller") != keys::GATEWAY);
         if let Some(class) = youngest(installed).or_else(|| youngest(defaults())) {
-            attributes.object.object("spec").put("ingressClassName", class);
+            attributes
+                .object
+                .object("spec")
+                .put("ingressClassName", class);
         }
         Ok(())
     }

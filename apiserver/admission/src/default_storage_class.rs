@@ -28,9 +28,15 @@ impl Plugin for DefaultStorageClass {
             return Ok(());
         }
         let classes = assumed::list(attributes.cluster, ("storage.k8s.io", "storageclasses"), "");
-        let classes: Vec<Value> = classes.iter().filter_map(|class| class.value().ok()).collect();
+        let classes: Vec<Value> = classes
+            .iter()
+            .filter_map(|class| class.value().ok())
+            .collect();
         if let Some(class) = default_class(&classes) {
-            attributes.object.object("spec").put("storageClassName", class);
+            attributes
+                .object
+                .object("spec")
+                .put("storageClassName", class);
         }
         Ok(())
     }
@@ -38,7 +44,8 @@ impl Plugin for DefaultStorageClass {
 
 /// The empty class is a choice, too.
 fn names_class(claim: &Value) -> bool {
-    claim.at(&["metadata", "annotations"]).present(BETA_CLASS) || claim.sub("spec").present("storageClassName")
+    claim.at(&["metadata", "annotations"]).present(BETA_CLASS)
+        || claim.sub("spec").present("storageClassName")
 }
 
 fn default_class(classes: &[Value]) -> Option<&str> {
@@ -62,6 +69,9 @@ mod tests {
         ];
         assert_eq!(default_class(&classes), Some("young"));
         assert_eq!(default_class(&classes[..1]), None);
-        assert!(names_class(&json!({"spec": {"storageClassName": ""}})) && !names_class(&json!({"spec": {}})));
+        assert!(
+            names_class(&json!({"spec": {"storageClassName": ""}}))
+                && !names_class(&json!({"spec": {}}))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! DefaultTolerationSeconds: a pod stays five minutes on a node that is not ready or cannot be reached, unless it says
-//! otherwise.
+//! DefaultTolerationSeconds: a pod stays five minutes on a node that is not ready or cannot be
+//! reached, unless it says otherwise.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 use super::is_pod;
 
 const SECONDS: i64 = 300;
-const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+const TAINTS: [&str; 2] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/unreachable",
+];
 
 pub struct DefaultTolerationSeconds;
 
@@ -22,7 +25,9 @@ impl Plugin for DefaultTolerationSeconds {
     }
 
     fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
-        is_pod(kind) && matches!(operation, Operation::Create | Operation::Update) && subresource.is_empty()
+        is_pod(kind)
+            && matches!(operation, Operation::Create | Operation::Update)
+            && subresource.is_empty()
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
@@ -36,10 +41,15 @@ fn add(pod: &mut Value) {
     let mut tolerations = spec.items("tolerations").to_vec();
     let before = tolerations.len();
     for taint in TAINTS {
-        let tolerates =
-            |toleration: &Value| matches!(toleration.text("key"), "" | "*") || toleration.text("key") == taint;
-        let for_eviction = |toleration: &Value| matches!(toleration.text("effect"), "" | "NoExecute");
-        if !tolerations.iter().any(|toleration| tolerates(toleration) && for_eviction(toleration)) {
+        let tolerates = |toleration: &Value| {
+            matches!(toleration.text("key"), "" | "*") || toleration.text("key") == taint
+        };
+        let for_eviction =
+            |toleration: &Value| matches!(toleration.text("effect"), "" | "NoExecute");
+        if !tolerations
+            .iter()
+            .any(|toleration| tolerates(toleration) && for_eviction(toleration))
+        {
             tolerations.push(
                 json!({ "key": taint, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": SECONDS }),
             );
@@ -67,8 +77,7 @@ mod tests {
         add(&mut everything);
         assert_eq!(everything.sub("spec").items("tolerations").len(), 1);
 
-        let mut scheduling =
-            json!({"spec": {"tolerations": [{"key": TAINTS[0], "operator": "Exists", "effect": "NoSchedule"}]}});
+        let mut scheduling = json!({"spec": {"tolerations": [{"key": TAINTS[0], "operator": "Exists", "effect": "NoSchedule"}]}});
         add(&mut scheduling);
         assert_eq!(scheduling.sub("spec").items("tolerations").len(), 3);
     }

@@ -1,4 +1,5 @@
-//! EventRateLimit: token buckets limit how fast Events are written, for the whole server, or for each namespace, user or source.
+//! EventRateLimit: token buckets limit how fast Events are written, for the whole server, or for
+//! each namespace, user or source.
 
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroU32;
@@ -59,9 +60,18 @@ impl Scope {
             Scope::Namespace => attributes.namespace.to_owned(),
             Scope::User => attributes.user.name.clone(),
             Scope::SourceAndObject => {
-                let (source, object) = (attributes.object.sub("source"), attributes.object.sub("involvedObject"));
-                let of_object = ["kind", "namespace", "name", "uid", "apiVersion"].map(|field| object.text(field));
-                [source.text("component"), source.text("host"), &of_object.concat()].concat()
+                let (source, object) = (
+                    attributes.object.sub("source"),
+                    attributes.object.sub("involvedObject"),
+                );
+                let of_object = ["kind", "namespace", "name", "uid", "apiVersion"]
+                    .map(|field| object.text(field));
+                [
+                    source.text("component"),
+                    source.text("host"),
+                    &of_object.concat(),
+                ]
+                .concat()
             }
         }
     }
@@ -76,8 +86,16 @@ struct Limiter {
 
 impl Limiter {
     fn new(limit: Limit) -> Limiter {
-        let capacity = if limit.cache_size == 0 { DEFAULT_CACHE_SIZE } else { limit.cache_size };
-        Limiter { limit, buckets: Expiring::new(capacity as usize), hasher: RandomState::new() }
+        let capacity = if limit.cache_size == 0 {
+            DEFAULT_CACHE_SIZE
+        } else {
+            limit.cache_size
+        };
+        Limiter {
+            limit,
+            buckets: Expiring::new(capacity as usize),
+            hasher: RandomState::new(),
+        }
     }
 
     fn take_token(&self, key: &str) -> bool {
@@ -87,18 +105,25 @@ impl Limiter {
             self.buckets.insert(key, full.clone(), BUCKET_LIFETIME);
             full
         });
-        bucket.lock().take(self.limit.burst.get(), Duration::from_secs(1) / self.limit.qps.get(), Instant::now())
+        bucket.lock().take(
+            self.limit.burst.get(),
+            Duration::from_secs(1) / self.limit.qps.get(),
+            Instant::now(),
+        )
     }
 }
 
 impl EventRateLimit {
     pub(super) fn new(configuration: Option<&Configuration>) -> Result<EventRateLimit, String> {
-        let configuration = configuration.ok_or("the plugin needs a configuration with its limits")?;
+        let configuration =
+            configuration.ok_or("the plugin needs a configuration with its limits")?;
         let Settings { limits } = configuration.parse_versioned(&[VERSION], "Configuration")?;
         if limits.is_empty() {
             return Err("limits: must not be empty".to_owned());
         }
-        Ok(EventRateLimit { limiters: limits.into_iter().map(Limiter::new).collect() })
+        Ok(EventRateLimit {
+            limiters: limits.into_iter().map(Limiter::new).collect(),
+        })
     }
 }
 
@@ -110,7 +135,9 @@ impl Plugin for EventRateLimit {
 
     /// Events of `events.k8s.io` arrive here as those of the core group.
     fn handles(&self, operation: Operation, kind: &Kind, _subresource: &str) -> bool {
-        kind.group.is_empty() && kind.resource == "events" && matches!(operation, Operation::Create | Operation::Update)
+        kind.group.is_empty()
+            && kind.resource == "events"
+            && matches!(operation, Operation::Create | Operation::Update)
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
@@ -126,7 +153,10 @@ impl Plugin for EventRateLimit {
             }
         }
         match aggregate(&reached) {
-            Some(why) => Err(StatusError::too_many_requests(format!("Too many requests: {why}"), 0)),
+            Some(why) => Err(StatusError::too_many_requests(
+                format!("Too many requests: {why}"),
+                0,
+            )),
             None => Ok(()),
         }
     }

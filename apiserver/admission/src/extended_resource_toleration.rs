@@ -1,4 +1,5 @@
-//! ExtendedResourceToleration: a pod that requests an extended resource, such as a GPU, tolerates the taint of that name.
+//! ExtendedResourceToleration: a pod that requests an extended resource, such as a GPU, tolerates
+//! the taint of that name.
 
 use std::collections::BTreeSet;
 
@@ -26,18 +27,27 @@ impl Plugin for ExtendedResourceToleration {
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         let spec = attributes.object.object("spec");
-        let containers = spec.items("containers").iter().chain(spec.items("initContainers"));
-        let requested = containers.flat_map(|container| container.sub("resources").entries("requests"));
-        let mut missing: BTreeSet<&str> = requested.map(|(name, _)| name).filter(|name| is_extended(name)).collect();
+        let containers = spec
+            .items("containers")
+            .iter()
+            .chain(spec.items("initContainers"));
+        let requested =
+            containers.flat_map(|container| container.sub("resources").entries("requests"));
+        let mut missing: BTreeSet<&str> = requested
+            .map(|(name, _)| name)
+            .filter(|name| is_extended(name))
+            .collect();
         let own = spec.items("tolerations");
         for toleration in own {
-            if (toleration.text("operator"), toleration.text("effect")) == ("Exists", "NoSchedule") {
+            if (toleration.text("operator"), toleration.text("effect")) == ("Exists", "NoSchedule")
+            {
                 missing.remove(toleration.text("key"));
             }
         }
         if !missing.is_empty() {
-            let more =
-                missing.into_iter().map(|key| json!({ "key": key, "operator": "Exists", "effect": "NoSchedule" }));
+            let more = missing
+                .into_iter()
+                .map(|key| json!({ "key": key, "operator": "Exists", "effect": "NoSchedule" }));
             let all: Vec<_> = own.iter().cloned().chain(more).collect();
             spec.put("tolerations", all);
         }

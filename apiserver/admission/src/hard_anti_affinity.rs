@@ -1,4 +1,5 @@
-//! LimitPodHardAntiAffinityTopology: a pod may keep others off its node, but not out of a whole zone.
+//! LimitPodHardAntiAffinityTopology: a pod may keep others off its node, but not out of a whole
+//! zone.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -23,12 +24,21 @@ impl Plugin for LimitPodHardAntiAffinityTopology {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
-        let anti_affinity = attributes.object.at(&["spec", "affinity", "podAntiAffinity"]);
+        let anti_affinity = attributes
+            .object
+            .at(&["spec", "affinity", "podAntiAffinity"]);
         let terms = anti_affinity.items("requiredDuringSchedulingIgnoredDuringExecution");
-        let Some(key) = terms.iter().map(|term| term.text("topologyKey")).find(|key| *key != HOSTNAME) else {
+        let Some(key) = terms
+            .iter()
+            .map(|term| term.text("topologyKey"))
+            .find(|key| *key != HOSTNAME)
+        else {
             return Ok(());
         };
         let field = "affinity.PodAntiAffinity.RequiredDuringScheduling";
-        Err(forbidden(attributes, format!("{field} has TopologyKey {key} but only key {HOSTNAME} is allowed")))
+        Err(forbidden(
+            attributes,
+            format!("{field} has TopologyKey {key} but only key {HOSTNAME} is allowed"),
+        ))
     }
 }

@@ -1,6 +1,8 @@
-//! ImagePolicyWebhook: another server is sent an ImageReview for every pod, and says whether its images may run.
+//! ImagePolicyWebhook: another server is sent an ImageReview for every pod, and says whether its
+//! images may run.
 //!
-//! Ephemeral containers are reviewed (CVE-2023-2727), and unlike upstream also the images that a pod mounts as volumes.
+//! Ephemeral containers are reviewed (CVE-2023-2727), and unlike upstream also the images that a
+//! pod mounts as volumes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -74,18 +76,29 @@ struct Status {
 
 impl ImagePolicyWebhook {
     pub(super) fn new(configuration: Option<&Configuration>) -> Result<ImagePolicyWebhook, String> {
-        let configuration = configuration.ok_or("the plugin needs a configuration with imagePolicy.kubeConfigFile")?;
+        let configuration = configuration
+            .ok_or("the plugin needs a configuration with imagePolicy.kubeConfigFile")?;
         let settings = configuration.parse::<File>()?.image_policy;
         let amount = |field: &str, given: i64, default: u64, most: i64| match given {
             -1 => Ok(0),
             0 => Ok(default),
             _ if (1..=most).contains(&given) => Ok(given.unsigned_abs()),
-            _ => Err(format!("imagePolicy.{field}: must be between 1 and {most}, or -1 for none")),
+            _ => Err(format!(
+                "imagePolicy.{field}: must be between 1 and {most}, or -1 for none"
+            )),
         };
-        let pause = Duration::from_millis(amount("retryBackoff", settings.retry_backoff, 500, 300_000)?);
-        let server = ConfiguredWebhook::from_kubeconfig(&configuration.resolve(&settings.kube_config_file));
+        let pause = Duration::from_millis(amount(
+            "retryBackoff",
+            settings.retry_backoff,
+            500,
+            300_000,
+        )?);
+        let server =
+            ConfiguredWebhook::from_kubeconfig(&configuration.resolve(&settings.kube_config_file));
         Ok(ImagePolicyWebhook {
-            server: server.map_err(|error| error.to_string())?.with_first_pause(pause),
+            server: server
+                .map_err(|error| error.to_string())?
+                .with_first_pause(pause),
             allow_ttl: Duration::from_secs(amount("allowTTL", settings.allow_ttl, 300, 1800)?),
             deny_ttl: Duration::from_secs(amount("denyTTL", settings.deny_ttl, 30, 1800)?),
             fails_open: settings.default_allow,
@@ -101,7 +114,11 @@ impl ImagePolicyWebhook {
         let response: Response = serde_json::from_slice(&self.server.post(review, TIMEOUT).await?)
             .map_err(|error| format!("the webhook's response is not an ImageReview: {error}"))?;
         let status = Arc::new(response.status);
-        let time_to_live = if status.allowed == Some(true) { self.allow_ttl } else { self.deny_ttl };
+        let time_to_live = if status.allowed == Some(true) {
+            self.allow_ttl
+        } else {
+            self.deny_ttl
+        };
         self.responses.insert(key, status.clone(), time_to_live);
         Ok(status)
     }
@@ -121,7 +138,10 @@ impl Plugin for ImagePolicyWebhook {
         let status = match self.ask(review(attributes).to_string().into()).await {
             Ok(status) => status,
             Err(error) if self.fails_open => {
-                tracing::warn!(error, "the image policy webhook failed, and defaultAllow admits the pod");
+                tracing::warn!(
+                    error,
+                    "the image policy webhook failed, and defaultAllow admits the pod"
+                );
                 annotate(AUDIT_PREFIX, "failed-open", || "true".to_owned());
                 return Ok(());
             }
@@ -132,23 +152,40 @@ impl Plugin for ImagePolicyWebhook {
         }
         match (status.allowed, status.reason.as_deref().unwrap_or_default()) {
             (Some(true), _) => Ok(()),
-            (_, "") => Err(forbidden(attributes, "one or more images rejected by webhook backend")),
-            (_, why) => {
-                Err(forbidden(attributes, format!("image policy webhook backend denied one or more images: {why}")))
-            }
+            (_, "") => Err(forbidden(
+                attributes,
+                "one or more images rejected by webhook backend",
+            )),
+            (_, why) => Err(forbidden(
+                attributes,
+                format!("image policy webhook backend denied one or more images: {why}"),
+            )),
         }
     }
 }
 
 fn review(attributes: &Attributes<'_>) -> Value {
     let pod = attributes.object.sub("spec");
-    let of = |list| pod.items(list).iter().map(|container| container.sub("image"));
-    let mounted = pod.items("volumes").iter().map(|volume| volume.at(&["image", "reference"]));
+    let of = |list| {
+        pod.items(list)
+            .iter()
+            .map(|container| container.sub("image"))
+    };
+    let mounted = pod
+        .items("volumes")
+        .iter()
+        .map(|volume| volume.at(&["image", "reference"]));
     let images: Vec<&Value> = match attributes.subresource {
         EPHEMERAL_CONTAINERS => of("ephemeralContainers").collect(),
-        _ => of("containers").chain(of("initContainers")).chain(mounted.filter(|image| image.is_string())).collect(),
+        _ => of("containers")
+            .chain(of("initContainers"))
+            .chain(mounted.filter(|image| image.is_string()))
+            .collect(),
     };
-    let containers: Vec<Value> = images.into_iter().map(|image| json!({ "image": image })).collect();
+    let containers: Vec<Value> = images
+        .into_iter()
+        .map(|image| json!({ "image": image }))
+        .collect();
     let mut spec = json!({ "containers": containers, "namespace": attributes.namespace });
     for (key, value) in attributes.object.sub("metadata").entries("annotations") {
         if key.contains(".image-policy.k8s.io/") {

@@ -1,6 +1,8 @@
-//! The admission plugins, one module each. `registration.rs` lists them, and `flags.rs` makes the chain from that list.
+//! The admission plugins, one module each. `registration.rs` lists them, and `flags.rs` makes the
+//! chain from that list.
 //!
-//! Each is a small rule about one thing; what they need of the cluster they read from the watch cache.
+//! Each is a small rule about one thing; what they need of the cluster they read from the watch
+//! cache.
 
 #![forbid(unsafe_code)]
 
@@ -76,11 +78,20 @@ pub fn configured_chain(config: flags::Config) -> Chain {
     config.chain
 }
 
-/// Builds the 403 error `pods "web" is forbidden: <why>`. An object without a name is identified by its `generateName`.
+/// Builds the 403 error `pods "web" is forbidden: <why>`. An object without a name is identified by
+/// its `generateName`.
 fn forbidden(attributes: &Attributes<'_>, why: impl std::fmt::Display) -> StatusError {
     let resource = GroupResource::new(&attributes.kind.group, &attributes.kind.resource);
-    let name = [attributes.name, meta::name(attributes.object), meta::generate_name(attributes.object), "Unknown"];
-    let name = name.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
+    let name = [
+        attributes.name,
+        meta::name(attributes.object),
+        meta::generate_name(attributes.object),
+        "Unknown",
+    ];
+    let name = name
+        .into_iter()
+        .find(|name| !name.is_empty())
+        .unwrap_or_default();
     StatusError::forbidden(&resource, name, why)
 }
 
@@ -91,13 +102,25 @@ fn annotate(prefix: &str, key: &str, value: impl FnOnce() -> String) {
 
 /// Looks up the Namespace of the request's object. Fails with NotFound if it does not exist.
 async fn namespace_of(attributes: &Attributes<'_>) -> Result<Arc<Entry>, StatusError> {
-    let found = assumed::find(attributes.cluster, ("", "namespaces"), "", attributes.namespace).await?;
-    found.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "namespaces"), attributes.namespace))
+    let found = assumed::find(
+        attributes.cluster,
+        ("", "namespaces"),
+        "",
+        attributes.namespace,
+    )
+    .await?;
+    found.ok_or_else(|| {
+        StatusError::not_found(&GroupResource::new("", "namespaces"), attributes.namespace)
+    })
 }
 
-/// Returns the name of the most recently created class, which wins if several are marked as the default. Ties go by name.
+/// Returns the name of the most recently created class, which wins if several are marked as the
+/// default. Ties go by name.
 fn youngest<'a>(classes: impl Iterator<Item = &'a Value>) -> Option<&'a str> {
-    classes.map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class))).min().map(|(_, name)| name)
+    classes
+        .map(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class)))
+        .min()
+        .map(|(_, name)| name)
 }
 
 fn is_namespace(kind: &apiserver_registry::Kind) -> bool {

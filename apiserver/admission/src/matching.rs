@@ -1,4 +1,5 @@
-//! Which requests a webhook or a policy is about: rules over resources, labels of the object and of its namespace.
+//! Which requests a webhook or a policy is about: rules over resources, labels of the object and of
+//! its namespace.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::assumed;
 
 const CONFIGURATIONS: &str = "admissionregistration.k8s.io";
 
-/// What admission is configured by. No webhook and no policy hears of it, so that a bad one can always be removed.
+/// What admission is configured by. No webhook and no policy hears of it, so that a bad one can
+/// always be removed.
 pub fn is_configuration(kind: &Kind) -> bool {
     kind.group == CONFIGURATIONS
 }
@@ -32,12 +34,17 @@ pub struct Matcher {
 type Selector = Result<label::Selector, label::Error>;
 
 impl Matcher {
-    /// Builds the matcher of one webhook in a webhook configuration. A webhook without rules is never called.
+    /// Builds the matcher of one webhook in a webhook configuration. A webhook without rules is
+    /// never called.
     pub fn of_webhook(webhook: &Value) -> Matcher {
-        Matcher { rules: Some(rules(webhook, "rules")), ..Matcher::of_selectors(webhook) }
+        Matcher {
+            rules: Some(rules(webhook, "rules")),
+            ..Matcher::of_selectors(webhook)
+        }
     }
 
-    /// Builds the matcher for the MatchResources of a policy or a binding. Without rules, every resource matches.
+    /// Builds the matcher for the MatchResources of a policy or a binding. Without rules, every
+    /// resource matches.
     pub fn of_resources(resources: &Value) -> Matcher {
         let rules_of = |field| rules(resources, field);
         Matcher {
@@ -61,9 +68,12 @@ impl Matcher {
         }
     }
 
-    /// The kind as which the object is to be shown, which is another version's where only that is asked for. None: the
-    /// request is none of its business.
-    pub async fn matches(&self, attributes: &Attributes<'_>) -> Result<Option<Arc<Kind>>, StatusError> {
+    /// The kind as which the object is to be shown, which is another version's where only that is
+    /// asked for. None: the request is none of its business.
+    pub async fn matches(
+        &self,
+        attributes: &Attributes<'_>,
+    ) -> Result<Option<Arc<Kind>>, StatusError> {
         if self.find(&self.excluded, attributes).is_some() {
             return Ok(None);
         }
@@ -74,33 +84,49 @@ impl Matcher {
                 None => return Ok(None),
             },
         };
-        let is_selected = self.selects_object(attributes)? && self.selects_namespace(attributes).await?;
+        let is_selected =
+            self.selects_object(attributes)? && self.selects_namespace(attributes).await?;
         Ok(is_selected.then_some(kind))
     }
 
     fn find(&self, rules: &[Rule], attributes: &Attributes<'_>) -> Option<Arc<Kind>> {
-        let asked = (attributes.operation, attributes.subresource, attributes.name);
+        let asked = (
+            attributes.operation,
+            attributes.subresource,
+            attributes.name,
+        );
         let matches = |kind: &Kind| rules.iter().any(|rule| rule.matches(kind, asked));
         if rules.is_empty() || matches(attributes.kind) {
             return (!rules.is_empty()).then(|| attributes.kind.clone());
         }
         let kinds = attributes.cluster.registry().present();
         let mut others = kinds.other_versions(attributes.kind);
-        if self.is_equivalent { others.find(|other| matches(other)).cloned() } else { None }
+        if self.is_equivalent {
+            others.find(|other| matches(other)).cloned()
+        } else {
+            None
+        }
     }
 
     /// Either state of the object may have the labels.
     fn selects_object(&self, attributes: &Attributes<'_>) -> Result<bool, StatusError> {
         let selector = usable(&self.objects)?;
         let matches = |object: &Value| !object.is_null() && selector.matches(object);
-        Ok(selector.is_everything() || matches(attributes.object) || attributes.old_object.is_some_and(matches))
+        Ok(selector.is_everything()
+            || matches(attributes.object)
+            || attributes.old_object.is_some_and(matches))
     }
 
     /// What is in no namespace is not kept from anybody by this selector.
     async fn selects_namespace(&self, attributes: &Attributes<'_>) -> Result<bool, StatusError> {
         let selector = usable(&self.namespaces)?;
-        let is_namespace = attributes.kind.group.is_empty() && attributes.kind.resource == "namespaces";
-        let name = if is_namespace { attributes.name } else { attributes.namespace };
+        let is_namespace =
+            attributes.kind.group.is_empty() && attributes.kind.resource == "namespaces";
+        let name = if is_namespace {
+            attributes.name
+        } else {
+            attributes.namespace
+        };
         if selector.is_everything() || name.is_empty() {
             return Ok(true);
         }
@@ -109,7 +135,12 @@ impl Matcher {
             return Ok(selector.matches(&*attributes.object));
         }
         let namespace = assumed::find(attributes.cluster, ("", "namespaces"), "", name).await?;
-        let missing = || StatusError::not_found(&keelson_objects::status::GroupResource::new("", "namespaces"), name);
+        let missing = || {
+            StatusError::not_found(
+                &keelson_objects::status::GroupResource::new("", "namespaces"),
+                name,
+            )
+        };
         Ok(selector.matches(&*namespace.ok_or_else(missing)?))
     }
 }
@@ -150,7 +181,11 @@ impl Rule {
         }
     }
 
-    fn matches(&self, kind: &Kind, (operation, subresource, name): (Operation, &str, &str)) -> bool {
+    fn matches(
+        &self,
+        kind: &Kind,
+        (operation, subresource, name): (Operation, &str, &str),
+    ) -> bool {
         let is = |wanted: &str, given: &str| wanted == "*" || wanted == given;
         let any = |list: &[String], given: &str| list.iter().any(|wanted| is(wanted, given));
         let in_scope = match self.scope.as_str() {
@@ -162,7 +197,10 @@ impl Rule {
             && any(&self.operations, operation.name())
             && any(&self.groups, &kind.group)
             && any(&self.versions, &kind.version)
-            && self.resources.iter().any(|(main, sub)| is(main, &kind.resource) && is(sub, subresource))
+            && self
+                .resources
+                .iter()
+                .any(|(main, sub)| is(main, &kind.resource) && is(sub, subresource))
             && (self.names.is_empty() || self.names.iter().any(|wanted| wanted == name))
     }
 }
@@ -179,8 +217,10 @@ mod tests {
         let nodes = Kind::new("", "v1", "Node", "nodes").cluster_scoped();
         let deployments = Kind::new("apps", "v1", "Deployment", "deployments");
         let rule = |resources: &[&str], scope: &str, names: &[&str]| {
-            Rule::new(&json!({"operations": ["CREATE", "UPDATE"], "apiGroups": ["", "apps"], "apiVersions": ["v1"],
-                "resources": resources, "scope": scope, "resourceNames": names}))
+            Rule::new(
+                &json!({"operations": ["CREATE", "UPDATE"], "apiGroups": ["", "apps"], "apiVersions": ["v1"],
+                "resources": resources, "scope": scope, "resourceNames": names}),
+            )
         };
         let table = [
             (rule(&["pods"], "*", &[]), &pods, "", true),
@@ -197,7 +237,11 @@ mod tests {
             (rule(&["*"], "*", &["other"]), &pods, "", false),
         ];
         for (index, (rule, kind, subresource, expected)) in table.iter().enumerate() {
-            assert_eq!(rule.matches(kind, (Operation::Create, subresource, "web")), *expected, "case {index}");
+            assert_eq!(
+                rule.matches(kind, (Operation::Create, subresource, "web")),
+                *expected,
+                "case {index}"
+            );
             assert!(!rule.matches(kind, (Operation::Delete, subresource, "web")));
         }
     }

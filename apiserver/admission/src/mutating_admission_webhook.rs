@@ -45,25 +45,38 @@ impl Plugin for MutatingAdmissionWebhook {
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         let since = Instant::now();
         attributes.rounds.begin(NAME, attributes.object);
-        for (index, hook) in self.hooks.of(attributes.cluster, CONFIGURATIONS).iter().enumerate() {
+        for (index, hook) in self
+            .hooks
+            .of(attributes.cluster, CONFIGURATIONS)
+            .iter()
+            .enumerate()
+        {
             if !attributes.rounds.wants(NAME, &hook.id) {
                 continue;
             }
-            let Some(kind) = hook.matcher.matches(attributes).await? else { continue };
+            let Some(kind) = hook.matcher.matches(attributes).await? else {
+                continue;
+            };
             if !holds(&hook.conditions, attributes, &kind).await? {
                 continue;
             }
             let Some(left) = TIMEOUT.checked_sub(since.elapsed()) else {
-                return Err(StatusError::timeout("request did not complete within requested timeout", 0));
+                return Err(StatusError::timeout(
+                    "request did not complete within requested timeout",
+                    0,
+                ));
             };
             let round = u8::from(attributes.rounds.is_second());
-            let audit_key = format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
+            let audit_key =
+                format!("mutation.webhook.admission.k8s.io/round_{round}_index_{index}");
             let has_changed = ask(hook, attributes, &kind, left, &audit_key).await;
             apiserver_auth::audit::annotate(&audit_key, || {
                 let mutated = matches!(has_changed, Ok(true));
                 json!({ "configuration": hook.configuration, "webhook": hook.name, "mutated": mutated }).to_string()
             });
-            attributes.rounds.called(NAME, &hook.id, has_changed?, hook.is_repeatable);
+            attributes
+                .rounds
+                .called(NAME, &hook.id, has_changed?, hook.is_repeatable);
         }
         attributes.rounds.end(NAME, attributes.object);
         Ok(())
@@ -101,7 +114,10 @@ async fn change(
         Ok(Value::Null) => return Ok(false),
         Ok(_) => {
             return hook
-                .unanswered("received undecodable patch in webhook response: it is no list", audit_key)
+                .unanswered(
+                    "received undecodable patch in webhook response: it is no list",
+                    audit_key,
+                )
                 .map(|()| false);
         }
         Err(error) => {
@@ -118,7 +134,13 @@ async fn change(
             hook.name
         )));
     }
-    let mut changed = converted(attributes.object.clone(), attributes.kind, kind, attributes.subresource).await?;
+    let mut changed = converted(
+        attributes.object.clone(),
+        attributes.kind,
+        kind,
+        attributes.subresource,
+    )
+    .await?;
     patch::json_patch(&mut changed, &operations).map_err(StatusError::internal)?;
     conform(kind, attributes.subresource, &mut changed).map_err(StatusError::internal)?;
     let mut changed = converted(changed, kind, attributes.kind, attributes.subresource).await?;
@@ -141,6 +163,8 @@ fn keep_owners_readable(changed: &mut Value, attributes: &Attributes<'_>) {
             ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated mutating \
              admission controller; please fix your requests: {error}"
         ));
-        changed.object("metadata").put("managedFields", before.clone());
+        changed
+            .object("metadata")
+            .put("managedFields", before.clone());
     }
 }

@@ -26,8 +26,18 @@ impl Plugin for NamespaceAutoProvision {
         if attributes.dry_run || cluster.cached("", "namespaces", "", name).is_some() {
             return Ok(());
         }
-        let Some(kind) = cluster.registry().served_resource("", "namespaces") else { return Ok(()) };
-        match cluster.call(Request::to_create(&kind, "", name, &json!({ "metadata": { "name": name } }))).await {
+        let Some(kind) = cluster.registry().served_resource("", "namespaces") else {
+            return Ok(());
+        };
+        match cluster
+            .call(Request::to_create(
+                &kind,
+                "",
+                name,
+                &json!({ "metadata": { "name": name } }),
+            ))
+            .await
+        {
             Err(error) if !error.is_already_exists() => Err(forbidden(attributes, error)),
             _ => Ok(()),
         }

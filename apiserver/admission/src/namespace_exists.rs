@@ -1,4 +1,5 @@
-//! NamespaceExists: nothing is written in a namespace that does not exist. NamespaceLifecycle does this and more.
+//! NamespaceExists: nothing is written in a namespace that does not exist. NamespaceLifecycle does
+//! this and more.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;

@@ -1,5 +1,5 @@
-//! NamespaceLifecycle: nothing is made in a namespace that does not exist or that is going, and the system's own
-//! namespaces stay.
+//! NamespaceLifecycle: nothing is made in a namespace that does not exist or that is going, and the
+//! system's own namespaces stay.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -36,12 +36,21 @@ impl Plugin for NamespaceLifecycle {
         let name = attributes.namespace;
         let entry = namespace_of(attributes).await?;
         // every create passes here: the phase is at hand, the object would have to be parsed
-        let kind = attributes.cluster.registry().served_resource("", "namespaces");
+        let kind = attributes
+            .cluster
+            .registry()
+            .served_resource("", "namespaces");
         let phase = kind.and_then(|kind| entry.field(&kind, "status.phase"));
         if phase == Some("Terminating") {
-            let why = format!("unable to create new content in namespace {name} because it is being terminated");
+            let why = format!(
+                "unable to create new content in namespace {name} because it is being terminated"
+            );
             let message = format!("namespace {name} is being terminated");
-            return Err(forbidden(attributes, why).with_cause("NamespaceTerminating", message, "metadata.namespace"));
+            return Err(forbidden(attributes, why).with_cause(
+                "NamespaceTerminating",
+                message,
+                "metadata.namespace",
+            ));
         }
         Ok(())
     }

@@ -30,12 +30,23 @@ impl Plugin for PersistentVolumeClaimResize {
             return Ok(());
         }
         if storage::phase(old) != "Bound" {
-            return Err(forbidden(attributes, "Only bound persistent volume claims can be expanded"));
+            return Err(forbidden(
+                attributes,
+                "Only bound persistent volume claims can be expanded",
+            ));
         }
         let class = storage::class(old);
         let class = match class {
             "" => None,
-            class => assumed::current(attributes.cluster, ("storage.k8s.io", "storageclasses"), "", class).await?,
+            class => {
+                assumed::current(
+                    attributes.cluster,
+                    ("storage.k8s.io", "storageclasses"),
+                    "",
+                    class,
+                )
+                .await?
+            }
         };
         let class = class.and_then(|class| class.value().ok());
         if class.is_some_and(|class| class.flag("allowVolumeExpansion") == Some(true)) {

@@ -1,4 +1,5 @@
-//! PodNodeSelector: the pods of a namespace get its node selector, and may select only what the configuration lists for it.
+//! PodNodeSelector: the pods of a namespace get its node selector, and may select only what the
+//! configuration lists for it.
 
 use std::collections::BTreeMap;
 
@@ -35,22 +36,35 @@ struct Settings {
 
 impl PodNodeSelector {
     pub(super) fn new(configuration: Option<&Configuration>) -> Result<PodNodeSelector, String> {
-        let Some(configuration) = configuration else { return Ok(PodNodeSelector::default()) };
+        let Some(configuration) = configuration else {
+            return Ok(PodNodeSelector::default());
+        };
         let mut allowed = BTreeMap::new();
         for (namespace, selector) in configuration.parse::<Settings>()?.selectors {
             let labels = parse(&selector).map_err(|problem| format!("{namespace}: {problem}"))?;
             allowed.insert(namespace, labels);
         }
-        Ok(PodNodeSelector { default: allowed.remove(CLUSTER_DEFAULT).unwrap_or_default(), allowed })
+        Ok(PodNodeSelector {
+            default: allowed.remove(CLUSTER_DEFAULT).unwrap_or_default(),
+            allowed,
+        })
     }
 
     /// The selector of the pod's namespace, if the pod's own does not contradict it.
     async fn required(&self, attributes: &Attributes<'_>) -> Result<Labels, StatusError> {
         let namespace = namespace_of(attributes).await?.value()?;
-        let required = meta::annotation(&namespace, ANNOTATION).map_or_else(|| Ok(self.default.clone()), parse);
-        let required = required.map_err(|why| forbidden(attributes, format!("the namespace's {ANNOTATION}: {why}")))?;
-        let contradicts = |(key, value): (&str, &str)| required.get(key).is_some_and(|other| other != value);
-        if attributes.object.sub("spec").entries("nodeSelector").any(contradicts) {
+        let required = meta::annotation(&namespace, ANNOTATION)
+            .map_or_else(|| Ok(self.default.clone()), parse);
+        let required = required
+            .map_err(|why| forbidden(attributes, format!("the namespace's {ANNOTATION}: {why}")))?;
+        let contradicts =
+            |(key, value): (&str, &str)| required.get(key).is_some_and(|other| other != value);
+        if attributes
+            .object
+            .sub("spec")
+            .entries("nodeSelector")
+            .any(contradicts)
+        {
             return Err(forbidden(
                 attributes,
                 "pod node label selector conflicts with its namespace node label selector",
@@ -72,19 +86,36 @@ impl Plugin for PodNodeSelector {
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         for (key, value) in self.required(attributes).await? {
-            attributes.object.object("spec").object("nodeSelector").put(&key, value);
+            attributes
+                .object
+                .object("spec")
+                .object("nodeSelector")
+                .put(&key, value);
         }
         Ok(())
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         self.required(attributes).await?;
-        let Some(allowed) = self.allowed.get(attributes.namespace).filter(|allowed| !allowed.is_empty()) else {
+        let Some(allowed) = self
+            .allowed
+            .get(attributes.namespace)
+            .filter(|allowed| !allowed.is_empty())
+        else {
             return Ok(());
         };
-        let is_allowed = |(key, value): (&str, &str)| allowed.get(key).is_some_and(|other| other == value);
-        if !attributes.object.sub("spec").entries("nodeSelector").all(is_allowed) {
-            return Err(forbidden(attributes, "pod node label selector labels conflict with its namespace whitelist"));
+        let is_allowed =
+            |(key, value): (&str, &str)| allowed.get(key).is_some_and(|other| other == value);
+        if !attributes
+            .object
+            .sub("spec")
+            .entries("nodeSelector")
+            .all(is_allowed)
+        {
+            return Err(forbidden(
+                attributes,
+                "pod node label selector labels conflict with its namespace whitelist",
+            ));
         }
         Ok(())
     }
@@ -93,13 +124,22 @@ impl Plugin for PodNodeSelector {
 /// `disk=fast, team=a`
 fn parse(selector: &str) -> Result<Labels, String> {
     let label = |pair: &str| {
-        let (key, value) =
-            pair.split_once('=').ok_or_else(|| format!("invalid selector {pair:?}: expected key=value"))?;
+        let (key, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("invalid selector {pair:?}: expected key=value"))?;
         let (key, value) = (key.trim(), value.trim());
-        match names::qualified_name(key).into_iter().chain(names::label_value(value)).next() {
+        match names::qualified_name(key)
+            .into_iter()
+            .chain(names::label_value(value))
+            .next()
+        {
             Some(why) => Err(format!("invalid selector {pair:?}: {why}")),
             None => Ok((key.to_owned(), value.to_owned())),
         }
     };
-    if selector.is_empty() { Ok(Labels::new()) } else { selector.split(',').map(label).collect() }
+    if selector.is_empty() {
+        Ok(Labels::new())
+    } else {
+        selector.split(',').map(label).collect()
+    }
 }

@@ -1,5 +1,5 @@
-//! PodTolerationRestriction: pods get default tolerations, and may have only allowed ones. Annotations of the namespace take
-//! the place of the cluster's settings.
+//! PodTolerationRestriction: pods get default tolerations, and may have only allowed ones.
+//! Annotations of the namespace take the place of the cluster's settings.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -33,18 +33,33 @@ pub struct PodTolerationRestriction {
 }
 
 impl PodTolerationRestriction {
-    pub(super) fn new(configuration: Option<&Configuration>) -> Result<PodTolerationRestriction, String> {
-        let Some(configuration) = configuration else { return Ok(PodTolerationRestriction::default()) };
-        let plugin: PodTolerationRestriction = configuration.parse_versioned(&[VERSION], "Configuration")?;
+    pub(super) fn new(
+        configuration: Option<&Configuration>,
+    ) -> Result<PodTolerationRestriction, String> {
+        let Some(configuration) = configuration else {
+            return Ok(PodTolerationRestriction::default());
+        };
+        let plugin: PodTolerationRestriction =
+            configuration.parse_versioned(&[VERSION], "Configuration")?;
         let mut errors = Errors::new();
-        for (name, tolerations) in [("default", &plugin.default), ("whitelist", &plugin.whitelist)] {
-            let mut fields = tolerations.iter().filter_map(Value::as_object).flat_map(Map::keys);
+        for (name, tolerations) in [
+            ("default", &plugin.default),
+            ("whitelist", &plugin.whitelist),
+        ] {
+            let mut fields = tolerations
+                .iter()
+                .filter_map(Value::as_object)
+                .flat_map(Map::keys);
             if let Some(unknown) = fields.find(|field| !FIELDS.contains(&field.as_str())) {
                 return Err(format!("{name}: unknown field `{unknown}`"));
             }
             validate_tolerations(tolerations, &Path::root(name), &mut errors);
         }
-        if errors.is_empty() { Ok(plugin) } else { Err(field::aggregate(&errors.into_vec())) }
+        if errors.is_empty() {
+            Ok(plugin)
+        } else {
+            Err(field::aggregate(&errors.into_vec()))
+        }
     }
 }
 
@@ -60,7 +75,9 @@ impl Plugin for PodTolerationRestriction {
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
         let mut more = match attributes.operation {
-            Operation::Create => annotated(attributes, DEFAULTS).await?.unwrap_or_else(|| self.default.clone()),
+            Operation::Create => annotated(attributes, DEFAULTS)
+                .await?
+                .unwrap_or_else(|| self.default.clone()),
             _ => Vec::new(),
         };
         let spec = attributes.object.sub("spec");
@@ -74,31 +91,57 @@ impl Plugin for PodTolerationRestriction {
         }
         let all = [spec.items("tolerations"), &more].concat();
         if all.len() > MAX_TOLERATIONS {
-            return Err(forbidden(attributes, format!("a pod may have at most {MAX_TOLERATIONS} tolerations")));
+            return Err(forbidden(
+                attributes,
+                format!("a pod may have at most {MAX_TOLERATIONS} tolerations"),
+            ));
         }
-        attributes.object.object("spec").put("tolerations", merged(&all));
+        attributes
+            .object
+            .object("spec")
+            .put("tolerations", merged(&all));
         Ok(())
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let of_namespace = annotated(attributes, WHITELIST).await?;
-        let (allowed, scope) = of_namespace.as_ref().map_or((&self.whitelist, "cluster"), |own| (own, "namespace"));
+        let (allowed, scope) = of_namespace
+            .as_ref()
+            .map_or((&self.whitelist, "cluster"), |own| (own, "namespace"));
         let is_allowed = |toleration: &Value| allowed.iter().any(|wider| covers(wider, toleration));
-        if allowed.is_empty() || attributes.object.sub("spec").items("tolerations").iter().all(is_allowed) {
+        if allowed.is_empty()
+            || attributes
+                .object
+                .sub("spec")
+                .items("tolerations")
+                .iter()
+                .all(is_allowed)
+        {
             return Ok(());
         }
         let subject = "pod tolerations (possibly merged with namespace default tolerations)";
-        Err(forbidden(attributes, format!("{subject} conflict with its {scope} whitelist")))
+        Err(forbidden(
+            attributes,
+            format!("{subject} conflict with its {scope} whitelist"),
+        ))
     }
 }
 
 /// The tolerations in an annotation of the pod's namespace. An empty annotation is an empty list.
-async fn annotated(attributes: &Attributes<'_>, key: &str) -> Result<Option<Vec<Value>>, StatusError> {
+async fn annotated(
+    attributes: &Attributes<'_>,
+    key: &str,
+) -> Result<Option<Vec<Value>>, StatusError> {
     let namespace = namespace_of(attributes).await?.value()?;
-    let Some(text) = meta::annotation(&namespace, key) else { return Ok(None) };
-    let tolerations: Vec<Map<String, Value>> = serde_json::from_str(if text.is_empty() { "[]" } else { text })
-        .map_err(|error| {
-            forbidden(attributes, format!("the namespace's {key} is not a list of tolerations: {error}"))
+    let Some(text) = meta::annotation(&namespace, key) else {
+        return Ok(None);
+    };
+    let tolerations: Vec<Map<String, Value>> =
+        serde_json::from_str(if text.is_empty() { "[]" } else { text }).map_err(|error| {
+            forbidden(
+                attributes,
+                format!("the namespace's {key} is not a list of tolerations: {error}"),
+            )
         })?;
     // This text has passed no schema, and nothing may be stored that a client cannot decode.
     let is_typed = |(field, value): (&String, &Value)| match field.as_str() {
@@ -106,7 +149,9 @@ async fn annotated(attributes: &Attributes<'_>, key: &str) -> Result<Option<Vec<
         field => FIELDS.contains(&field) && value.is_string(),
     };
     if tolerations.len() > MAX_TOLERATIONS || !tolerations.iter().flatten().all(is_typed) {
-        let why = format!("the namespace's {key} has an unknown field, a wrong type or over {MAX_TOLERATIONS} entries");
+        let why = format!(
+            "the namespace's {key} has an unknown field, a wrong type or over {MAX_TOLERATIONS} entries"
+        );
         return Err(forbidden(attributes, why));
     }
     Ok(Some(tolerations.into_iter().map(Value::Object).collect()))

@@ -1,5 +1,5 @@
-//! PodTopologyLabels: a pod that gets its node gets the labels of the node's zone and region, which it can then read by the
-//! downward API without the right to read nodes (KEP-4742).
+//! PodTopologyLabels: a pod that gets its node gets the labels of the node's zone and region, which
+//! it can then read by the downward API without the right to read nodes (KEP-4742).
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -10,7 +10,10 @@ use keelson_objects::status::StatusError;
 
 use super::is_pod;
 
-const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
+const LABELS: [&str; 2] = [
+    "topology.kubernetes.io/region",
+    "topology.kubernetes.io/zone",
+];
 
 pub struct PodTopologyLabels;
 
@@ -32,10 +35,16 @@ impl Plugin for PodTopologyLabels {
             _ if target.text("kind") == "Node" => target.text("name"),
             _ => return Ok(()),
         };
-        let Some(node) = attributes.cluster.cached("", "nodes", "", name) else { return Ok(()) };
+        let Some(node) = attributes.cluster.cached("", "nodes", "", name) else {
+            return Ok(());
+        };
         for key in LABELS {
             if let Some(value) = node.label(key) {
-                attributes.object.object("metadata").object("labels").put(key, value);
+                attributes
+                    .object
+                    .object("metadata")
+                    .object("labels")
+                    .put(key, value);
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Priority: a pod's priority as a number, from the PriorityClass that it names or from the default one.
+//! Priority: a pod's priority as a number, from the PriorityClass that it names or from the default
+//! one.
 
 use std::sync::Arc;
 
@@ -41,12 +42,19 @@ impl Plugin for Priority {
             for field in ["priority", "preemptionPolicy"] {
                 let before = old.sub("spec").sub(field).clone();
                 if !before.is_null() {
-                    attributes.object.object("spec").put_if_absent(field, before);
+                    attributes
+                        .object
+                        .object("spec")
+                        .put_if_absent(field, before);
                 }
             }
             return Ok(());
         }
-        let class = class_of(attributes.cluster, attributes.object.sub("spec").text("priorityClassName")).await?;
+        let class = class_of(
+            attributes.cluster,
+            attributes.object.sub("spec").text("priorityClassName"),
+        )
+        .await?;
         resolve(attributes.object, class).map_err(|why| forbidden(attributes, why))
     }
 
@@ -56,9 +64,13 @@ impl Plugin for Priority {
             return Ok(());
         }
         match default_class(attributes.cluster) {
-            Some(class) if attributes.operation == Operation::Create || class.name != attributes.name => {
-                let why =
-                    format!("PriorityClass {} is already marked as default. Only one default can exist", class.name);
+            Some(class)
+                if attributes.operation == Operation::Create || class.name != attributes.name =>
+            {
+                let why = format!(
+                    "PriorityClass {} is already marked as default. Only one default can exist",
+                    class.name
+                );
                 Err(forbidden(attributes, why))
             }
             _ => Ok(()),
@@ -84,18 +96,30 @@ impl Class {
             policy => policy,
         };
         let priority = class.int("value").unwrap_or(0);
-        Some(Class { name: entry.name().to_owned(), priority, preemption: preemption.to_owned() })
+        Some(Class {
+            name: entry.name().to_owned(),
+            priority,
+            preemption: preemption.to_owned(),
+        })
     }
 }
 
 /// The class of this name, or for pods that name none the default one. None: there is none.
 async fn class_of(cluster: &Cluster, name: &str) -> Result<Option<Class>, StatusError> {
     if name.is_empty() {
-        let none = Class { name: String::new(), priority: 0, preemption: PREEMPTION.to_owned() };
+        let none = Class {
+            name: String::new(),
+            priority: 0,
+            preemption: PREEMPTION.to_owned(),
+        };
         return Ok(Some(default_class(cluster).unwrap_or(none)));
     }
     if let Some((_, priority, _)) = SYSTEM.iter().find(|(system, ..)| *system == name) {
-        return Ok(Some(Class { name: name.to_owned(), priority: *priority, preemption: PREEMPTION.to_owned() }));
+        return Ok(Some(Class {
+            name: name.to_owned(),
+            priority: *priority,
+            preemption: PREEMPTION.to_owned(),
+        }));
     }
     // a class may be a moment older than the pod
     let entry = assumed::find(cluster, (GROUP, CLASSES), "", name).await?;
@@ -109,14 +133,31 @@ fn default_class(cluster: &Cluster) -> Option<Class> {
     let is_marked = |entry: &&Arc<Entry>| {
         str::from_utf8(&entry.to_json()).is_ok_and(|json| json.contains(r#""globalDefault":true"#))
     };
-    let is_default = |entry: &&Arc<Entry>| entry.value().is_ok_and(|class| class.flag("globalDefault") == Some(true));
-    classes.iter().filter(is_marked).filter(is_default).filter_map(Class::read).min_by_key(|class| class.priority)
+    let is_default = |entry: &&Arc<Entry>| {
+        entry
+            .value()
+            .is_ok_and(|class| class.flag("globalDefault") == Some(true))
+    };
+    classes
+        .iter()
+        .filter(is_marked)
+        .filter(is_default)
+        .filter_map(Class::read)
+        .min_by_key(|class| class.priority)
 }
 
 fn resolve(pod: &mut Value, class: Option<Class>) -> Result<(), String> {
     let spec = pod.object("spec");
-    let Some(Class { name, priority, preemption }) = class else {
-        return Err(format!("no PriorityClass with name {} was found", spec.text("priorityClassName")));
+    let Some(Class {
+        name,
+        priority,
+        preemption,
+    }) = class
+    else {
+        return Err(format!(
+            "no PriorityClass with name {} was found",
+            spec.text("priorityClassName")
+        ));
     };
     if let Some(given) = spec.int("priority").filter(|given| *given != priority) {
         return Err(format!(
@@ -155,12 +196,16 @@ mod tests {
             resolve(&mut pod, class).map(|()| pod["spec"].clone())
         };
         let none = Some(("", 0, PREEMPTION));
-        assert_eq!(resolved(json!({}), none), Ok(json!({"priority": 0, "preemptionPolicy": PREEMPTION})));
+        assert_eq!(
+            resolved(json!({}), none),
+            Ok(json!({"priority": 0, "preemptionPolicy": PREEMPTION}))
+        );
         assert!(resolved(json!({"priority": 0}), none).is_ok());
         assert!(resolved(json!({"priority": 7}), none).is_err());
         assert!(resolved(json!({"preemptionPolicy": "Never"}), none).is_err());
         let batch = Some(("batch", -5, "Never"));
-        let expected = json!({"priorityClassName": "batch", "priority": -5, "preemptionPolicy": "Never"});
+        let expected =
+            json!({"priorityClassName": "batch", "priority": -5, "preemptionPolicy": "Never"});
         assert_eq!(resolved(json!({}), batch), Ok(expected));
         assert_eq!(
             resolved(json!({"priorityClassName": "gold"}), None),

@@ -1,4 +1,5 @@
-//! The list of admission plugins, under upstream's names and in upstream's order. A plugin runs only if it is in this list.
+//! The list of admission plugins, under upstream's names and in upstream's order. A plugin runs
+//! only if it is in this list.
 
 use std::sync::Arc;
 
@@ -63,48 +64,176 @@ use Build::{Configured, Plain};
 use Runs::{Always, ByDefault, IfEnabled};
 
 pub(super) const PLUGINS: &[(&str, Runs, Build)] = &[
-    ("NamespaceAutoProvision", IfEnabled, Plain(|| Arc::new(NamespaceAutoProvision))),
-    ("NamespaceLifecycle", ByDefault, Plain(|| Arc::new(NamespaceLifecycle))),
-    ("NamespaceExists", IfEnabled, Plain(|| Arc::new(NamespaceExists))),
-    ("LimitPodHardAntiAffinityTopology", IfEnabled, Plain(|| Arc::new(LimitPodHardAntiAffinityTopology))),
+    (
+        "NamespaceAutoProvision",
+        IfEnabled,
+        Plain(|| Arc::new(NamespaceAutoProvision)),
+    ),
+    (
+        "NamespaceLifecycle",
+        ByDefault,
+        Plain(|| Arc::new(NamespaceLifecycle)),
+    ),
+    (
+        "NamespaceExists",
+        IfEnabled,
+        Plain(|| Arc::new(NamespaceExists)),
+    ),
+    (
+        "LimitPodHardAntiAffinityTopology",
+        IfEnabled,
+        Plain(|| Arc::new(LimitPodHardAntiAffinityTopology)),
+    ),
     ("LimitRanger", ByDefault, Plain(|| Arc::new(LimitRanger))),
-    ("ServiceAccount", ByDefault, Plain(|| Arc::new(ServiceAccount))),
-    ("NodeRestriction", ByDefault, Plain(|| Arc::new(NodeRestriction))),
-    ("TaintNodesByCondition", ByDefault, Plain(|| Arc::new(TaintNodesByCondition))),
-    ("AlwaysPullImages", IfEnabled, Plain(|| Arc::new(AlwaysPullImages))),
-    ("ImagePolicyWebhook", IfEnabled, Configured(|given| Ok(Arc::new(ImagePolicyWebhook::new(given)?)))),
-    ("PodSecurity", ByDefault, Configured(|given| Ok(Arc::new(PodSecurity::new(given)?)))),
-    ("PodNodeSelector", IfEnabled, Configured(|given| Ok(Arc::new(PodNodeSelector::new(given)?)))),
+    (
+        "ServiceAccount",
+        ByDefault,
+        Plain(|| Arc::new(ServiceAccount)),
+    ),
+    (
+        "NodeRestriction",
+        ByDefault,
+        Plain(|| Arc::new(NodeRestriction)),
+    ),
+    (
+        "TaintNodesByCondition",
+        ByDefault,
+        Plain(|| Arc::new(TaintNodesByCondition)),
+    ),
+    (
+        "AlwaysPullImages",
+        IfEnabled,
+        Plain(|| Arc::new(AlwaysPullImages)),
+    ),
+    (
+        "ImagePolicyWebhook",
+        IfEnabled,
+        Configured(|given| Ok(Arc::new(ImagePolicyWebhook::new(given)?))),
+    ),
+    (
+        "PodSecurity",
+        ByDefault,
+        Configured(|given| Ok(Arc::new(PodSecurity::new(given)?))),
+    ),
+    (
+        "PodNodeSelector",
+        IfEnabled,
+        Configured(|given| Ok(Arc::new(PodNodeSelector::new(given)?))),
+    ),
     ("Priority", ByDefault, Plain(|| Arc::new(Priority))),
-    ("DefaultTolerationSeconds", ByDefault, Plain(|| Arc::new(DefaultTolerationSeconds))),
-    ("PodTolerationRestriction", IfEnabled, Configured(|given| Ok(Arc::new(PodTolerationRestriction::new(given)?)))),
-    ("EventRateLimit", IfEnabled, Configured(|given| Ok(Arc::new(EventRateLimit::new(given)?)))),
-    ("ExtendedResourceToleration", IfEnabled, Plain(|| Arc::new(ExtendedResourceToleration))),
-    ("DefaultStorageClass", ByDefault, Plain(|| Arc::new(DefaultStorageClass))),
+    (
+        "DefaultTolerationSeconds",
+        ByDefault,
+        Plain(|| Arc::new(DefaultTolerationSeconds)),
+    ),
+    (
+        "PodTolerationRestriction",
+        IfEnabled,
+        Configured(|given| Ok(Arc::new(PodTolerationRestriction::new(given)?))),
+    ),
+    (
+        "EventRateLimit",
+        IfEnabled,
+        Configured(|given| Ok(Arc::new(EventRateLimit::new(given)?))),
+    ),
+    (
+        "ExtendedResourceToleration",
+        IfEnabled,
+        Plain(|| Arc::new(ExtendedResourceToleration)),
+    ),
+    (
+        "DefaultStorageClass",
+        ByDefault,
+        Plain(|| Arc::new(DefaultStorageClass)),
+    ),
     ("UndeletedClaim", Always, Plain(|| Arc::new(UndeletedClaim))),
-    ("StorageObjectInUseProtection", ByDefault, Plain(|| Arc::new(StorageObjectInUseProtection))),
-    ("OwnerReferencesPermissionEnforcement", IfEnabled, Plain(|| Arc::new(OwnerReferencesPermissionEnforcement))),
-    ("PersistentVolumeClaimResize", ByDefault, Plain(|| Arc::new(PersistentVolumeClaimResize))),
+    (
+        "StorageObjectInUseProtection",
+        ByDefault,
+        Plain(|| Arc::new(StorageObjectInUseProtection)),
+    ),
+    (
+        "OwnerReferencesPermissionEnforcement",
+        IfEnabled,
+        Plain(|| Arc::new(OwnerReferencesPermissionEnforcement)),
+    ),
+    (
+        "PersistentVolumeClaimResize",
+        ByDefault,
+        Plain(|| Arc::new(PersistentVolumeClaimResize)),
+    ),
     ("RuntimeClass", ByDefault, Plain(|| Arc::new(RuntimeClass))),
-    ("CertificateApproval", ByDefault, Plain(|| Arc::new(CertificateApproval))),
-    ("CertificateSigning", ByDefault, Plain(|| Arc::new(CertificateSigning))),
-    ("ClusterTrustBundleAttest", ByDefault, Plain(|| Arc::new(ClusterTrustBundleAttest))),
-    ("PodCertificateSigning", Always, Plain(|| Arc::new(PodCertificateSigning))),
-    ("CertificateSubjectRestriction", ByDefault, Plain(|| Arc::new(CertificateSubjectRestriction))),
-    ("DefaultIngressClass", ByDefault, Plain(|| Arc::new(DefaultIngressClass))),
-    ("DenyServiceExternalIPs", IfEnabled, Plain(|| Arc::new(DenyServiceExternalIps))),
-    ("PodTopologyLabels", ByDefault, Plain(|| Arc::new(PodTopologyLabels))),
-    ("MutatingAdmissionPolicy", ByDefault, Plain(|| Arc::new(MutatingAdmissionPolicy::default()))),
-    ("MutatingAdmissionWebhook", ByDefault, Plain(|| Arc::new(MutatingAdmissionWebhook::default()))),
-    ("ValidatingAdmissionPolicy", ByDefault, Plain(|| Arc::new(ValidatingAdmissionPolicy::default()))),
-    ("ValidatingAdmissionWebhook", ByDefault, Plain(|| Arc::new(ValidatingAdmissionWebhook::default()))),
-    ("ResourceQuota", ByDefault, Plain(|| Arc::new(ResourceQuota))),
+    (
+        "CertificateApproval",
+        ByDefault,
+        Plain(|| Arc::new(CertificateApproval)),
+    ),
+    (
+        "CertificateSigning",
+        ByDefault,
+        Plain(|| Arc::new(CertificateSigning)),
+    ),
+    (
+        "ClusterTrustBundleAttest",
+        ByDefault,
+        Plain(|| Arc::new(ClusterTrustBundleAttest)),
+    ),
+    (
+        "PodCertificateSigning",
+        Always,
+        Plain(|| Arc::new(PodCertificateSigning)),
+    ),
+    (
+        "CertificateSubjectRestriction",
+        ByDefault,
+        Plain(|| Arc::new(CertificateSubjectRestriction)),
+    ),
+    (
+        "DefaultIngressClass",
+        ByDefault,
+        Plain(|| Arc::new(DefaultIngressClass)),
+    ),
+    (
+        "DenyServiceExternalIPs",
+        IfEnabled,
+        Plain(|| Arc::new(DenyServiceExternalIps)),
+    ),
+    (
+        "PodTopologyLabels",
+        ByDefault,
+        Plain(|| Arc::new(PodTopologyLabels)),
+    ),
+    (
+        "MutatingAdmissionPolicy",
+        ByDefault,
+        Plain(|| Arc::new(MutatingAdmissionPolicy::default())),
+    ),
+    (
+        "MutatingAdmissionWebhook",
+        ByDefault,
+        Plain(|| Arc::new(MutatingAdmissionWebhook::default())),
+    ),
+    (
+        "ValidatingAdmissionPolicy",
+        ByDefault,
+        Plain(|| Arc::new(ValidatingAdmissionPolicy::default())),
+    ),
+    (
+        "ValidatingAdmissionWebhook",
+        ByDefault,
+        Plain(|| Arc::new(ValidatingAdmissionWebhook::default())),
+    ),
+    (
+        "ResourceQuota",
+        ByDefault,
+        Plain(|| Arc::new(ResourceQuota)),
+    ),
     ("RoleEscalation", Always, Plain(|| Arc::new(RoleEscalation))),
     ("AlwaysDeny", IfEnabled, Plain(|| Arc::new(AlwaysDeny))),
 ];
 
-/// Upstream's plugins that do nothing, or that belong to features which this server lacks. Flags may name them, so that a
-/// command line written for kube-apiserver works.
+/// Upstream's plugins that do nothing, or that belong to features which this server lacks. Flags
+/// may name them, so that a command line written for kube-apiserver works.
 pub(super) const WITHOUT_EFFECT: [&str; 6] = [
     "AlwaysAdmit",
     "JobValidation",
@@ -116,13 +245,19 @@ pub(super) const WITHOUT_EFFECT: [&str; 6] = [
 
 /// The error names the plugins that there are.
 pub(super) fn check_name(name: &str) -> Result<(), String> {
-    let plugins = PLUGINS.iter().filter(|(_, runs, _)| *runs != Always).map(|(name, ..)| *name);
+    let plugins = PLUGINS
+        .iter()
+        .filter(|(_, runs, _)| *runs != Always)
+        .map(|(name, ..)| *name);
     let mut known: Vec<&str> = plugins.chain(WITHOUT_EFFECT).collect();
     if known.contains(&name) {
         return Ok(());
     }
     known.sort_unstable();
-    Err(format!("plugin {name:?} is unknown; the plugins are {}", known.join(", ")))
+    Err(format!(
+        "plugin {name:?} is unknown; the plugins are {}",
+        known.join(", ")
+    ))
 }
 
 impl Build {
@@ -130,7 +265,9 @@ impl Build {
         match (self, configuration) {
             (Configured(build), _) => build(configuration),
             (Plain(build), None) => Ok(build()),
-            (Plain(_), Some(_)) => Err("this plugin takes no configuration: remove its entry".to_owned()),
+            (Plain(_), Some(_)) => {
+                Err("this plugin takes no configuration: remove its entry".to_owned())
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! ResourceQuota: nothing is made that the quotas of its namespace have no room for.
 //!
-//! The quotas are written in the transaction that stores the object. Those who pay in one namespace take turns, since only
-//! one of them can be the next to change a quota.
+//! The quotas are written in the transaction that stores the object. Those who pay in one namespace
+//! take turns, since only one of them can be the next to change a quota.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};
@@ -42,7 +42,11 @@ impl Plugin for ResourceQuota {
         match (operation, subresource) {
             (Operation::Create, "") => true,
             (Operation::Update, "" | "resize") => {
-                kind.group.is_empty() && matches!(&*kind.resource, "persistentvolumeclaims" | "pods" | "services")
+                kind.group.is_empty()
+                    && matches!(
+                        &*kind.resource,
+                        "persistentvolumeclaims" | "pods" | "services"
+                    )
             }
             _ => false,
         }
@@ -55,7 +59,9 @@ impl Plugin for ResourceQuota {
     async fn extras(&self, attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         // Most namespaces have none, and most changes cost nothing.
         let is_concerned = |quota: &Arc<Entry>| !matches!(pay(attributes, quota), Ok(None));
-        if !quotas(attributes).iter().any(is_concerned) || (attributes.dry_run && assumed::is_planning()) {
+        if !quotas(attributes).iter().any(is_concerned)
+            || (attributes.dry_run && assumed::is_planning())
+        {
             return Ok(Extras::default());
         }
         let turn = turn(attributes.namespace).lock().await;
@@ -64,25 +70,37 @@ impl Plugin for ResourceQuota {
         for quota in quotas(attributes) {
             extra_operations.extend(pay(attributes, &quota)?);
         }
-        Ok(Extras { extra_operations, turns: vec![turn] })
+        Ok(Extras {
+            extra_operations,
+            turns: vec![turn],
+        })
     }
 }
 
 fn quotas(attributes: &Attributes<'_>) -> Vec<Arc<Entry>> {
     let quotas = attributes.cluster.snapshot("", RESOURCE);
-    quotas.iter().flat_map(|quotas| quotas.in_namespace(attributes.namespace)).cloned().collect()
+    quotas
+        .iter()
+        .flat_map(|quotas| quotas.in_namespace(attributes.namespace))
+        .cloned()
+        .collect()
 }
 
-fn pay(attributes: &Attributes<'_>, quota: &Arc<Entry>) -> Result<Option<ExtraOperation>, StatusError> {
-    let Some(kind) = attributes.cluster.registry().served_resource("", RESOURCE) else { return Ok(None) };
+fn pay(
+    attributes: &Attributes<'_>,
+    quota: &Arc<Entry>,
+) -> Result<Option<ExtraOperation>, StatusError> {
+    let Some(kind) = attributes.cluster.registry().served_resource("", RESOURCE) else {
+        return Ok(None);
+    };
     let purchase = Purchase {
         kind: attributes.kind,
         object: attributes.object,
         old: attributes.old_object,
         now: Timestamp::now(),
     };
-    let charged =
-        charge_in(attributes.cluster, &quota.value()?, &purchase).map_err(|why| forbidden(attributes, why))?;
+    let charged = charge_in(attributes.cluster, &quota.value()?, &purchase)
+        .map_err(|why| forbidden(attributes, why))?;
     Ok(charged.map(|charged| ExtraOperation::Update {
         key: kind.storage_key(quota.namespace(), quota.name()),
         revision: quota.revision(),

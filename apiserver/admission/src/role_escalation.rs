@@ -1,7 +1,8 @@
 //! Nobody gives away rights that he has not, by a role or by a binding.
 //!
-//! Upstream checks this where roles are stored, not by a plugin of its own, so it cannot be turned off. Two verbs lift the rule:
-//! `escalate` on the role that is changed, and `bind` on the role that is bound.
+//! Upstream checks this where roles are stored, not by a plugin of its own, so it cannot be turned
+//! off. Two verbs lift the rule: `escalate` on the role that is changed, and `bind` on the role
+//! that is bound.
 
 use apiserver_auth::authorization::{GROUP, Rule, coverage, quoted};
 use apiserver_auth::request_info::RequestInfo;
@@ -29,7 +30,9 @@ impl Plugin for RoleEscalation {
 
     /// Last of all, so that it sees what other plugins have made of the object.
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
-        let is_housekeeping = attributes.old_object.is_some_and(|old| only_housekeeping(attributes.object, old));
+        let is_housekeeping = attributes
+            .old_object
+            .is_some_and(|old| only_housekeeping(attributes.object, old));
         if attributes.user.in_group(User::MASTERS) || is_housekeeping {
             return Ok(());
         }
@@ -44,7 +47,12 @@ impl Plugin for RoleEscalation {
 fn only_housekeeping(object: &Value, old: &Value) -> bool {
     let rest = |object: &Value| {
         let mut object = object.clone();
-        for field in ["ownerReferences", "finalizers", "managedFields", "resourceVersion"] {
+        for field in [
+            "ownerReferences",
+            "finalizers",
+            "managedFields",
+            "resourceVersion",
+        ] {
             if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
                 metadata.shift_remove(field);
             }
@@ -55,8 +63,16 @@ fn only_housekeeping(object: &Value, old: &Value) -> bool {
 }
 
 async fn check_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
-    // A POST names no role, so a right to escalate certain roles covers making them only by PUT or apply.
-    if may(attributes, "escalate", &attributes.kind.resource, &attributes.request.name).await {
+    // A POST names no role, so a right to escalate certain roles covers making them only by PUT or
+    // apply.
+    if may(
+        attributes,
+        "escalate",
+        &attributes.kind.resource,
+        &attributes.request.name,
+    )
+    .await
+    {
         return Ok(());
     }
     confirm(attributes, &Rule::of_role(attributes.object))?;
@@ -65,7 +81,10 @@ async fn check_role(attributes: &Attributes<'_>) -> Result<(), StatusError> {
         && confirm(attributes, &Rule::everything()).is_err()
     {
         // It gathers whatever others write.
-        return Err(forbidden(attributes, "must have cluster-admin privileges to use the aggregationRule"));
+        return Err(forbidden(
+            attributes,
+            "must have cluster-admin privileges to use the aggregationRule",
+        ));
     }
     Ok(())
 }
@@ -83,22 +102,36 @@ async fn check_binding(attributes: &Attributes<'_>) -> Result<(), StatusError> {
         return Ok(());
     }
     let found = assumed::current(attributes.cluster, (GROUP, resource), namespace, name).await?;
-    let found = found.ok_or_else(|| StatusError::not_found(&GroupResource::new(GROUP, resource), name))?;
+    let found =
+        found.ok_or_else(|| StatusError::not_found(&GroupResource::new(GROUP, resource), name))?;
     confirm(attributes, &Rule::of_role(&found.value()?))
 }
 
 async fn may(attributes: &Attributes<'_>, verb: &str, resource: &str, name: &str) -> bool {
     let (namespace, name) = (attributes.namespace, name.into());
-    let info = RequestInfo { verb, group: GROUP, version: "*", resource, namespace, name, ..RequestInfo::default() };
-    attributes.cluster.evaluate(attributes.user, &info).await.is_allowed()
+    let info = RequestInfo {
+        verb,
+        group: GROUP,
+        version: "*",
+        resource,
+        namespace,
+        name,
+        ..RequestInfo::default()
+    };
+    attributes
+        .cluster
+        .evaluate(attributes.user, &info)
+        .await
+        .is_allowed()
 }
 
 /// The user has all of these rights himself.
 fn confirm(attributes: &Attributes<'_>, rules: &[Rule]) -> Result<(), StatusError> {
     let user = attributes.user;
     let rights = attributes.cluster.grantable(user, attributes.namespace);
-    let missing = coverage::missing(&rights.rules, rules)
-        .map_err(|coverage::TooMany| forbidden(attributes, "the rules are too many to be compared"))?;
+    let missing = coverage::missing(&rights.rules, rules).map_err(|coverage::TooMany| {
+        forbidden(attributes, "the rules are too many to be compared")
+    })?;
     if missing.is_empty() {
         return Ok(());
     }
@@ -111,7 +144,10 @@ fn confirm(attributes: &Attributes<'_>, rules: &[Rule]) -> Result<(), StatusErro
         missing.join("\n")
     );
     if !rights.problems.is_empty() {
-        why.push_str(&format!("; resolution errors: [{}]", rights.problems.join(", ")));
+        why.push_str(&format!(
+            "; resolution errors: [{}]",
+            rights.problems.join(", ")
+        ));
     }
     Err(forbidden(attributes, why))
 }
@@ -125,7 +161,13 @@ mod tests {
     #[test]
     fn owners_are_housekeeping_and_rules_are_not() {
         let old = json!({"metadata": {"name": "a", "finalizers": ["x"]}, "rules": []});
-        assert!(only_housekeeping(&json!({"metadata": {"name": "a", "ownerReferences": [{}]}, "rules": []}), &old));
-        assert!(!only_housekeeping(&json!({"metadata": {"name": "a"}, "rules": [{"verbs": ["*"]}]}), &old));
+        assert!(only_housekeeping(
+            &json!({"metadata": {"name": "a", "ownerReferences": [{}]}, "rules": []}),
+            &old
+        ));
+        assert!(!only_housekeeping(
+            &json!({"metadata": {"name": "a"}, "rules": [{"verbs": ["*"]}]}),
+            &old
+        ));
     }
 }

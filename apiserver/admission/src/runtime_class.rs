@@ -1,4 +1,5 @@
-//! RuntimeClass: a pod that names a class gets its overhead, and goes only to nodes that have its runtime.
+//! RuntimeClass: a pod that names a class gets its overhead, and goes only to nodes that have its
+//! runtime.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -11,10 +12,21 @@ use serde_json::Value;
 use super::tolerations::merged;
 use super::{assumed, forbidden, is_pod};
 
-const ANOTHER_OVERHEAD: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
+const ANOTHER_OVERHEAD: &str =
+    "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 /// The classes that k3s creates by itself, for which its users have no manifest.
-const OF_K3S: [&str; 10] =
-    ["crun", "lunatic", "nvidia", "nvidia-experimental", "slight", "spin", "wasmedge", "wasmer", "wasmtime", "wws"];
+const OF_K3S: [&str; 10] = [
+    "crun",
+    "lunatic",
+    "nvidia",
+    "nvidia-experimental",
+    "slight",
+    "spin",
+    "wasmedge",
+    "wasmer",
+    "wasmtime",
+    "wws",
+];
 
 pub struct RuntimeClass;
 
@@ -29,7 +41,9 @@ impl Plugin for RuntimeClass {
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
-        let Some(class) = class_of(attributes).await? else { return Ok(()) };
+        let Some(class) = class_of(attributes).await? else {
+            return Ok(());
+        };
         let spec = attributes.object.object("spec");
         apply(spec, &class).map_err(|why| forbidden(attributes, why))
     }
@@ -37,7 +51,9 @@ impl Plugin for RuntimeClass {
     /// Other plugins may have touched the overhead since.
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let class = class_of(attributes).await?;
-        let due = class.as_ref().map_or(&Value::Null, |class| class.at(&["overhead", "podFixed"]));
+        let due = class
+            .as_ref()
+            .map_or(&Value::Null, |class| class.at(&["overhead", "podFixed"]));
         let overhead = attributes.object.at(&["spec", "overhead"]);
         if due.is_null() && !overhead.is_null() {
             let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";
@@ -55,7 +71,14 @@ async fn class_of(attributes: &Attributes<'_>) -> Result<Option<Value>, StatusEr
     if name.is_empty() {
         return Ok(None);
     }
-    match assumed::current(attributes.cluster, ("node.k8s.io", "runtimeclasses"), "", name).await? {
+    match assumed::current(
+        attributes.cluster,
+        ("node.k8s.io", "runtimeclasses"),
+        "",
+        name,
+    )
+    .await?
+    {
         Some(class) => class.value().map(Some),
         None => {
             let advice = if OF_K3S.contains(&name) {
@@ -63,7 +86,10 @@ async fn class_of(attributes: &Attributes<'_>) -> Result<Option<Value>, StatusEr
             } else {
                 ""
             };
-            Err(forbidden(attributes, format!("pod rejected: RuntimeClass {name:?} not found{advice}")))
+            Err(forbidden(
+                attributes,
+                format!("pod rejected: RuntimeClass {name:?} not found{advice}"),
+            ))
         }
     }
 }
@@ -72,7 +98,9 @@ async fn class_of(attributes: &Attributes<'_>) -> Result<Option<Value>, StatusEr
 fn apply(spec: &mut Value, class: &Value) -> Result<(), String> {
     let overhead = class.at(&["overhead", "podFixed"]);
     if !overhead.is_null() {
-        if spec.present("overhead") && amounts::read(spec.sub("overhead")) != amounts::read(overhead) {
+        if spec.present("overhead")
+            && amounts::read(spec.sub("overhead")) != amounts::read(overhead)
+        {
             return Err(ANOTHER_OVERHEAD.to_owned());
         }
         spec.put("overhead", overhead.clone());

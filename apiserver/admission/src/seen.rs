@@ -21,7 +21,10 @@ pub async fn holds(
         return Ok(true);
     }
     let asked = Asked::new(attributes, kind).await?;
-    asked.evaluate(&Value::Null, |input| conditions.match_input(input)).await.map_err(|why| forbidden(attributes, why))
+    asked
+        .evaluate(&Value::Null, |input| conditions.match_input(input))
+        .await
+        .map_err(|why| forbidden(attributes, why))
 }
 
 /// What is worked out once for all expressions that see the object as one kind.
@@ -34,7 +37,10 @@ pub struct Asked<'a> {
 }
 
 impl<'a> Asked<'a> {
-    pub async fn new(attributes: &'a Attributes<'_>, kind: &Kind) -> Result<Asked<'a>, StatusError> {
+    pub async fn new(
+        attributes: &'a Attributes<'_>,
+        kind: &Kind,
+    ) -> Result<Asked<'a>, StatusError> {
         let namespace = match attributes.namespace {
             "" => Value::Null,
             _ => namespace_of(attributes).await?.value()?,
@@ -49,14 +55,20 @@ impl<'a> Asked<'a> {
         };
         Ok(Asked {
             object: shown(attributes.object, attributes, kind).await?,
-            old_object: shown(attributes.old_object.unwrap_or(&Value::Null), attributes, kind).await?,
+            old_object: shown(
+                attributes.old_object.unwrap_or(&Value::Null),
+                attributes,
+                kind,
+            )
+            .await?,
             request: admission_request(attributes, kind),
             namespace,
             asker: Asker::new(attributes.cluster, attributes.user, resource),
         })
     }
 
-    /// Runs expressions on the request. `run` is called again after each check that had to wait for an authorization webhook.
+    /// Runs expressions on the request. `run` is called again after each check that had to wait for
+    /// an authorization webhook.
     pub async fn evaluate<T>(&self, params: &Value, run: impl Fn(&Input<'_>) -> T) -> T {
         let input = Input {
             object: &self.object,
@@ -70,9 +82,20 @@ impl<'a> Asked<'a> {
     }
 }
 
-async fn shown<'a>(object: &'a Value, attributes: &Attributes<'_>, kind: &Kind) -> Result<Cow<'a, Value>, StatusError> {
+async fn shown<'a>(
+    object: &'a Value,
+    attributes: &Attributes<'_>,
+    kind: &Kind,
+) -> Result<Cow<'a, Value>, StatusError> {
     if kind.index == attributes.kind.index {
         return Ok(Cow::Borrowed(object));
     }
-    converted(object.clone(), attributes.kind, kind, attributes.subresource).await.map(Cow::Owned)
+    converted(
+        object.clone(),
+        attributes.kind,
+        kind,
+        attributes.subresource,
+    )
+    .await
+    .map(Cow::Owned)
 }

@@ -1,4 +1,5 @@
-//! StorageObjectInUseProtection: claims and volumes are born with the finalizer that holds them while they are used.
+//! StorageObjectInUseProtection: claims and volumes are born with the finalizer that holds them
+//! while they are used.
 
 use apiserver_pipeline::{Attributes, Operation, Plugin};
 use apiserver_registry::Kind;
@@ -22,9 +23,14 @@ impl Plugin for StorageObjectInUseProtection {
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
-        let Some(finalizer) = finalizer(attributes.kind) else { return Ok(()) };
+        let Some(finalizer) = finalizer(attributes.kind) else {
+            return Ok(());
+        };
         let metadata = attributes.object.object("metadata");
-        if metadata.strings("finalizers").all(|present| present != finalizer) {
+        if metadata
+            .strings("finalizers")
+            .all(|present| present != finalizer)
+        {
             let mut finalizers = metadata.items("finalizers").to_vec();
             finalizers.push(finalizer.into());
             metadata.put("finalizers", finalizers);

@@ -18,7 +18,10 @@ impl Plugin for TaintNodesByCondition {
     }
 
     fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
-        operation == Operation::Create && kind.group.is_empty() && kind.resource == "nodes" && subresource.is_empty()
+        operation == Operation::Create
+            && kind.group.is_empty()
+            && kind.resource == "nodes"
+            && subresource.is_empty()
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
@@ -29,7 +32,8 @@ impl Plugin for TaintNodesByCondition {
 
 fn taint(node: &mut Value) {
     let spec = node.object("spec");
-    let is_tainted = |taint: &Value| taint.text("key") == NOT_READY && taint.text("effect") == "NoSchedule";
+    let is_tainted =
+        |taint: &Value| taint.text("key") == NOT_READY && taint.text("effect") == "NoSchedule";
     if spec.items("taints").iter().any(is_tainted) {
         return;
     }
@@ -47,6 +51,9 @@ mod tests {
         let mut node = json!({"metadata": {"name": "n"}});
         taint(&mut node);
         taint(&mut node);
-        assert_eq!(node.sub("spec").items("taints"), [json!({"key": NOT_READY, "effect": "NoSchedule"})]);
+        assert_eq!(
+            node.sub("spec").items("taints"),
+            [json!({"key": NOT_READY, "effect": "NoSchedule"})]
+        );
     }
 }

@@ -11,7 +11,11 @@ pub(super) fn merged(tolerations: &[Value]) -> Vec<Value> {
     for (index, toleration) in tolerations.iter().enumerate() {
         let before = kept.iter().any(|other| covers(other, toleration));
         let later = &tolerations[index + 1..];
-        if !before && !later.iter().any(|other| !same_as(TOLERATION, other, toleration) && covers(other, toleration)) {
+        if !before
+            && !later
+                .iter()
+                .any(|other| !same_as(TOLERATION, other, toleration) && covers(other, toleration))
+        {
             kept.push(toleration.clone());
         }
     }
@@ -31,13 +35,18 @@ pub(super) fn covers(more: &Value, less: &Value) -> bool {
     }
     if more.text("effect") == "NoExecute"
         && let Some(seconds) = more.int("tolerationSeconds")
-        && less.int("tolerationSeconds").is_none_or(|wanted| wanted > seconds)
+        && less
+            .int("tolerationSeconds")
+            .is_none_or(|wanted| wanted > seconds)
     {
         return false;
     }
     match more.text("operator") {
         "Exists" => true,
-        _ => matches!(less.text("operator"), "" | "Equal") && less.text("value") == more.text("value"),
+        _ => {
+            matches!(less.text("operator"), "" | "Equal")
+                && less.text("value") == more.text("value")
+        }
     }
 }
 
@@ -53,9 +62,15 @@ mod tests {
         let one = json!({"key": "a", "operator": "Equal", "value": "b", "effect": "NoSchedule"});
         let short = json!({"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5});
         let long = json!({"key": "a", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 9});
-        assert_eq!(merged(&[one.clone(), all.clone()]), std::slice::from_ref(&all));
+        assert_eq!(
+            merged(&[one.clone(), all.clone()]),
+            std::slice::from_ref(&all)
+        );
         assert_eq!(merged(&[all.clone(), one.clone()]), [all]);
         assert_eq!(merged(&[short, long.clone()]), std::slice::from_ref(&long));
-        assert_eq!(merged(&[one.clone(), long.clone(), one.clone()]), [one, long]);
+        assert_eq!(
+            merged(&[one.clone(), long.clone(), one.clone()]),
+            [one, long]
+        );
     }
 }

@@ -49,15 +49,21 @@ impl Plugin for ValidatingAdmissionWebhook {
     }
 }
 
-async fn ask(hook: &Hook, index: usize, attributes: &Attributes<'_>, kind: &Kind) -> Result<(), StatusError> {
+async fn ask(
+    hook: &Hook,
+    index: usize,
+    attributes: &Attributes<'_>,
+    kind: &Kind,
+) -> Result<(), StatusError> {
     match call(hook, attributes, kind, false, Duration::MAX).await {
         Ok(response) => match response.verdict {
             Verdict::Denied(error) => Err(error),
             Verdict::Allowed | Verdict::Changed(_) => Ok(()),
         },
         Err(Failure::Refused(error)) => Err(error),
-        Err(Failure::Unanswered(why)) => {
-            hook.unanswered(&why, &format!("validating.webhook.admission.k8s.io/round_0_index_{index}"))
-        }
+        Err(Failure::Unanswered(why)) => hook.unanswered(
+            &why,
+            &format!("validating.webhook.admission.k8s.io/round_0_index_{index}"),
+        ),
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Holds at most twice its capacity. Entries live in two generations, and the older one is dropped when the newer is full, so
-/// entries that are in use survive a flood of others.
+/// Holds at most twice its capacity. Entries live in two generations, and the older one is dropped
+/// when the newer is full, so entries that are in use survive a flood of others.
 pub struct Expiring<Key, Value> {
     capacity: usize,
     generations: Mutex<[HashMap<Key, (Instant, Value)>; 2]>,
@@ -16,7 +16,10 @@ pub struct Expiring<Key, Value> {
 
 impl<Key: Hash + Eq, Value: Clone> Expiring<Key, Value> {
     pub fn new(capacity: usize) -> Self {
-        Expiring { capacity, generations: Mutex::default() }
+        Expiring {
+            capacity,
+            generations: Mutex::default(),
+        }
     }
 
     pub fn get(&self, key: &Key) -> Option<Value> {
@@ -24,7 +27,9 @@ impl<Key: Hash + Eq, Value: Clone> Expiring<Key, Value> {
         if let Some((until, value)) = generations[0].get(key) {
             return (Instant::now() < *until).then(|| value.clone());
         }
-        let (key, (until, value)) = generations[1].remove_entry(key).filter(|(_, entry)| Instant::now() < entry.0)?;
+        let (key, (until, value)) = generations[1]
+            .remove_entry(key)
+            .filter(|(_, entry)| Instant::now() < entry.0)?;
         self.put(&mut generations, key, (until, value.clone()));
         Some(value)
     }
@@ -32,10 +37,19 @@ impl<Key: Hash + Eq, Value: Clone> Expiring<Key, Value> {
     pub fn insert(&self, key: Key, value: Value, time_to_live: Duration) {
         let mut generations = self.generations.lock();
         generations[1].remove(&key);
-        self.put(&mut generations, key, (Instant::now() + time_to_live, value));
+        self.put(
+            &mut generations,
+            key,
+            (Instant::now() + time_to_live, value),
+        );
     }
 
-    fn put(&self, generations: &mut [HashMap<Key, (Instant, Value)>; 2], key: Key, entry: (Instant, Value)) {
+    fn put(
+        &self,
+        generations: &mut [HashMap<Key, (Instant, Value)>; 2],
+        key: Key,
+        entry: (Instant, Value),
+    ) {
         if generations[0].len() >= self.capacity {
             generations[1] = std::mem::take(&mut generations[0]);
         }

@@ -1,4 +1,5 @@
-//! Authentication, authorization and audit logging of requests: [`authentication`], [`authorization`] and [`audit`].
+//! Authentication, authorization and audit logging of requests: [`authentication`],
+//! [`authorization`] and [`audit`].
 //!
 //! All three read a request as a [`request_info::RequestInfo`].
 

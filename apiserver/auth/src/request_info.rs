@@ -1,7 +1,8 @@
-//! What a request asks for, in the terms of authorization, audit and priority and fairness. Upstream calls it RequestInfo.
+//! What a request asks for, in the terms of authorization, audit and priority and fairness.
+//! Upstream calls it RequestInfo.
 //!
-//! Both listeners derive it, and the request that the pipeline then executes, from the same verb, [`Target`] and options, so
-//! what is authorized is what is done.
+//! Both listeners derive it, and the request that the pipeline then executes, from the same verb,
+//! [`Target`] and options, so what is authorized is what is done.
 
 use std::borrow::Cow;
 
@@ -33,7 +34,8 @@ pub struct RequestInfo<'a> {
     pub subresource: &'a str,
     pub namespace: &'a str,
     pub name: Cow<'a, str>,
-    /// The field selector of a list, a watch or a deletecollection. It is empty for other verbs, which ignore selectors.
+    /// The field selector of a list, a watch or a deletecollection. It is empty for other verbs,
+    /// which ignore selectors.
     pub field_selector: &'a str,
     pub label_selector: &'a str,
     /// Set for a path that is no resource, and then only the verb is set beside it.
@@ -42,7 +44,14 @@ pub struct RequestInfo<'a> {
 
 impl<'a> RequestInfo<'a> {
     pub fn new(verb: &'a str, target: Target<'a>, options: &'a Options) -> RequestInfo<'a> {
-        let Target { group, version, resource, subresource, namespace, name } = target;
+        let Target {
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name,
+        } = target;
         let namespace = namespace_of(verb, (group, resource), namespace, name);
         let mut info = RequestInfo {
             verb,
@@ -58,9 +67,13 @@ impl<'a> RequestInfo<'a> {
             // The name of a new object is in the body, so no rule can allow a create by its name.
             "create" if subresource.is_empty() => info.name = "".into(),
             "list" | "watch" | "deletecollection" => {
-                (info.field_selector, info.label_selector) = (&options.field_selector, &options.label_selector);
-                // A request whose field selector names one object is a request for that object only.
-                if let Some(selected) = selected_name(info.field_selector).filter(|_| name.is_empty()) {
+                (info.field_selector, info.label_selector) =
+                    (&options.field_selector, &options.label_selector);
+                // A request whose field selector names one object is a request for that object
+                // only.
+                if let Some(selected) =
+                    selected_name(info.field_selector).filter(|_| name.is_empty())
+                {
                     info.name = selected.into();
                 }
             }
@@ -70,26 +83,69 @@ impl<'a> RequestInfo<'a> {
     }
 
     /// An empty namespace is the whole cluster.
-    pub fn get(group: &'a str, resource: &'a str, namespace: &'a str, name: &'a str) -> RequestInfo<'a> {
-        RequestInfo { verb: "get", group, resource, namespace, name: name.into(), ..RequestInfo::default() }
+    pub fn get(
+        group: &'a str,
+        resource: &'a str,
+        namespace: &'a str,
+        name: &'a str,
+    ) -> RequestInfo<'a> {
+        RequestInfo {
+            verb: "get",
+            group,
+            resource,
+            namespace,
+            name: name.into(),
+            ..RequestInfo::default()
+        }
     }
 
     pub fn list(group: &'a str, resource: &'a str, namespace: &'a str) -> RequestInfo<'a> {
-        RequestInfo { verb: "list", group, resource, namespace, ..RequestInfo::default() }
+        RequestInfo {
+            verb: "list",
+            group,
+            resource,
+            namespace,
+            ..RequestInfo::default()
+        }
     }
 
     pub fn of_path(method: &'a str, path: &'a str) -> RequestInfo<'a> {
-        RequestInfo { verb: method, path, ..RequestInfo::default() }
+        RequestInfo {
+            verb: method,
+            path,
+            ..RequestInfo::default()
+        }
     }
 
     /// It may go on for hours, and so has no timeout.
     pub fn is_long_running(&self) -> bool {
-        self.verb == "watch" || matches!(self.subresource, "attach" | "exec" | "log" | "portforward" | "proxy")
+        self.verb == "watch"
+            || matches!(
+                self.subresource,
+                "attach" | "exec" | "log" | "portforward" | "proxy"
+            )
     }
 
     pub fn attributes<'b>(&'b self, user: &'b User) -> Attributes<'b> {
-        let RequestInfo { verb, group, resource, subresource, namespace, path, .. } = *self;
-        Attributes { user, verb, group, resource, subresource, namespace, name: &self.name, path }
+        let RequestInfo {
+            verb,
+            group,
+            resource,
+            subresource,
+            namespace,
+            path,
+            ..
+        } = *self;
+        Attributes {
+            user,
+            verb,
+            group,
+            resource,
+            subresource,
+            namespace,
+            name: &self.name,
+            path,
+        }
     }
 }
 
@@ -110,15 +166,42 @@ pub struct Attributes<'a> {
 
 impl<'a> From<&Attributes<'a>> for RequestInfo<'a> {
     fn from(attributes: &Attributes<'a>) -> RequestInfo<'a> {
-        let Attributes { verb, group, resource, subresource, namespace, name, path, .. } = *attributes;
+        let Attributes {
+            verb,
+            group,
+            resource,
+            subresource,
+            namespace,
+            name,
+            path,
+            ..
+        } = *attributes;
         let name = Cow::Borrowed(name);
-        RequestInfo { verb, group, resource, subresource, namespace, name, path, ..RequestInfo::default() }
+        RequestInfo {
+            verb,
+            group,
+            resource,
+            subresource,
+            namespace,
+            name,
+            path,
+            ..RequestInfo::default()
+        }
     }
 }
 
 /// A namespace is in itself: a Role there may allow what is done to it.
-pub fn namespace_of<'a>(verb: &str, resource: (&str, &str), namespace: &'a str, name: &'a str) -> &'a str {
-    if resource == ("", "namespaces") && verb != "create" { name } else { namespace }
+pub fn namespace_of<'a>(
+    verb: &str,
+    resource: (&str, &str),
+    namespace: &'a str,
+    name: &'a str,
+) -> &'a str {
+    if resource == ("", "namespaces") && verb != "create" {
+        name
+    } else {
+        namespace
+    }
 }
 
 /// The name in `metadata.name=x`, if the selector insists on one.
@@ -128,5 +211,7 @@ fn selected_name(field_selector: &str) -> Option<String> {
     }
     let selector = selector::field::parse(field_selector).ok()?;
     let name = selector.required("metadata.name")?;
-    names::path_segment(name).is_empty().then(|| name.to_owned())
+    names::path_segment(name)
+        .is_empty()
+        .then(|| name.to_owned())
 }

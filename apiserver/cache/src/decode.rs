@@ -1,9 +1,10 @@
 //! From the bytes in the store to a cached entry.
 //!
-//! The store keeps an object's JSON without its resourceVersion, which is the key's modification revision; it
-//! is spliced in as the first member of `metadata`. Objects that an upstream server wrote as protobuf are transcoded.
-//! Objects of custom kinds may be of another version of the kind, or older than its schema: they are made what they are now.
-//! In the cache, every object of a kind begins with the same bytes, `apiVersion` and `kind`, which lists leave out.
+//! The store keeps an object's JSON without its resourceVersion, which is the key's modification
+//! revision; it is spliced in as the first member of `metadata`. Objects that an upstream server
+//! wrote as protobuf are transcoded. Objects of custom kinds may be of another version of the kind,
+//! or older than its schema: they are made what they are now. In the cache, every object of a kind
+//! begins with the same bytes, `apiVersion` and `kind`, which lists leave out.
 
 use apiserver_registry::Kind;
 use apiserver_schema::locate;
@@ -81,21 +82,30 @@ fn opened(kind: &Kind, mut members: Map<String, Value>) -> Vec<u8> {
 /// `key` is the key below the kind's prefix.
 pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<Entry, Malformed> {
     if stored.starts_with(PROTOBUF_MAGIC) {
-        let object =
-            apiserver_schema::protobuf::decode(stored).map_err(|error| Malformed::Protobuf(error.to_string()))?;
+        let object = apiserver_schema::protobuf::decode(stored)
+            .map_err(|error| Malformed::Protobuf(error.to_string()))?;
         return decode_json(kind, key, &encode(&object), revision);
     }
     if let Some(form) = &kind.form {
         let mut object: Value = serde_json::from_slice(stored)?;
         let api_version = keelson_objects::meta::api_version(&object);
         let is_foreign = form.converter.is_some() && api_version != kind.api_version();
-        let foreign =
-            is_foreign.then(|| Box::new(Foreign { api_version: api_version.to_owned(), ..Foreign::default() }));
+        let foreign = is_foreign.then(|| {
+            Box::new(Foreign {
+                api_version: api_version.to_owned(),
+                ..Foreign::default()
+            })
+        });
         if !is_foreign {
             form.revive(&mut object);
         }
-        let Value::Object(members) = object else { return Err(Malformed::NoObject) };
-        return Ok(Entry { foreign, ..decode_json(kind, key, &opened(kind, members), revision)? });
+        let Value::Object(members) = object else {
+            return Err(Malformed::NoObject);
+        };
+        return Ok(Entry {
+            foreign,
+            ..decode_json(kind, key, &opened(kind, members), revision)?
+        });
     }
     decode_json(kind, key, stored, revision)
 }
@@ -103,29 +113,59 @@ pub fn decode(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<En
 /// What selectors ask for, from one pass over the text, which also checks its syntax.
 fn selectable(kind: &Kind, stored: &[u8]) -> Result<(Metadata, Texts), Malformed> {
     if kind.selectable_fields.is_empty() {
-        return Ok((serde_json::from_slice::<Shell>(stored)?.metadata, Texts::default()));
+        return Ok((
+            serde_json::from_slice::<Shell>(stored)?.metadata,
+            Texts::default(),
+        ));
     }
     let Outline(object) = serde_json::from_slice(stored)?;
-    let fields = kind.selectable_fields.iter().map(|field| field.value(kind, &object)).collect();
+    let fields = kind
+        .selectable_fields
+        .iter()
+        .map(|field| field.value(kind, &object))
+        .collect();
     Ok((Shell::deserialize(&object)?.metadata, fields))
 }
 
 /// The position behind the brace that opens `metadata`.
 fn inside_metadata(stored: &[u8]) -> Option<usize> {
-    locate::member(stored, 0, "metadata").filter(|start| stored.get(*start) == Some(&b'{')).map(|start| start + 1)
+    locate::member(stored, 0, "metadata")
+        .filter(|start| stored.get(*start) == Some(&b'{'))
+        .map(|start| start + 1)
 }
 
 fn decode_json(kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Result<Entry, Malformed> {
     let (metadata, fields) = selectable(kind, stored)?;
     if metadata.resource_version.is_some() {
-        return decode_json(kind, key, &encode(&serde_json::from_slice(stored)?), revision);
+        return decode_json(
+            kind,
+            key,
+            &encode(&serde_json::from_slice(stored)?),
+            revision,
+        );
     }
     if !stored.starts_with(kind.opening.as_bytes()) {
-        return decode_json(kind, key, &opened(kind, serde_json::from_slice(stored)?), revision);
+        return decode_json(
+            kind,
+            key,
+            &opened(kind, serde_json::from_slice(stored)?),
+            revision,
+        );
     }
     let canonical = canonical::from_store(kind, stored);
-    let labels = metadata.labels.iter().flat_map(|(key, value)| [key, value]).collect();
-    assemble(kind, key, canonical.as_deref().unwrap_or(stored), revision, labels, fields)
+    let labels = metadata
+        .labels
+        .iter()
+        .flat_map(|(key, value)| [key, value])
+        .collect();
+    assemble(
+        kind,
+        key,
+        canonical.as_deref().unwrap_or(stored),
+        revision,
+        labels,
+        fields,
+    )
 }
 
 /// `served` has upstream's keys, begins as its kind does, and has no resourceVersion.
@@ -139,7 +179,11 @@ pub(super) fn assemble(
 ) -> Result<Entry, Malformed> {
     let brace = inside_metadata(served).ok_or(Malformed::NoObject)?;
     let (json, version_at) = splice(served, brace, revision);
-    let (json, trace) = if kind.traced { trace::split(json) } else { (json, None) };
+    let (json, trace) = if kind.traced {
+        trace::split(json)
+    } else {
+        (json, None)
+    };
     Ok(Entry {
         key: key.into(),
         revision,
@@ -157,7 +201,10 @@ pub(super) fn assemble(
 fn splice(stored: &[u8], brace: usize, revision: i64) -> (Bytes, (u32, u32)) {
     const MEMBER: &[u8] = b"\"resourceVersion\":\"";
     let digits = revision.to_string();
-    let empty = stored[brace..].iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'}');
+    let empty = stored[brace..]
+        .iter()
+        .find(|byte| !byte.is_ascii_whitespace())
+        == Some(&b'}');
     let mut json = BytesMut::with_capacity(stored.len() + MEMBER.len() + digits.len() + 2);
     json.put_slice(&stored[..brace]);
     json.put_slice(MEMBER);
@@ -190,7 +237,10 @@ mod tests {
                 r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"x"}}"#,
                 r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7","name":"x"}}"#,
             ),
-            (r#"{"metadata":{}}"#, r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7"}}"#),
+            (
+                r#"{"metadata":{}}"#,
+                r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7"}}"#,
+            ),
             (
                 r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"metadata":{"a":1}},"metadata":{ "name":"x"}}"#,
                 r#"{"apiVersion":"v1","kind":"ConfigMap","data":{"metadata":{"a":1}},"metadata":{"resourceVersion":"7","name":"x"}}"#,
@@ -210,20 +260,35 @@ mod tests {
     #[test]
     fn what_an_earlier_release_stored_is_served_with_upstreams_keys() {
         let stored = br#"{"apiVersion":"v1","kind":"Event","metadata":{"name":"x"},"count":0}"#;
-        let event = decode(&Kind::new("", "v1", "Event", "events"), "ns/x", stored, 7).unwrap().value().unwrap();
-        assert_eq!((event.get("eventTime"), event.get("count")), (Some(&Value::Null), None));
+        let event = decode(&Kind::new("", "v1", "Event", "events"), "ns/x", stored, 7)
+            .unwrap()
+            .value()
+            .unwrap();
+        assert_eq!(
+            (event.get("eventTime"), event.get("count")),
+            (Some(&Value::Null), None)
+        );
     }
 
     #[test]
     fn labels_and_fields_are_read() {
         let stored = br#"{"metadata":{"name":"x","labels":{"a":"b","c":""}},"data":{"k":"v"}}"#;
         let entry = decode(&config_map(), "ns/x", stored, 7).unwrap();
-        assert_eq!(["a", "c"].map(|key| entry.labels.value(key)), [Some("b"), Some("")]);
+        assert_eq!(
+            ["a", "c"].map(|key| entry.labels.value(key)),
+            [Some("b"), Some("")]
+        );
         assert_eq!(entry.fields.get(0), Some("v"));
         assert_eq!(entry.field(&config_map(), "data.k"), Some("v"));
         assert_eq!(entry.field(&config_map(), "data.other"), None);
         assert_eq!((entry.namespace(), entry.name()), ("ns", "x"));
-        assert!(decode(&config_map(), "ns/x", br#"{"metadata":{"labels":null}}"#, 7).unwrap().labels.get(0).is_none());
+        assert!(
+            decode(&config_map(), "ns/x", br#"{"metadata":{"labels":null}}"#, 7)
+                .unwrap()
+                .labels
+                .get(0)
+                .is_none()
+        );
         assert!(decode(&config_map(), "ns/x", b"{}", 7).is_err());
     }
 }

@@ -23,7 +23,8 @@ impl<T> Derived<T> {
             return present.1.clone();
         }
         let made = Arc::new(make(snapshot));
-        self.0.store(Some(Arc::new((snapshot.clone(), made.clone()))));
+        self.0
+            .store(Some(Arc::new((snapshot.clone(), made.clone()))));
         made
     }
 }

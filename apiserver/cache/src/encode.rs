@@ -21,8 +21,16 @@ pub fn encode_traced(object: &Value, traceparent: Option<&str>) -> Bytes {
         with: Some((TRACEPARENT, traceparent)),
     });
     let with = annotations.map(|annotations| ("annotations", annotations));
-    let metadata = Edited { of: metadata, without: Some("resourceVersion"), with };
-    let object = Edited { of: object, without: None, with: Some(("metadata", metadata)) };
+    let metadata = Edited {
+        of: metadata,
+        without: Some("resourceVersion"),
+        with,
+    };
+    let object = Edited {
+        of: object,
+        without: None,
+        with: Some(("metadata", metadata)),
+    };
     // Most objects fit, and so are not moved as they grow.
     let mut json = Vec::with_capacity(4096);
     serde_json::to_writer(&mut json, &object).expect("a JSON value always serializes");

@@ -23,7 +23,8 @@ pub struct Entry {
     pub json: Json,
     /// Where the digits of the resourceVersion lie in `json`.
     pub(super) version_at: (u32, u32),
-    /// Where managedFields lie in `json`, once a watcher has asked. The range is empty if there are none.
+    /// Where managedFields lie in `json`, once a watcher has asked. The range is empty if there are
+    /// none.
     pub(super) managed_fields_at: OnceLock<Range<u32>>,
     pub(crate) trace: Option<Box<Cut>>,
     pub(crate) labels: Texts,
@@ -33,7 +34,8 @@ pub struct Entry {
     pub(super) foreign: Option<Box<Foreign>>,
 }
 
-/// The conversion state of an object that is stored in another version than its kind's, and that only a webhook can convert.
+/// The conversion state of an object that is stored in another version than its kind's, and that
+/// only a webhook can convert.
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     pub api_version: String,
@@ -56,7 +58,9 @@ impl Entry {
 
     /// Empty for cluster-scoped objects.
     pub fn namespace(&self) -> &str {
-        self.key.split_once('/').map_or("", |(namespace, _)| namespace)
+        self.key
+            .split_once('/')
+            .map_or("", |(namespace, _)| namespace)
     }
 
     pub fn name(&self) -> &str {
@@ -68,8 +72,8 @@ impl Entry {
         self.revision
     }
 
-    /// Returns the encoded object with its resourceVersion. It may be decompressed or read from the scratch file for this call, so do
-    /// not keep the results of many entries.
+    /// Returns the encoded object with its resourceVersion. It may be decompressed or read from the
+    /// scratch file for this call, so do not keep the results of many entries.
     pub fn to_json(&self) -> Bytes {
         self.json.bytes()
     }
@@ -80,14 +84,21 @@ impl Entry {
 
     /// The value of a field that selectors of its kind may name, without parsing the object.
     pub fn field(&self, kind: &Kind, name: &str) -> Option<&str> {
-        let index = kind.selectable_fields.iter().position(|field| field.name == name)?;
+        let index = kind
+            .selectable_fields
+            .iter()
+            .position(|field| field.name == name)?;
         self.fields.get(index)
     }
 
     /// The object, parsed anew.
     pub fn value(&self) -> Result<Value, StatusError> {
-        serde_json::from_slice(&self.to_json())
-            .map_err(|error| StatusError::internal(format!("stored object {} cannot be read: {error}", self.key)))
+        serde_json::from_slice(&self.to_json()).map_err(|error| {
+            StatusError::internal(format!(
+                "stored object {} cannot be read: {error}",
+                self.key
+            ))
+        })
     }
 
     /// The same bytes under another resourceVersion: what a DELETED event shows.

@@ -1,7 +1,8 @@
 //! One committed change of one object, whose watchers share each way to show it.
 //!
-//! The encodings of a small object stay with the event. Those of a large one last only while some watcher is sending them, because
-//! the ring would otherwise hold a further copy of every large object that was created.
+//! The encodings of a small object stay with the event. Those of a large one last only while some
+//! watcher is sending them, because the ring would otherwise hold a further copy of every large
+//! object that was created.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -78,7 +79,8 @@ impl Event {
         }
     }
 
-    /// What to show to a watcher whose selection holds for the previous and the current state as said.
+    /// What to show to a watcher whose selection holds for the previous and the current state as
+    /// said.
     pub fn seen_by(&self, matches: impl Fn(&Entry) -> bool) -> Option<Change> {
         let before = self.previous.as_deref().is_some_and(&matches);
         let now = self.current.as_deref().is_some_and(&matches);
@@ -95,8 +97,12 @@ impl Event {
         match (change, &self.current, &self.previous) {
             (Change::Added | Change::Modified, Some(current), _) => current.to_json(),
             (_, _, Some(previous)) if self.is_large() => previous.json_at(self.revision),
-            (_, _, Some(previous)) => self.deleted.get_or_init(|| previous.json_at(self.revision)).clone(),
-            // Only a delete of something that was never seen has neither, and the feed makes no such event.
+            (_, _, Some(previous)) => self
+                .deleted
+                .get_or_init(|| previous.json_at(self.revision))
+                .clone(),
+            // Only a delete of something that was never seen has neither, and the feed makes no
+            // such event.
             _ => Bytes::from_static(b"{}"),
         }
     }
@@ -104,7 +110,10 @@ impl Event {
     /// A line of a JSON watch stream.
     pub fn frame(&self, change: Change) -> Bytes {
         let chunk = self.chunk(change);
-        let start = chunk.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let start = chunk
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .map_or(0, |end| end + 1);
         chunk.slice(start..chunk.len() - CHUNK_END.len())
     }
 
@@ -118,33 +127,53 @@ impl Event {
     }
 
     fn is_large(&self) -> bool {
-        self.current.iter().chain(&self.previous).any(|entry| entry.json_length() >= LARGE_BYTES)
+        self.current
+            .iter()
+            .chain(&self.previous)
+            .any(|entry| entry.json_length() >= LARGE_BYTES)
     }
 
-    /// The change in another form than plain JSON, made by the first watcher that wants it. `form` numbers the forms; one that
-    /// tells ages is made again when `now` is another.
+    /// The change in another form than plain JSON, made by the first watcher that wants it. `form`
+    /// numbers the forms; one that tells ages is made again when `now` is another.
     pub fn view(&self, change: Change, form: u8, now: i64, make: impl FnOnce() -> Bytes) -> Bytes {
         let (key, mut views) = ((change, form), self.views.lock());
-        let known = views.iter().find(|view| view.key == key && view.made_at == now);
-        let bytes = known.and_then(|view| view.bytes.upgrade()).unwrap_or_else(|| {
-            let bytes = Arc::new(make());
-            let _kept = (bytes.len() < LARGE_BYTES).then(|| bytes.clone());
-            views.retain(|view| view.key != key);
-            views.push(View { key, made_at: now, bytes: Arc::downgrade(&bytes), _kept });
-            bytes
-        });
-        if bytes.len() < LARGE_BYTES { Bytes::clone(&bytes) } else { Bytes::from_owner(Shared(bytes)) }
+        let known = views
+            .iter()
+            .find(|view| view.key == key && view.made_at == now);
+        let bytes = known
+            .and_then(|view| view.bytes.upgrade())
+            .unwrap_or_else(|| {
+                let bytes = Arc::new(make());
+                let _kept = (bytes.len() < LARGE_BYTES).then(|| bytes.clone());
+                views.retain(|view| view.key != key);
+                views.push(View {
+                    key,
+                    made_at: now,
+                    bytes: Arc::downgrade(&bytes),
+                    _kept,
+                });
+                bytes
+            });
+        if bytes.len() < LARGE_BYTES {
+            Bytes::clone(&bytes)
+        } else {
+            Bytes::from_owner(Shared(bytes))
+        }
     }
 
     /// What the ring accounts for this event: what nothing else keeps alive.
     pub fn cost(&self) -> usize {
-        128 + self.previous.as_ref().map_or(0, |previous| previous.bytes())
+        128 + self
+            .previous
+            .as_ref()
+            .map_or(0, |previous| previous.bytes())
     }
 }
 
 const CHUNK_END: &[u8] = b"\r\n";
 
-/// A chunk of an HTTP/1.1 message with this in it, which must not be empty: that would end the message.
+/// A chunk of an HTTP/1.1 message with this in it, which must not be empty: that would end the
+/// message.
 pub fn chunk(data: &[u8]) -> Bytes {
     let size = format!("{:X}\r\n", data.len());
     let mut chunk = BytesMut::with_capacity(size.len() + data.len() + CHUNK_END.len());
@@ -174,13 +203,25 @@ mod tests {
 
     #[test]
     fn the_frame_of_a_large_object_is_shared_while_it_is_sent_and_no_longer() {
-        let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#, "x".repeat(LARGE_BYTES));
-        let entry = decode(&Kind::new("", "v1", "ConfigMap", "configmaps"), "a/b", stored.as_bytes(), 1).unwrap();
+        let stored = format!(
+            r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#,
+            "x".repeat(LARGE_BYTES)
+        );
+        let entry = decode(
+            &Kind::new("", "v1", "ConfigMap", "configmaps"),
+            "a/b",
+            stored.as_bytes(),
+            1,
+        )
+        .unwrap();
         let event = Event::new(1, Some(Arc::new(entry)), None);
         let frames = [event.frame(Change::Added), event.frame(Change::Added)];
         assert_eq!(frames[0].as_ptr(), frames[1].as_ptr());
         drop(frames);
         assert_eq!(event.views.lock()[0].bytes.strong_count(), 0);
-        assert_eq!(event.frame(Change::Added), frame("ADDED", &event.object(Change::Added)));
+        assert_eq!(
+            event.frame(Change::Added),
+            frame("ADDED", &event.object(Change::Added))
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! What fills the cache: a full list, then one watch on everything, for as long as the process lives.
+//! What fills the cache: a full list, then one watch on everything, for as long as the process
+//! lives.
 //!
-//! A lost connection is taken up again behind the last revision that was applied. When the store has compacted past
-//! that point, the cache is listed anew and watchers are told that their position is too old.
+//! A lost connection is taken up again behind the last revision that was applied. When the store
+//! has compacted past that point, the cache is listed anew and watchers are told that their
+//! position is too old.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,9 @@ use bytes::Bytes;
 use keelson_grpc::KNOWS_OWN_CHANGES;
 use keelson_grpc::etcdserverpb::watch_client::WatchClient;
 use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
-use keelson_grpc::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use keelson_grpc::etcdserverpb::{
+    WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use keelson_grpc::mvccpb::event::EventType;
 use keelson_process::Backoff;
 use keelson_process::health::HealthCheck;
@@ -30,7 +34,8 @@ const ROOT: &str = "/registry/";
 const ROOT_END: &str = "/registry0";
 /// The delay before a failed list or watch is retried.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
-/// How often the store is asked for a progress notification, so that bookmarks and consistent reads advance while it is idle.
+/// How often the store is asked for a progress notification, so that bookmarks and consistent reads
+/// advance while it is idle.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The list of a large store logs its progress after each so many bytes.
 const REPORTED_BYTES: usize = 256 << 20;
@@ -42,16 +47,27 @@ enum WatchEnd {
     Compacted,
 }
 
-/// Keeps the watch cache in sync with the store, under supervision. Calls `ready` after the first complete list.
+/// Keeps the watch cache in sync with the store, under supervision. Calls `ready` after the first
+/// complete list.
 #[keelson_process::boxed]
-pub async fn run(cache: Arc<Cache>, store: Store, check: HealthCheck, ready: Box<dyn FnOnce() + Send>) {
+pub async fn run(
+    cache: Arc<Cache>,
+    store: Store,
+    check: HealthCheck,
+    ready: Box<dyn FnOnce() + Send>,
+) {
     let mut ready = Some(ready);
     keelson_process::supervised!("watch-cache", feed(&cache, &store, &check, &mut ready)).await
 }
 
-/// Lists and then watches the store for ever, and lists again when the watch cannot resume. It always begins with a
-/// list, because a run that panicked may have left a change half applied.
-async fn feed(cache: &Arc<Cache>, store: &Store, check: &HealthCheck, ready: &mut Option<impl FnOnce()>) {
+/// Lists and then watches the store for ever, and lists again when the watch cannot resume. It
+/// always begins with a list, because a run that panicked may have left a change half applied.
+async fn feed(
+    cache: &Arc<Cache>,
+    store: &Store,
+    check: &HealthCheck,
+    ready: &mut Option<impl FnOnce()>,
+) {
     cache.feed.lock().is_filled = false;
     let mut backoff = BACKOFF;
     loop {
@@ -90,10 +106,17 @@ async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
                 reported = bytes;
                 tracing::info!(read_mib = bytes >> 20, "filling the watch cache");
             }
-            let Ok(key) = std::str::from_utf8(&pair.key) else { return };
+            let Ok(key) = std::str::from_utf8(&pair.key) else {
+                return;
+            };
             let (found, key) = kinds.find(key);
             for index in found {
-                snapshots[*index].take_listed(&kinds.all()[*index], key, &pair.value, pair.mod_revision);
+                snapshots[*index].take_listed(
+                    &kinds.all()[*index],
+                    key,
+                    &pair.value,
+                    pair.mod_revision,
+                );
             }
         })
         .await?;
@@ -105,7 +128,8 @@ async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
     }
     for (kind_cache, mut snapshot) in kinds.all().iter().zip(snapshots) {
         snapshot.revision = revision;
-        // A change that was cached during the list is either in the list, or the watch delivers it again.
+        // A change that was cached during the list is either in the list, or the watch delivers it
+        // again.
         kind_cache.reset(snapshot, revision);
     }
     cache.advance(revision);
@@ -114,7 +138,8 @@ async fn fill(cache: &Cache, store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Watches the store and reconnects after errors. Returns when the store has compacted past the cache's revision.
+/// Watches the store and reconnects after errors. Returns when the store has compacted past the
+/// cache's revision.
 async fn follow(cache: &Cache, store: &Store, check: &HealthCheck) {
     let mut backoff = BACKOFF;
     loop {
@@ -134,7 +159,8 @@ async fn follow(cache: &Cache, store: &Store, check: &HealthCheck) {
     }
 }
 
-/// Runs one watch from just past revision `after`, applies its events to the cache, and returns why it ended.
+/// Runs one watch from just past revision `after`, applies its events to the cache, and returns why
+/// it ended.
 async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) -> WatchEnd {
     let Connection { channel, endpoint } = match store.endpoints().connect().await {
         Ok(connection) => connection,
@@ -170,7 +196,10 @@ async fn watch(cache: &Cache, store: &Store, check: &HealthCheck, after: i64) ->
         match response {
             Ok(Some(response)) if response.compact_revision > 0 => return WatchEnd::Compacted,
             Ok(Some(response)) if response.canceled => {
-                return WatchEnd::Broken(Error::Lost(format!("cancelled: {}", response.cancel_reason)));
+                return WatchEnd::Broken(Error::Lost(format!(
+                    "cancelled: {}",
+                    response.cancel_reason
+                )));
             }
             Ok(Some(mut response)) => {
                 if response.created {
@@ -200,17 +229,28 @@ pub async fn open(channel: Channel, start_revision: i64) -> Result<WatchCall, Er
         progress_notify: true,
         ..Default::default()
     };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    requests.send(create).await.map_err(|_| Error::Protocol("the request stream ended before it began"))?;
+    let create = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    requests
+        .send(create)
+        .await
+        .map_err(|_| Error::Protocol("the request stream ended before it began"))?;
     let mut client = WatchClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let mut call = Request::new(ReceiverStream::new(stream));
-    // Tell the store that this server caches its own writes before the watch delivers them (`own_write.rs`).
-    call.metadata_mut().insert(KNOWS_OWN_CHANGES, MetadataValue::from_static("true"));
-    let responses = client.watch(call).await.map_err(|status| Error::from_status(&status))?;
+    // Tell the store that this server caches its own writes before the watch delivers them
+    // (`own_write.rs`).
+    call.metadata_mut()
+        .insert(KNOWS_OWN_CHANGES, MetadataValue::from_static("true"));
+    let responses = client
+        .watch(call)
+        .await
+        .map_err(|status| Error::from_status(&status))?;
     Ok((requests, responses.into_inner()))
 }
 
-/// Applies one watch response to the cache: publishes each kind's snapshot and events, and then advances the revision.
+/// Applies one watch response to the cache: publishes each kind's snapshot and events, and then
+/// advances the revision.
 pub fn apply(cache: &Cache, response: WatchResponse) {
     let feed = cache.feed.lock();
     if !feed.is_filled {
@@ -219,13 +259,17 @@ pub fn apply(cache: &Cache, response: WatchResponse) {
     let before = cache.revision();
     let kinds = cache.kinds.load();
     if response.events.is_empty() {
-        // A progress notification means that all events up to its revision were sent. The `created` response does not.
+        // A progress notification means that all events up to its revision were sent. The `created`
+        // response does not.
         let reached = response.header.map_or(0, |header| header.revision);
         if !response.created && reached > before {
             cache.advance(reached);
         }
         // A worker that should have notified the watchers may have exited.
-        kinds.all().iter().for_each(|kind_cache| kind_cache.settle());
+        kinds
+            .all()
+            .iter()
+            .for_each(|kind_cache| kind_cache.settle());
         return;
     }
     let mut reached = before;
@@ -233,7 +277,9 @@ pub fn apply(cache: &Cache, response: WatchResponse) {
     for event in response.events {
         let Some(pair) = event.kv else { continue };
         reached = reached.max(pair.mod_revision);
-        let Ok(key) = std::str::from_utf8(&pair.key) else { continue };
+        let Ok(key) = std::str::from_utf8(&pair.key) else {
+            continue;
+        };
         // Skip changes that this process has already cached when it wrote them.
         if pair.mod_revision <= before {
             continue;

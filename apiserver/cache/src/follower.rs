@@ -1,4 +1,5 @@
-//! How the server itself follows a kind: without the bookmarks, the end and the limits that clients have.
+//! How the server itself follows a kind: without the bookmarks, the end and the limits that clients
+//! have.
 
 use std::sync::Arc;
 
@@ -21,8 +22,15 @@ impl Cache {
     /// Every change of the kind from now on. None: the cache is being filled anew.
     pub fn follow(&self, kind: &Kind) -> Option<Follower> {
         let source = self.of(kind);
-        let (head, cursor) = (source.subscribe(), source.cursor_after(self.revision()).ok()?);
-        Some(Follower { source, head, cursor })
+        let (head, cursor) = (
+            source.subscribe(),
+            source.cursor_after(self.revision()).ok()?,
+        );
+        Some(Follower {
+            source,
+            head,
+            cursor,
+        })
     }
 }
 

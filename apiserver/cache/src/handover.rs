@@ -1,7 +1,9 @@
-//! What the writer of an object knows of it, kept until the store's event comes, so that the cache need not parse it again.
+//! What the writer of an object knows of it, kept until the store's event comes, so that the cache
+//! need not parse it again.
 //!
-//! The cache still changes only by events. A handover counts if the event has the very bytes that were written, and without one the
-//! cache decodes those itself, as it does for the writes of other servers.
+//! The cache still changes only by events. A handover counts if the event has the very bytes that
+//! were written, and without one the cache decodes those itself, as it does for the writes of other
+//! servers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +17,13 @@ use serde_json::Value;
 use super::texts::Texts;
 use super::{Cache, Entry, decode};
 
-/// The most objects that are kept for each kind. So many pile up only if the feed has fallen behind or has relisted.
+/// The most objects that are kept for each kind. So many pile up only if the feed has fallen behind
+/// or has relisted.
 const MAX_OBJECTS: usize = 256;
 const MAX_OBJECT_BYTES: usize = 32 << 10;
 
-/// The objects that this process has just written, keyed by their store key without the kind's prefix.
+/// The objects that this process has just written, keyed by their store key without the kind's
+/// prefix.
 #[derive(Default)]
 pub(super) struct Handovers(Mutex<HashMap<String, Known>>);
 
@@ -37,13 +41,29 @@ pub struct Handover {
 }
 
 impl Cache {
-    /// `served` and `stored` are what [`written`](super::converted::written) has made of the object.
-    pub fn hand_over(&self, kind: &Kind, key: String, object: &Value, (served, stored): (&Bytes, &Bytes)) -> Handover {
-        let is_plain =
-            kind.form.is_none() && served.len() <= MAX_OBJECT_BYTES && served.starts_with(kind.opening.as_bytes());
-        let to = self.kinds.load().of(kind).filter(|_| is_plain).map(|of_kind| of_kind.handovers.clone());
+    /// `served` and `stored` are what [`written`](super::converted::written) has made of the
+    /// object.
+    pub fn hand_over(
+        &self,
+        kind: &Kind,
+        key: String,
+        object: &Value,
+        (served, stored): (&Bytes, &Bytes),
+    ) -> Handover {
+        let is_plain = kind.form.is_none()
+            && served.len() <= MAX_OBJECT_BYTES
+            && served.starts_with(kind.opening.as_bytes());
+        let to = self
+            .kinds
+            .load()
+            .of(kind)
+            .filter(|_| is_plain)
+            .map(|of_kind| of_kind.handovers.clone());
         if let Some(to) = &to {
-            to.put(key.clone(), Known::of(kind, object, served.clone(), stored.clone()));
+            to.put(
+                key.clone(),
+                Known::of(kind, object, served.clone(), stored.clone()),
+            );
         }
         Handover { to, key }
     }
@@ -52,9 +72,20 @@ impl Cache {
 impl Known {
     fn of(kind: &Kind, object: &Value, served: Bytes, stored: Bytes) -> Known {
         let labels = meta::labels(object).into_iter().flatten();
-        let labels = labels.flat_map(|(key, value)| [key, value.as_str().unwrap_or_default()]).collect();
-        let fields = kind.selectable_fields.iter().map(|field| field.value(kind, object)).collect();
-        Known { stored, served, labels, fields }
+        let labels = labels
+            .flat_map(|(key, value)| [key, value.as_str().unwrap_or_default()])
+            .collect();
+        let fields = kind
+            .selectable_fields
+            .iter()
+            .map(|field| field.value(kind, object))
+            .collect();
+        Known {
+            stored,
+            served,
+            labels,
+            fields,
+        }
     }
 }
 
@@ -67,15 +98,22 @@ impl Handovers {
         all.insert(key, known);
     }
 
-    /// The entry that [`decode`](decode::decode) would make of these bytes, if this process has just written them.
+    /// The entry that [`decode`](decode::decode) would make of these bytes, if this process has
+    /// just written them.
     pub fn take(&self, kind: &Kind, key: &str, stored: &[u8], revision: i64) -> Option<Entry> {
         let mut all = self.0.lock();
         all.get(key).filter(|known| known.stored == stored)?;
-        let Known { served, labels, fields, .. } = all.remove(key)?;
+        let Known {
+            served,
+            labels,
+            fields,
+            ..
+        } = all.remove(key)?;
         drop(all);
         let entry = decode::assemble(kind, key, &served, revision, labels, fields).ok()?;
         if cfg!(debug_assertions) {
-            let decoded = decode::decode(kind, key, stored, revision).expect("what was written can be read");
+            let decoded =
+                decode::decode(kind, key, stored, revision).expect("what was written can be read");
             assert_eq!(
                 (entry.traced_json(), &entry.labels, &entry.fields),
                 (decoded.traced_json(), &decoded.labels, &decoded.fields)
@@ -110,7 +148,9 @@ mod tests {
     #[tokio::test]
     async fn only_the_bytes_that_were_written_get_their_entry_and_only_once() {
         let phase = |pod: &Value| pod.sub("status").text("phase").to_owned();
-        let kind = Kind::new("", "v1", "Pod", "pods").traced().selectable_field("status.phase", phase);
+        let kind = Kind::new("", "v1", "Pod", "pods")
+            .traced()
+            .selectable_field("status.phase", phase);
         let condition = json!({"type": "Ready", "status": "True", "lastProbeTime": null});
         for conditions in [json!([]), json!([condition])] {
             let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "labels": {"a": "b"}},
@@ -118,11 +158,23 @@ mod tests {
             let (served, stored) = written(&kind, &pod, Some("00-1")).await.unwrap();
             assert!(!str::from_utf8(&stored).unwrap().contains("null"));
             let handovers = Handovers::default();
-            handovers.put("n/p".to_owned(), Known::of(&kind, &pod, served, stored.clone()));
-            assert!(handovers.take(&kind, "n/p", &stored[1..], 7).is_none(), "another server was faster");
+            handovers.put(
+                "n/p".to_owned(),
+                Known::of(&kind, &pod, served, stored.clone()),
+            );
+            assert!(
+                handovers.take(&kind, "n/p", &stored[1..], 7).is_none(),
+                "another server was faster"
+            );
             let entry = handovers.take(&kind, "n/p", &stored, 7).unwrap();
-            assert_eq!(entry.to_json(), decode::decode(&kind, "n/p", &stored, 7).unwrap().to_json());
-            assert_eq!((entry.traceparent(), entry.field(&kind, "status.phase")), (Some("00-1"), Some("Running")));
+            assert_eq!(
+                entry.to_json(),
+                decode::decode(&kind, "n/p", &stored, 7).unwrap().to_json()
+            );
+            assert_eq!(
+                (entry.traceparent(), entry.field(&kind, "status.phase")),
+                (Some("00-1"), Some("Running"))
+            );
             assert!(handovers.take(&kind, "n/p", &stored, 8).is_none());
         }
     }

@@ -1,16 +1,19 @@
 //! How watchers learn that their ring has grown: once a thread, not once a watcher.
 //!
-//! Waking a task of another thread costs a system call and mostly a wake-up of that thread, each time: a hundred watchers
-//! on two workers were woken one by one, and each worker went back to sleep in between. So each worker of the REST listener
-//! has a relay, which is woken from outside and then tells the worker's watchers from within: most by a call
-//! ([`Listener`]), the others by waking their tasks.
+//! Waking a task of another thread costs a system call and mostly a wake-up of that thread, each
+//! time: a hundred watchers on two workers were woken one by one, and each worker went back to
+//! sleep in between. So each worker of the REST listener has a relay, which is woken from outside
+//! and then tells the worker's watchers from within: most by a call ([`Listener`]), the others by
+//! waking their tasks.
 //!
-//! It tells them in groups. Whoever reads what is written to a group may wait for this very CPU, and with hundreds of
-//! watchers it would wait until all are written to; between two groups it has its turn, and so have the worker's requests.
+//! It tells them in groups. Whoever reads what is written to a group may wait for this very CPU,
+//! and with hundreds of watchers it would wait until all are written to; between two groups it has
+//! its turn, and so have the worker's requests.
 //!
-//! With few CPUs it matters, too, who is woken first: others that are woken with the workers take the CPU on
-//! which the second of them would have begun. So whoever has made a change that was alone wakes the workers alone, and the
-//! first of them that is through with its watchers wakes the others.
+//! With few CPUs it matters, too, who is woken first: others that are woken with the workers take
+//! the CPU on which the second of them would have begun. So whoever has made a change that was
+//! alone wakes the workers alone, and the first of them that is through with its watchers wakes the
+//! others.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -57,8 +60,14 @@ impl Default for Heads {
         let (ahead, head) = (watch::Sender::new(0), watch::Sender::new(0));
         let (source, others) = (ahead.clone(), head.clone());
         let common = Relay::None(head.clone());
-        let relays = PerThread::beside(common, move || Relay::start(source.subscribe(), others.clone()));
-        Heads { ahead, head, relays }
+        let relays = PerThread::beside(common, move || {
+            Relay::start(source.subscribe(), others.clone())
+        });
+        Heads {
+            ahead,
+            head,
+            relays,
+        }
     }
 }
 
@@ -70,8 +79,8 @@ impl Heads {
         self.settle();
     }
 
-    /// The workers learn of it now, the others when one of the workers is through, and with [`settle`](Self::settle) at
-    /// the latest.
+    /// The workers learn of it now, the others when one of the workers is through, and with
+    /// [`settle`](Self::settle) at the latest.
     pub fn publish_to_workers(&self, head: u64) {
         self.ahead.send_replace(head);
         if self.ahead.receiver_count() == 0 {
@@ -90,7 +99,8 @@ impl Heads {
         raise(&self.head, reached);
     }
 
-    /// Changes after each later change is published, or once after several. Its value may be behind for a moment.
+    /// Changes after each later change is published, or once after several. Its value may be behind
+    /// for a moment.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         match self.relays.get() {
             Relay::None(head) => head.subscribe(),
@@ -98,7 +108,8 @@ impl Heads {
         }
     }
 
-    /// From now on the listener is told of each later change, or once of several. None: this thread has no relay.
+    /// From now on the listener is told of each later change, or once of several. None: this thread
+    /// has no relay.
     pub fn listen(&self, listener: Rc<dyn Listener>) -> Option<Listening> {
         match self.relays.get() {
             Relay::None(_) => None,
@@ -118,12 +129,20 @@ fn raise(head: &watch::Sender<u64>, reached: u64) {
 
 impl Relay {
     fn start(mut source: watch::Receiver<u64>, others: watch::Sender<u64>) -> Relay {
-        let groups = Arc::new(Groups { source: source.clone(), listeners: Listeners::new(), each: Mutex::default() });
+        let groups = Arc::new(Groups {
+            source: source.clone(),
+            listeners: Listeners::new(),
+            each: Mutex::default(),
+        });
         let followed = groups.clone();
         let task = keelson_process::spawn(async move {
-            keelson_process::supervised!("watch-relay", Relay::run(&mut source, &followed, &others)).await
+            keelson_process::supervised!("watch-relay", Relay::run(&mut source, &followed, &others))
+                .await
         });
-        Relay::Task { groups, task: task.abort_handle() }
+        Relay::Task {
+            groups,
+            task: task.abort_handle(),
+        }
     }
 
     async fn run(source: &mut watch::Receiver<u64>, groups: &Groups, others: &watch::Sender<u64>) {
@@ -184,14 +203,22 @@ mod tests {
     fn watchers_of_a_worker_learn_of_every_change_and_a_new_runtime_has_a_new_relay() {
         let heads = Arc::new(Heads::default());
         for round in 0..2 {
-            let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .build()
+                .expect("a runtime");
             runtime.block_on(async {
                 let (mut first, mut second) = (heads.subscribe(), heads.subscribe());
                 for step in 1..=100 {
                     let (publisher, reached) = (heads.clone(), round * 100 + step);
                     let published = std::thread::spawn(move || publisher.publish(reached));
-                    first.wait_for(|head| *head >= reached).await.expect("a relay");
-                    second.wait_for(|head| *head >= reached).await.expect("a relay");
+                    first
+                        .wait_for(|head| *head >= reached)
+                        .await
+                        .expect("a relay");
+                    second
+                        .wait_for(|head| *head >= reached)
+                        .await
+                        .expect("a relay");
                     published.join().expect("a thread");
                 }
             });
@@ -206,7 +233,12 @@ mod tests {
         let mut told = vec![0];
         while told.last() != Some(&watchers.len()) {
             tokio::task::yield_now().await;
-            told.push(watchers.iter().filter(|watcher| watcher.has_changed().expect("a relay")).count());
+            told.push(
+                watchers
+                    .iter()
+                    .filter(|watcher| watcher.has_changed().expect("a relay"))
+                    .count(),
+            );
             told.dedup();
         }
         assert_eq!(told, [0, GROUP, 2 * GROUP, 2 * GROUP + 1]);
@@ -230,7 +262,11 @@ mod tests {
         while !other.has_changed().expect("a head") {
             tokio::task::yield_now().await;
         }
-        assert!(watchers.iter().all(|watcher| watcher.has_changed().expect("a relay")));
+        assert!(
+            watchers
+                .iter()
+                .all(|watcher| watcher.has_changed().expect("a relay"))
+        );
         assert_eq!(*other.borrow_and_update(), 2);
 
         heads.publish_to_workers(3);

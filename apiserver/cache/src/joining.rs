@@ -1,8 +1,9 @@
 //! Kinds that come and go while the cache runs.
 //!
-//! The feed has passed over what was stored of a kind that nobody knew. So a new kind keeps what the feed brings from now
-//! on, reads what is stored, and then takes what it kept from behind that. A kind that goes is told so: its watches end
-//! when they have sent everything, and it follows the store for as long as some request still reads it.
+//! The feed has passed over what was stored of a kind that nobody knew. So a new kind keeps what
+//! the feed brings from now on, reads what is stored, and then takes what it kept from behind that.
+//! A kind that goes is told so: its watches end when they have sent everything, and it follows the
+//! store for as long as some request still reads it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +22,14 @@ const PAUSE: Duration = Duration::from_millis(50);
 impl Cache {
     /// Adds kinds, and comes back when they are filled.
     pub async fn add(&self, store: &Store, kinds: &[Arc<Kind>]) {
-        let missing = |kind: &Arc<Kind>| Arc::new(KindCache::missing(kind.clone(), self.memory.clone()));
+        let missing =
+            |kind: &Arc<Kind>| Arc::new(KindCache::missing(kind.clone(), self.memory.clone()));
         let added: Vec<_> = kinds.iter().map(missing).collect();
         self.change_kinds(|all| all.iter().chain(&added).cloned().collect());
         // Versions of one resource are read together.
-        for all in added.chunk_by(|left, right| left.kind.storage_prefix == right.kind.storage_prefix) {
+        for all in
+            added.chunk_by(|left, right| left.kind.storage_prefix == right.kind.storage_prefix)
+        {
             while let Err(error) = self.join(store, all).await {
                 tracing::warn!(%error, kind = ?all[0].kind, "what is stored of a new kind cannot be read yet");
                 tokio::time::sleep(PAUSE).await;
@@ -51,7 +55,9 @@ impl Cache {
             let revision = store
                 .pages_with_prefix(prefix, 0)
                 .for_each(|pair| {
-                    let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&**prefix));
+                    let key = std::str::from_utf8(&pair.key)
+                        .ok()
+                        .and_then(|key| key.strip_prefix(&**prefix));
                     let Some(key) = key else { return };
                     for (kind_cache, snapshot) in kinds.iter().zip(&mut snapshots) {
                         snapshot.take_listed(kind_cache, key, &pair.value, pair.mod_revision);
@@ -81,16 +87,26 @@ impl Cache {
     /// These are served no more. Whoever reads one of them at this moment may end in peace.
     pub fn retire(&self, kinds: &[Arc<Kind>]) {
         let all = self.kinds.load();
-        kinds.iter().filter_map(|kind| all.of(kind)).for_each(|kind_cache| kind_cache.retire());
+        kinds
+            .iter()
+            .filter_map(|kind| all.of(kind))
+            .for_each(|kind_cache| kind_cache.retire());
     }
 
     /// Forgets kinds that are served no more and that nobody reads.
     pub(super) fn forget(&self) {
         // Nobody but the cache itself has it, and nobody can get it from there.
-        let is_unused =
-            |kind_cache: &Arc<KindCache>| kind_cache.is_retired() && Arc::strong_count(&kind_cache.kind) == 1;
+        let is_unused = |kind_cache: &Arc<KindCache>| {
+            kind_cache.is_retired() && Arc::strong_count(&kind_cache.kind) == 1
+        };
         if self.kinds.load().all().iter().any(is_unused) {
-            self.change_kinds(|kinds| kinds.iter().filter(|kind_cache| !is_unused(kind_cache)).cloned().collect());
+            self.change_kinds(|kinds| {
+                kinds
+                    .iter()
+                    .filter(|kind_cache| !is_unused(kind_cache))
+                    .cloned()
+                    .collect()
+            });
         }
     }
 

@@ -1,8 +1,9 @@
 //! The JSON of a cached object: plain, compressed, or in the scratch file.
 //!
-//! In a large cluster pods are most of the API server's memory, and they are much alike. LZ4, with another object of the kind as its
-//! dictionary, leaves a fraction of a pod and gives it back in about a microsecond. An object is compressed when its event leaves the
-//! ring of a kind with many objects or many changes, so a small cluster pays nothing.
+//! In a large cluster pods are most of the API server's memory, and they are much alike. LZ4, with
+//! another object of the kind as its dictionary, leaves a fraction of a pod and gives it back in
+//! about a microsecond. An object is compressed when its event leaves the ring of a kind with many
+//! objects or many changes, so a small cluster pays nothing.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,26 +15,35 @@ use parking_lot::Mutex;
 use super::Memory;
 use super::scratch::Extent;
 
-/// Smaller objects leave too little to gain. In larger ones LZ4, whose window has 64 KiB, does not reach the dictionary.
+/// Smaller objects leave too little to gain. In larger ones LZ4, whose window has 64 KiB, does not
+/// reach the dictionary.
 const SIZES: std::ops::Range<usize> = 1 << 10..32 << 10;
 
 pub struct Json {
     length: usize,
     form: Mutex<Form>,
-    /// The accounts in which it counts, once it is admitted. The JSON of one request counts in none.
+    /// The accounts in which it counts, once it is admitted. The JSON of one request counts in
+    /// none.
     memory: Option<Arc<Memory>>,
 }
 
 #[derive(Clone)]
 enum Form {
     Plain(Bytes),
-    Compressed { block: Arc<[u8]>, dictionary: Arc<[u8]> },
+    Compressed {
+        block: Arc<[u8]>,
+        dictionary: Arc<[u8]>,
+    },
     Spilled(Extent),
 }
 
 impl From<Bytes> for Json {
     fn from(bytes: Bytes) -> Json {
-        Json { length: bytes.len(), form: Mutex::new(Form::Plain(bytes)), memory: None }
+        Json {
+            length: bytes.len(),
+            form: Mutex::new(Form::Plain(bytes)),
+            memory: None,
+        }
     }
 }
 
@@ -54,15 +64,24 @@ impl Json {
             Form::Plain(bytes) => bytes,
             Form::Compressed { block, dictionary } => {
                 let plain = lz4_flex::block::decompress_with_dict(&block, self.length, &dictionary);
-                plain.expect("the block was made with this dictionary").into()
+                plain
+                    .expect("the block was made with this dictionary")
+                    .into()
             }
-            Form::Spilled(extent) => self.memory.as_ref().expect("only admitted JSON is spilled").load(extent),
+            Form::Spilled(extent) => self
+                .memory
+                .as_ref()
+                .expect("only admitted JSON is spilled")
+                .load(extent),
         }
     }
 
-    /// Counts new JSON against its share of memory, or moves it to the scratch file if that share is used up.
+    /// Counts new JSON against its share of memory, or moves it to the scratch file if that share
+    /// is used up.
     pub fn admit(&mut self, memory: &Arc<Memory>) {
-        let (Form::Plain(plain), None) = (self.form.get_mut(), &self.memory) else { return };
+        let (Form::Plain(plain), None) = (self.form.get_mut(), &self.memory) else {
+            return;
+        };
         match memory.spill(plain) {
             Some(extent) => *self.form.get_mut() = Form::Spilled(extent),
             None => _ = memory.account(self.length).fetch_add(self.length, Relaxed),
@@ -102,22 +121,33 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    /// An object that does not shrink to half stays as it is, and is the dictionary for those that follow.
+    /// An object that does not shrink to half stays as it is, and is the dictionary for those that
+    /// follow.
     pub fn compress(&mut self, json: &Json) {
-        let Form::Plain(plain) = json.form.lock().clone() else { return };
+        let Form::Plain(plain) = json.form.lock().clone() else {
+            return;
+        };
         if !SIZES.contains(&plain.len()) {
             return;
         }
         let block = lz4_flex::block::compress_with_dict(&plain, &self.dictionary);
-        // A dictionary lives as long as its last user, which must not hold more with it than it would without.
-        if 2 * block.len() > plain.len() || !(plain.len() / 2..=2 * plain.len()).contains(&self.dictionary.len()) {
+        // A dictionary lives as long as its last user, which must not hold more with it than it
+        // would without.
+        if 2 * block.len() > plain.len()
+            || !(plain.len() / 2..=2 * plain.len()).contains(&self.dictionary.len())
+        {
             self.dictionary = plain[..].into();
             return;
         }
         if let Some(memory) = &json.memory {
-            memory.account(json.length).fetch_sub(plain.len() - block.len(), Relaxed);
+            memory
+                .account(json.length)
+                .fetch_sub(plain.len() - block.len(), Relaxed);
         }
-        *json.form.lock() = Form::Compressed { block: block.into(), dictionary: self.dictionary.clone() };
+        *json.form.lock() = Form::Compressed {
+            block: block.into(),
+            dictionary: self.dictionary.clone(),
+        };
     }
 }
 

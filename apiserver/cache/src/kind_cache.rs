@@ -1,4 +1,5 @@
-//! One kind in the cache: its present snapshot, its recent events, and snapshots kept for `continue` tokens.
+//! One kind in the cache: its present snapshot, its recent events, and snapshots kept for
+//! `continue` tokens.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -23,7 +24,8 @@ use super::{Entry, Event, Memory, Snapshot};
 
 /// From so many objects on, a kind's objects are compressed when their events expire.
 const MANY_OBJECTS: usize = 1024;
-/// Snapshots that are kept for paging, and for how long (etcd's compaction keeps five minutes upstream).
+/// Snapshots that are kept for paging, and for how long (etcd's compaction keeps five minutes
+/// upstream).
 const KEPT_SNAPSHOTS: usize = 16;
 const KEPT_TIME: Duration = Duration::from_secs(300);
 
@@ -105,14 +107,19 @@ impl KindCache {
         }
     }
 
-    /// Whether a change is for now. Not if it is known, nor if the kind has to be filled first: then it is kept.
+    /// Whether a change is for now. Not if it is known, nor if the kind has to be filled first:
+    /// then it is kept.
     pub fn wants(&self, key: &str, stored: Option<&[u8]>, revision: i64) -> bool {
         match &mut *self.filling.lock() {
             Filling::Done(reached) => revision > *reached,
             Filling::Missing(missed) => {
                 let mut stored = stored.map(|stored| Json::from(Bytes::copy_from_slice(stored)));
                 stored.iter_mut().for_each(|json| json.admit(&self.memory));
-                missed.push(Missed { key: key.into(), stored, revision });
+                missed.push(Missed {
+                    key: key.into(),
+                    stored,
+                    revision,
+                });
                 false
             }
         }
@@ -141,11 +148,12 @@ impl KindCache {
     fn replace_current(&self, snapshot: Snapshot) {
         let footprint = self.footprint.bytes(&snapshot);
         let replaced = self.current.swap(Arc::new(snapshot));
-        self.memory.replace_footprint(self.footprint.bytes(&replaced), footprint);
+        self.memory
+            .replace_footprint(self.footprint.bytes(&replaced), footprint);
     }
 
-    /// Makes changes that follow the present ones visible, by who holds [`Cache::feed`](super::Cache), and tells all
-    /// of it who watch.
+    /// Makes changes that follow the present ones visible, by who holds
+    /// [`Cache::feed`](super::Cache), and tells all of it who watch.
     pub fn publish(&self, snapshot: Snapshot, events: Vec<Event>) {
         let head = self.show(snapshot, events);
         self.heads.publish(head);
@@ -184,8 +192,11 @@ impl KindCache {
 
     fn compress_current(&self, aged: &Aged) {
         let snapshot = self.current.load();
-        let is_current =
-            |entry: &&Arc<Entry>| snapshot.get(entry.key()).is_some_and(|now| now.revision == entry.revision);
+        let is_current = |entry: &&Arc<Entry>| {
+            snapshot
+                .get(entry.key())
+                .is_some_and(|now| now.revision == entry.revision)
+        };
         self.compress(aged.iter().filter(is_current));
     }
 
@@ -194,8 +205,8 @@ impl KindCache {
         entries.for_each(|entry| compressor.compress(&entry.json));
     }
 
-    /// Begins anew from a full list, by who holds [`Cache::feed`](super::Cache). Watchers that stand before it get [`TooOld`]. The
-    /// response is what came while it was not filled.
+    /// Begins anew from a full list, by who holds [`Cache::feed`](super::Cache). Watchers that
+    /// stand before it get [`TooOld`]. The response is what came while it was not filled.
     pub fn reset(&self, snapshot: Snapshot, floor: i64) -> Vec<Missed> {
         let before = std::mem::replace(&mut *self.filling.lock(), Filling::Done(floor));
         if snapshot.slots.len() > ring::MAX_EVENTS {
@@ -230,7 +241,12 @@ impl KindCache {
     }
 
     /// Up to `limit` events from the cursor on.
-    pub fn read(&self, cursor: u64, limit: usize, events: &mut Vec<Arc<Event>>) -> Result<(), TooOld> {
+    pub fn read(
+        &self,
+        cursor: u64,
+        limit: usize,
+        events: &mut Vec<Arc<Event>>,
+    ) -> Result<(), TooOld> {
         self.ring.read().read(cursor, limit, events)
     }
 
@@ -243,18 +259,25 @@ impl KindCache {
         if kept.len() == KEPT_SNAPSHOTS {
             kept.pop_front();
         }
-        kept.push_back(Kept { snapshot: snapshot.clone(), revision, since: Instant::now() });
+        kept.push_back(Kept {
+            snapshot: snapshot.clone(),
+            revision,
+            since: Instant::now(),
+        });
     }
 
     pub fn kept(&self, revision: i64) -> Option<Arc<Snapshot>> {
         let kept = self.kept.lock();
-        kept.iter().find(|kept| kept.revision == revision).map(|kept| kept.snapshot.clone())
+        kept.iter()
+            .find(|kept| kept.revision == revision)
+            .map(|kept| kept.snapshot.clone())
     }
 }
 
 impl Drop for KindCache {
     fn drop(&mut self) {
-        self.memory.replace_footprint(self.footprint.bytes(&self.current.load()), 0);
+        self.memory
+            .replace_footprint(self.footprint.bytes(&self.current.load()), 0);
     }
 }
 
@@ -264,7 +287,13 @@ mod tests {
     use crate::decode::decode;
 
     fn event(kind: &Kind, revision: i64) -> Event {
-        let entry = decode(kind, &format!("ns/{revision}"), br#"{"metadata":{}}"#, revision).unwrap();
+        let entry = decode(
+            kind,
+            &format!("ns/{revision}"),
+            br#"{"metadata":{}}"#,
+            revision,
+        )
+        .unwrap();
         Event::new(revision, Some(Arc::new(entry)), None)
     }
 
@@ -274,15 +303,25 @@ mod tests {
         let cache = KindCache::new(kind.clone(), Memory::new(std::env::temp_dir(), None));
         let data: String = (0..400).map(|number| (number * 7919).to_string()).collect();
         let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{data}"}}}}"#);
-        let entries =
-            [1, 2].map(|at| Arc::new(decode(&kind, &format!("ns/large-{at}"), stored.as_bytes(), at).unwrap()));
+        let entries = [1, 2].map(|at| {
+            Arc::new(decode(&kind, &format!("ns/large-{at}"), stored.as_bytes(), at).unwrap())
+        });
         let before = entries[1].to_json();
         let mut snapshot = Snapshot::default();
-        entries.iter().for_each(|entry| drop(snapshot.insert(entry.clone())));
-        let created = entries.iter().map(|entry| Event::new(entry.revision, Some(entry.clone()), None));
+        entries
+            .iter()
+            .for_each(|entry| drop(snapshot.insert(entry.clone())));
+        let created = entries
+            .iter()
+            .map(|entry| Event::new(entry.revision, Some(entry.clone()), None));
         cache.publish(snapshot.clone(), created.collect());
         assert!(!entries[1].json.is_compressed());
-        cache.publish(snapshot, (3..3 + ring::MAX_EVENTS as i64).map(|revision| event(&kind, revision)).collect());
+        cache.publish(
+            snapshot,
+            (3..3 + ring::MAX_EVENTS as i64)
+                .map(|revision| event(&kind, revision))
+                .collect(),
+        );
         assert!(entries[1].json.is_compressed());
         assert_eq!(entries[1].to_json(), before);
     }
@@ -305,19 +344,36 @@ mod tests {
         cache.reset(Snapshot::default(), 10);
         assert_eq!(cache.cursor_after(9), Err(TooOld { floor: 10 }));
         let start = cache.cursor_after(10).unwrap();
-        cache.publish(Snapshot::default(), (11..=20).map(|revision| event(&kind, revision)).collect());
+        cache.publish(
+            Snapshot::default(),
+            (11..=20).map(|revision| event(&kind, revision)).collect(),
+        );
         let mut events = Vec::new();
         cache.read(start, 4, &mut events).unwrap();
-        assert_eq!(events.iter().map(|event| event.revision).collect::<Vec<_>>(), [11, 12, 13, 14]);
+        assert_eq!(
+            events
+                .iter()
+                .map(|event| event.revision)
+                .collect::<Vec<_>>(),
+            [11, 12, 13, 14]
+        );
         assert_eq!(cache.cursor_after(14).unwrap(), start + 4);
 
         let many = 21..21 + ring::MAX_EVENTS as i64;
-        cache.publish(Snapshot::default(), many.map(|revision| event(&kind, revision)).collect());
+        cache.publish(
+            Snapshot::default(),
+            many.map(|revision| event(&kind, revision)).collect(),
+        );
         assert_eq!(cache.read(start, 1, &mut events), Err(TooOld { floor: 20 }));
-        cache.read(cache.cursor_after(20).unwrap(), 1, &mut events).unwrap();
+        cache
+            .read(cache.cursor_after(20).unwrap(), 1, &mut events)
+            .unwrap();
         assert_eq!(events.last().unwrap().revision, 21);
         let head = cache.cursor_after(20 + ring::MAX_EVENTS as i64).unwrap();
         cache.reset(Snapshot::default(), 99_999);
-        assert_eq!(cache.read(head, 1, &mut events), Err(TooOld { floor: 99_999 }));
+        assert_eq!(
+            cache.read(head, 1, &mut events),
+            Err(TooOld { floor: 99_999 })
+        );
     }
 }

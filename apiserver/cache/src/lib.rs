@@ -1,15 +1,16 @@
 //! The watch cache: every read and every watch is served from here.
 //!
-//! One watch on `/registry/` feeds all kinds, so the cache has one revision: it holds all that was committed up to it.
-//! (A lone write of this process does not wait for that watch: `own_write.rs`.)
-//! - A kind's objects are a persistent ordered set of shared [`Entry`]s: a reader takes a snapshot and walks it without a lock.
-//!   Those that have not changed for long are compressed (`json.rs`), and what exceeds a share of the machine's memory is in
-//!   a scratch file (`memory.rs`).
-//! - A kind's recent events are a bounded ring. A watcher is a cursor into it and has no queue of its own; one that
-//!   falls behind the ring's end is told so (410), never cut off silently.
-//! - A consistent read asks the store how far it is (one question for all readers of a moment) and waits
-//!   until the cache is there.
-//! - Snapshots that `continue` tokens refer to are kept for a while; older ones are read from the store's history.
+//! One watch on `/registry/` feeds all kinds, so the cache has one revision: it holds all that was
+//! committed up to it. (A lone write of this process does not wait for that watch: `own_write.rs`.)
+//! - A kind's objects are a persistent ordered set of shared [`Entry`]s: a reader takes a snapshot
+//!   and walks it without a lock. Those that have not changed for long are compressed (`json.rs`),
+//!   and what exceeds a share of the machine's memory is in a scratch file (`memory.rs`).
+//! - A kind's recent events are a bounded ring. A watcher is a cursor into it and has no queue of
+//!   its own; one that falls behind the ring's end is told so (410), never cut off silently.
+//! - A consistent read asks the store how far it is (one question for all readers of a moment) and
+//!   waits until the cache is there.
+//! - Snapshots that `continue` tokens refer to are kept for a while; older ones are read from the
+//!   store's history.
 
 #![forbid(unsafe_code)]
 
@@ -110,15 +111,17 @@ pub struct Cache {
 
 #[derive(Default)]
 struct Feed {
-    /// The cache holds all up to its revision, and later changes may follow: not while it is listed.
+    /// The cache holds all up to its revision, and later changes may follow: not while it is
+    /// listed.
     is_filled: bool,
     /// How often it was.
     listings: u64,
 }
 
 impl Cache {
-    /// An empty cache over the kinds, and its feed, which runs until the process ends. `ready` is called when the first
-    /// fill is complete, `failed` if the feed ends or the scratch file is damaged; `store_check` says whether the store is heard.
+    /// An empty cache over the kinds, and its feed, which runs until the process ends. `ready` is
+    /// called when the first fill is complete, `failed` if the feed ends or the scratch file is
+    /// damaged; `store_check` says whether the store is heard.
     pub fn start(
         registry: &Registry,
         store: &Store,
@@ -129,7 +132,12 @@ impl Cache {
         failed: impl FnOnce(String) + Send + 'static,
     ) -> Arc<Cache> {
         let cache = Cache::new(registry, store, metrics, memory);
-        let feed = keelson_process::spawn(feed::run(cache.clone(), store.clone(), store_check, Box::new(ready)));
+        let feed = keelson_process::spawn(feed::run(
+            cache.clone(),
+            store.clone(),
+            store_check,
+            Box::new(ready),
+        ));
         let watched = cache.clone();
         keelson_process::spawn(async move {
             tokio::select! {
@@ -147,7 +155,11 @@ impl Cache {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             self.memory.measure_machine();
             let now = tokio::time::Instant::now();
-            self.kinds.load_full().all().iter().for_each(|kind_cache| kind_cache.expire(now));
+            self.kinds
+                .load_full()
+                .all()
+                .iter()
+                .for_each(|kind_cache| kind_cache.expire(now));
         }
     }
 
@@ -155,7 +167,12 @@ impl Cache {
         &self.memory
     }
 
-    fn new(registry: &Registry, store: &Store, metrics: &Metrics, memory: Arc<Memory>) -> Arc<Cache> {
+    fn new(
+        registry: &Registry,
+        store: &Store,
+        metrics: &Metrics,
+        memory: Arc<Memory>,
+    ) -> Arc<Cache> {
         let cached = |kind: &Arc<Kind>| Arc::new(KindCache::new(kind.clone(), memory.clone()));
         let all = Kinds::new(registry.present().iter().map(cached).collect());
         let (revision, _) = channel::channel(0);
@@ -172,12 +189,20 @@ impl Cache {
             tap: tap::Tap::default(),
             watches,
             open_watches: metrics.register("watches", "Number of open watches", Gauge::default()),
-            revision_gauge: metrics.register("cache_revision", "Revision of the watch cache", Gauge::default()),
+            revision_gauge: metrics.register(
+                "cache_revision",
+                "Revision of the watch cache",
+                Gauge::default(),
+            ),
         })
     }
 
     fn of(&self, kind: &Kind) -> Arc<KindCache> {
-        self.kinds.load().of(kind).expect("a kind is there for as long as somebody has it").clone()
+        self.kinds
+            .load()
+            .of(kind)
+            .expect("a kind is there for as long as somebody has it")
+            .clone()
     }
 
     /// The cache holds all that was committed up to here.
@@ -189,15 +214,24 @@ impl Cache {
         self.snapshot(kind).get(&kind.relative_key(namespace, name))
     }
 
-    /// Returns a cluster-scoped object for a caller that cannot hold on to its kind, because that comes and goes.
+    /// Returns a cluster-scoped object for a caller that cannot hold on to its kind, because that
+    /// comes and goes.
     pub fn get_custom(&self, group: &str, resource: &str, name: &str) -> Option<Arc<Entry>> {
         let kinds = self.kinds.load();
-        let mut versions = kinds.all().iter().rev().filter(|it| it.kind.group == group && it.kind.resource == resource);
+        let mut versions = kinds
+            .all()
+            .iter()
+            .rev()
+            .filter(|it| it.kind.group == group && it.kind.resource == resource);
         versions.find_map(|it| it.current().get(&it.kind.relative_key("", name)))
     }
 
     pub fn snapshot(&self, kind: &Kind) -> Arc<Snapshot> {
-        self.kinds.load().of(kind).expect("a kind is there for as long as somebody has it").current()
+        self.kinds
+            .load()
+            .of(kind)
+            .expect("a kind is there for as long as somebody has it")
+            .current()
     }
 
     /// Changes whenever an object of the kind has.
@@ -218,7 +252,10 @@ impl Cache {
     /// Waits until the cache has reached `revision`, as long as upstream does.
     pub async fn reached(&self, revision: i64) -> Result<(), StatusError> {
         let mut present = self.revision.subscribe();
-        let wait = tokio::time::timeout(FUTURE_REVISION_TIMEOUT, present.wait_for(|present| *present >= revision));
+        let wait = tokio::time::timeout(
+            FUTURE_REVISION_TIMEOUT,
+            present.wait_for(|present| *present >= revision),
+        );
         match wait.await {
             Ok(_) => Ok(()),
             Err(_) => {
@@ -236,6 +273,7 @@ impl apiserver_storage::compaction::History for Cache {
     }
 
     fn give_up(&self, revision: i64) {
-        self.compacted.store(revision, std::sync::atomic::Ordering::Relaxed);
+        self.compacted
+            .store(revision, std::sync::atomic::Ordering::Relaxed);
     }
 }

@@ -1,4 +1,5 @@
-//! Listeners that are notified of changes by a call on their own thread. Waking a task for each would cost more than most listeners' work.
+//! Listeners that are notified of changes by a call on their own thread. Waking a task for each
+//! would cost more than most listeners' work.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -43,12 +44,20 @@ impl Listeners {
         Listening { at }
     }
 
-    /// Tells the next `most` that came after `last`. The number of the last one that was told, if there was any.
+    /// Tells the next `most` that came after `last`. The number of the last one that was told, if
+    /// there was any.
     pub fn tell(&self, last: u64, most: usize) -> Option<u64> {
-        let following = (Bound::Excluded((self.id, last)), Bound::Included((self.id, u64::MAX)));
+        let following = (
+            Bound::Excluded((self.id, last)),
+            Bound::Included((self.id, u64::MAX)),
+        );
         // Whoever is told may leave, or bring others.
         let some: Vec<_> = PRESENT.with_borrow(|present| {
-            present.range(following).take(most).map(|(at, listener)| (at.1, listener.clone())).collect()
+            present
+                .range(following)
+                .take(most)
+                .map(|(at, listener)| (at.1, listener.clone()))
+                .collect()
         });
         some.iter().for_each(|(_, listener)| listener.tell());
         some.last().map(|(number, _)| *number)
@@ -79,7 +88,12 @@ mod tests {
         let told = Rc::default();
         let (ours, others) = (Listeners::new(), Listeners::new());
         let add = |to: &Listeners, name| to.add(Rc::new(Note(Rc::clone(&told), name)));
-        let (_a, b, _x, _c) = (add(&ours, 'a'), add(&ours, 'b'), add(&others, 'x'), add(&ours, 'c'));
+        let (_a, b, _x, _c) = (
+            add(&ours, 'a'),
+            add(&ours, 'b'),
+            add(&others, 'x'),
+            add(&ours, 'c'),
+        );
         let last = ours.tell(0, 2).expect("two");
         assert_eq!(*told.borrow(), ['a', 'b']);
         drop(b);

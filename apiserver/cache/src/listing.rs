@@ -1,4 +1,5 @@
-//! Lists: which snapshot is read, which entries are in the page, and what the page says about itself.
+//! Lists: which snapshot is read, which entries are in the page, and what the page says about
+//! itself.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,12 +54,20 @@ impl Listing {
 
     fn left_out(&self) -> usize {
         // Upstream's custom objects say what they are of themselves too, and clients rely on that.
-        if self.kind.form.is_some() { 1 } else { self.kind.opening.len() }
+        if self.kind.form.is_some() {
+            1
+        } else {
+            self.kind.opening.len()
+        }
     }
 
     pub fn json_length(&self) -> usize {
         let (head, tail) = self.envelope();
-        let items: usize = self.entries.iter().map(|entry| entry.json_length() - self.left_out() + 2).sum();
+        let items: usize = self
+            .entries
+            .iter()
+            .map(|entry| entry.json_length() - self.left_out() + 2)
+            .sum();
         head.len() + items.saturating_sub(usize::from(!self.entries.is_empty())) + tail.len()
     }
 
@@ -113,12 +122,18 @@ impl Cache {
             }
             State::Exact(revision) => {
                 self.reached(revision).await?;
-                let snapshot = self.exact(store, kind, revision).await.map_err(|error| match (&error, &token) {
-                    (Error::Refused { .. }, Some(token)) if error.is_compacted() => token::expired(&token.start),
-                    (Error::Refused { .. }, None) if error.is_compacted() => StatusError::expired(format!(
-                        "The resourceVersion for the provided list is too old: {revision}"
-                    )),
-                    _ => error.into(),
+                let snapshot = self.exact(store, kind, revision).await.map_err(|error| {
+                    match (&error, &token) {
+                        (Error::Refused { .. }, Some(token)) if error.is_compacted() => {
+                            token::expired(&token.start)
+                        }
+                        (Error::Refused { .. }, None) if error.is_compacted() => {
+                            StatusError::expired(format!(
+                                "The resourceVersion for the provided list is too old: {revision}"
+                            ))
+                        }
+                        _ => error.into(),
+                    }
                 })?;
                 (snapshot, revision)
             }
@@ -129,8 +144,11 @@ impl Cache {
             // Selectors speak of the converted objects.
             let mut wide = selection.clone();
             wide.widen();
-            let mut candidates: Vec<_> =
-                snapshot.range(&wide.namespace, start).filter(|entry| wide.matches(entry)).cloned().collect();
+            let mut candidates: Vec<_> = snapshot
+                .range(&wide.namespace, start)
+                .filter(|entry| wide.matches(entry))
+                .cloned()
+                .collect();
             converted::all(kind, &mut candidates).await?;
         }
         let mut listing = self.page(kind, selection, options, start, &snapshot, revision);
@@ -156,7 +174,10 @@ impl Cache {
         snapshot: &Arc<Snapshot>,
         revision: i64,
     ) -> Listing {
-        let limit = usize::try_from(options.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let limit = usize::try_from(options.limit)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(usize::MAX);
         let (max_bytes, mut bytes) = (options.page_bytes.unwrap_or(usize::MAX), 0);
         let mut entries = Vec::new();
         let mut more = false;
@@ -185,18 +206,34 @@ impl Cache {
             continue_token = Token::after(revision, last.key()).encode();
             self.of(kind).keep(snapshot, revision);
         }
-        Listing { kind: kind.clone(), entries, revision, continue_token, remaining }
+        Listing {
+            kind: kind.clone(),
+            entries,
+            revision,
+            continue_token,
+            remaining,
+        }
     }
 
     /// The state at an exact revision: the present one, a kept one, or the store's history.
     #[keelson_process::boxed]
-    async fn exact(&self, store: &Store, kind: &Arc<Kind>, revision: i64) -> Result<Arc<Snapshot>, Error> {
-        // A token expires with the store's history, whichever server is asked and whatever that still holds.
+    async fn exact(
+        &self,
+        store: &Store,
+        kind: &Arc<Kind>,
+        revision: i64,
+    ) -> Result<Arc<Snapshot>, Error> {
+        // A token expires with the store's history, whichever server is asked and whatever that
+        // still holds.
         if revision < self.compacted.load(Ordering::Relaxed) {
-            return historic(store, &self.of(kind), revision).await.map(Arc::new);
+            return historic(store, &self.of(kind), revision)
+                .await
+                .map(Arc::new);
         }
         let (present, present_revision) = self.newest(kind);
-        if present_revision == revision || present.revision <= revision && revision <= present_revision {
+        if present_revision == revision
+            || present.revision <= revision && revision <= present_revision
+        {
             return Ok(present);
         }
         if let Some(kept) = self.of(kind).kept(revision) {
@@ -218,9 +255,15 @@ fn state(options: &Options, token: Option<&Token>) -> Result<State, StatusError>
     };
     if let Some(token) = token {
         if !given.is_empty() && given != "0" {
-            return Err(StatusError::bad_request("specifying resource version is not allowed when using continue"));
+            return Err(StatusError::bad_request(
+                "specifying resource version is not allowed when using continue",
+            ));
         }
-        return Ok(if token.revision == -1 { State::Consistent } else { State::Exact(token.revision) });
+        return Ok(if token.revision == -1 {
+            State::Consistent
+        } else {
+            State::Exact(token.revision)
+        });
     }
     match (given.as_str(), options.resource_version_match.as_str()) {
         ("", _) => Ok(State::Consistent),
@@ -232,20 +275,35 @@ fn state(options: &Options, token: Option<&Token>) -> Result<State, StatusError>
     }
 }
 
-/// Reads a kind from the store's history. The objects that have not changed since then are shared with the cache.
+/// Reads a kind from the store's history. The objects that have not changed since then are shared
+/// with the cache.
 #[keelson_process::boxed]
 async fn historic(store: &Store, cached: &KindCache, revision: i64) -> Result<Snapshot, Error> {
     let (kind, present) = (&cached.kind, cached.current());
-    let mut snapshot = Snapshot { revision, ..Snapshot::default() };
+    let mut snapshot = Snapshot {
+        revision,
+        ..Snapshot::default()
+    };
     let take = |pair: KeyValue| {
-        let key = std::str::from_utf8(&pair.key).ok().and_then(|key| key.strip_prefix(&*kind.storage_prefix));
+        let key = std::str::from_utf8(&pair.key)
+            .ok()
+            .and_then(|key| key.strip_prefix(&*kind.storage_prefix));
         let Some(key) = key else { return };
-        let unchanged = present.get(key).filter(|entry| entry.revision() == pair.mod_revision);
-        let read = || snapshot.read(kind, key, &pair.value, pair.mod_revision).map(|entry| cached.admit(entry));
+        let unchanged = present
+            .get(key)
+            .filter(|entry| entry.revision() == pair.mod_revision);
+        let read = || {
+            snapshot
+                .read(kind, key, &pair.value, pair.mod_revision)
+                .map(|entry| cached.admit(entry))
+        };
         if let Some(entry) = unchanged.or_else(read) {
             snapshot.insert(entry);
         }
     };
-    store.pages_with_prefix(&kind.storage_prefix, revision).for_each(take).await?;
+    store
+        .pages_with_prefix(&kind.storage_prefix, revision)
+        .for_each(take)
+        .await?;
     Ok(snapshot)
 }

@@ -1,6 +1,8 @@
-//! Watch events without `metadata.managedFields`, which no informer of the cluster's own components reads.
+//! Watch events without `metadata.managedFields`, which no informer of the cluster's own components
+//! reads.
 //!
-//! An entry remembers where the member is, so its JSON is searched once for all watchers and no second copy is kept.
+//! An entry remembers where the member is, so its JSON is searched once for all watchers and no
+//! second copy is kept.
 
 use std::ops::Range;
 
@@ -20,22 +22,38 @@ fn find(json: &[u8]) -> Option<Range<u32>> {
 }
 
 impl Entry {
-    /// Returns the JSON without managedFields, and with `text` in place of `replaced`, which lies outside of them.
+    /// Returns the JSON without managedFields, and with `text` in place of `replaced`, which lies
+    /// outside of them.
     fn edit_without_managed_fields(&self, replaced: Range<usize>, text: &[u8]) -> Bytes {
         let json = self.to_json();
-        let found = self.managed_fields_at.get_or_init(|| find(&json).unwrap_or_default());
+        let found = self
+            .managed_fields_at
+            .get_or_init(|| find(&json).unwrap_or_default());
         let (start, end) = (found.start as usize, found.end as usize);
         let parts = if replaced.end <= start {
-            [&json[..replaced.start], text, &json[replaced.end..start], &json[end..]]
+            [
+                &json[..replaced.start],
+                text,
+                &json[replaced.end..start],
+                &json[end..],
+            ]
         } else {
-            [&json[..start], &json[end..replaced.start], text, &json[replaced.end..]]
+            [
+                &json[..start],
+                &json[end..replaced.start],
+                text,
+                &json[replaced.end..],
+            ]
         };
         parts.concat().into()
     }
 
     /// Returns [`traced_json`](Self::traced_json) without managedFields.
     pub fn without_managed_fields(&self) -> Bytes {
-        let (at, trace) = self.trace.as_ref().map_or((0, ""), |cut| (cut.at, cut.text.as_str()));
+        let (at, trace) = self
+            .trace
+            .as_ref()
+            .map_or((0, ""), |cut| (cut.at, cut.text.as_str()));
         self.edit_without_managed_fields(at..at, trace.as_bytes())
     }
 }
@@ -49,7 +67,9 @@ impl WatchItem {
                 let version = last.version_at.0 as usize..last.version_at.1 as usize;
                 last.edit_without_managed_fields(version, event.revision.to_string().as_bytes())
             }),
-            WatchItem::Change(event, _) => event.current.as_deref().map(Entry::without_managed_fields),
+            WatchItem::Change(event, _) => {
+                event.current.as_deref().map(Entry::without_managed_fields)
+            }
             WatchItem::Bookmark(_) | WatchItem::Error(_) => None,
         };
         object.unwrap_or_else(|| self.object())
@@ -83,13 +103,24 @@ mod tests {
         let parse = |json: Bytes| serde_json::from_slice::<Value>(&json).expect("JSON");
         for metadata in table {
             let object = json!({"spec": {"metadata": {"name": "b", "managedFields": managers}}, "metadata": metadata});
-            let entry = Arc::new(decode(&kind, "ns/a", object.to_string().as_bytes(), 9).expect("an entry"));
+            let entry = Arc::new(
+                decode(&kind, "ns/a", object.to_string().as_bytes(), 9).expect("an entry"),
+            );
             let event = Arc::new(Event::new(100, Some(entry.clone()), Some(entry.clone())));
-            let changes = [Change::Modified, Change::Deleted].map(|change| WatchItem::Change(event.clone(), change));
+            let changes = [Change::Modified, Change::Deleted]
+                .map(|change| WatchItem::Change(event.clone(), change));
             for item in changes.into_iter().chain([WatchItem::Initial(entry)]) {
                 let mut expected = parse(item.traced_object());
-                expected["metadata"].as_object_mut().expect("metadata").shift_remove("managedFields");
-                assert_eq!(parse(item.without_managed_fields()), expected, "{}", item.kind());
+                expected["metadata"]
+                    .as_object_mut()
+                    .expect("metadata")
+                    .shift_remove("managedFields");
+                assert_eq!(
+                    parse(item.without_managed_fields()),
+                    expected,
+                    "{}",
+                    item.kind()
+                );
             }
         }
     }

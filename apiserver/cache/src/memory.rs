@@ -1,9 +1,11 @@
 //! How the machine's memory is shared among the cluster's objects.
 //!
-//! - The JSON of cached objects has a share, and what exceeds it goes to a scratch file. So the server starts with whatever the
-//!   store holds. Large objects have a share of their own, so that a few Helm releases do not push the pods out.
-//! - Every object also takes memory that cannot go to a file: in the indexes of the store and of this cache, and in the informers of
-//!   the other components. This footprint is estimated, and the pipeline rejects writes beyond its share (`pipeline/capacity.rs`).
+//! - The JSON of cached objects has a share, and what exceeds it goes to a scratch file. So the
+//!   server starts with whatever the store holds. Large objects have a share of their own, so that
+//!   a few Helm releases do not push the pods out.
+//! - Every object also takes memory that cannot go to a file: in the indexes of the store and of
+//!   this cache, and in the informers of the other components. This footprint is estimated, and the
+//!   pipeline rejects writes beyond its share (`pipeline/capacity.rs`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +23,8 @@ use super::{Snapshot, machine};
 pub(super) const LARGE_BYTES: usize = 32 << 10;
 /// A shorter JSON stays in memory, because it takes less than the rest of its entry.
 const MIN_SPILLED_BYTES: usize = 512;
-/// The machine's memory is divided by these numbers for the JSON of small objects, for that of large ones, and for the footprint.
+/// The machine's memory is divided by these numbers for the JSON of small objects, for that of
+/// large ones, and for the footprint.
 const SMALL_DIVISOR: usize = 8;
 const LARGE_DIVISOR: usize = 32;
 const FOOTPRINT_DIVISOR: usize = 3;
@@ -74,40 +77,63 @@ impl Memory {
         Arc::new(memory)
     }
 
-    /// Reads the machine's memory again, since a virtual machine or a cgroup can be resized while the server runs.
+    /// Reads the machine's memory again, since a virtual machine or a cgroup can be resized while
+    /// the server runs.
     pub(super) fn measure_machine(&self) {
         if !self.is_fixed
             && let Some(bytes) = machine::memory_bytes(Path::new("/"))
         {
-            self.machine_bytes.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+            self.machine_bytes
+                .store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
         }
     }
 
-    /// JSON beyond its share counts as used too. There is much of it only while the scratch file cannot be written.
+    /// JSON beyond its share counts as used too. There is much of it only while the scratch file
+    /// cannot be written.
     pub fn usage(&self) -> Usage {
         let machine = self.machine_bytes.load(Relaxed);
-        let small_excess = self.small_bytes.load(Relaxed).saturating_sub(machine / SMALL_DIVISOR);
-        let large_excess = self.large_bytes.load(Relaxed).saturating_sub(machine / LARGE_DIVISOR);
+        let small_excess = self
+            .small_bytes
+            .load(Relaxed)
+            .saturating_sub(machine / SMALL_DIVISOR);
+        let large_excess = self
+            .large_bytes
+            .load(Relaxed)
+            .saturating_sub(machine / LARGE_DIVISOR);
         let used = self.footprint_bytes.load(Relaxed) + small_excess + large_excess;
-        Usage { used, limit: machine / FOOTPRINT_DIVISOR, machine }
+        Usage {
+            used,
+            limit: machine / FOOTPRINT_DIVISOR,
+            machine,
+        }
     }
 
     /// Accounts for a kind whose snapshot is replaced.
     pub(super) fn replace_footprint(&self, old: usize, new: usize) {
         // One addition, which may wrap, so that no reader sees both footprints or neither.
-        self.footprint_bytes.fetch_add(new.wrapping_sub(old), Relaxed);
+        self.footprint_bytes
+            .fetch_add(new.wrapping_sub(old), Relaxed);
     }
 
     /// Returns the account for the JSON of an object of this length.
     pub fn account(&self, length: usize) -> &AtomicUsize {
-        if length < LARGE_BYTES { &self.small_bytes } else { &self.large_bytes }
+        if length < LARGE_BYTES {
+            &self.small_bytes
+        } else {
+            &self.large_bytes
+        }
     }
 
-    /// Writes the JSON to the scratch file if its share of memory is used up. Returns `None` if it has to stay in memory.
+    /// Writes the JSON to the scratch file if its share of memory is used up. Returns `None` if it
+    /// has to stay in memory.
     pub(super) fn spill(&self, json: &[u8]) -> Option<Extent> {
-        let divisor = if json.len() < LARGE_BYTES { SMALL_DIVISOR } else { LARGE_DIVISOR };
-        let has_room =
-            self.account(json.len()).load(Relaxed) + json.len() <= self.machine_bytes.load(Relaxed) / divisor;
+        let divisor = if json.len() < LARGE_BYTES {
+            SMALL_DIVISOR
+        } else {
+            LARGE_DIVISOR
+        };
+        let has_room = self.account(json.len()).load(Relaxed) + json.len()
+            <= self.machine_bytes.load(Relaxed) / divisor;
         if has_room || json.len() < MIN_SPILLED_BYTES {
             return None;
         }
@@ -124,7 +150,8 @@ impl Memory {
     /// Reads spilled JSON.
     ///
     /// # Panics
-    /// If the disk fails. No reader could go on without the object, and the server then ends to fill its cache anew.
+    /// If the disk fails. No reader could go on without the object, and the server then ends to
+    /// fill its cache anew.
     pub(crate) fn load(&self, extent: Extent) -> Bytes {
         self.scratch.read(extent).unwrap_or_else(|error| {
             let _ = self.damage.set(error.to_string());
@@ -151,12 +178,14 @@ pub(super) struct Footprint {
 
 impl Footprint {
     pub fn of(kind: &Kind) -> Footprint {
-        // The numbers are rounded from how the components' resident memory grows with 600 objects of a kind.
+        // The numbers are rounded from how the components' resident memory grows with 600 objects
+        // of a kind.
         let percent_of_json = match (&*kind.group, &*kind.resource) {
             // A component holds such an object only while it uses that very one.
             (group, _) if kind.form.is_some() && group != "gateway.networking.k8s.io" => 0,
             ("", "secrets" | "configmaps" | "events") | ("events.k8s.io", _) => 0,
-            // This server holds the schemas that are in use, without their descriptions, and the compressed OpenAPI documents.
+            // This server holds the schemas that are in use, without their descriptions, and the
+            // compressed OpenAPI documents.
             ("apiextensions.k8s.io", _) => 50,
             ("", "pods") => 350,
             // The controllers, the proxy, the gateway and the agent each hold these.
@@ -168,7 +197,9 @@ impl Footprint {
     }
 
     pub fn bytes(self, snapshot: &Snapshot) -> usize {
-        snapshot.len() * OBJECT_OVERHEAD_BYTES + snapshot.index_bytes + snapshot.json_bytes * self.percent_of_json / 100
+        snapshot.len() * OBJECT_OVERHEAD_BYTES
+            + snapshot.index_bytes
+            + snapshot.json_bytes * self.percent_of_json / 100
     }
 }
 
@@ -193,14 +224,29 @@ mod tests {
     #[test]
     fn json_beyond_its_share_leaves_memory_and_reads_the_same() {
         let memory = Memory::new(std::env::temp_dir(), Some(MACHINE_BYTES));
-        let (large, small) = (admitted(&memory, 256 << 10, 40), admitted(&memory, 16 << 10, 300));
-        assert_eq!((memory.large_bytes.load(Relaxed), memory.small_bytes.load(Relaxed)), (1 << 20, 4 << 20));
+        let (large, small) = (
+            admitted(&memory, 256 << 10, 40),
+            admitted(&memory, 16 << 10, 300),
+        );
+        assert_eq!(
+            (
+                memory.large_bytes.load(Relaxed),
+                memory.small_bytes.load(Relaxed)
+            ),
+            (1 << 20, 4 << 20)
+        );
         for (number, json) in large.iter().enumerate().chain(small.iter().enumerate()) {
             assert!(json.bytes() == vec![number as u8; json.length()]);
         }
         assert_eq!(memory.usage().used, 0);
         drop((large, small));
-        assert_eq!((memory.large_bytes.load(Relaxed), memory.small_bytes.load(Relaxed)), (0, 0));
+        assert_eq!(
+            (
+                memory.large_bytes.load(Relaxed),
+                memory.small_bytes.load(Relaxed)
+            ),
+            (0, 0)
+        );
     }
 
     #[test]
@@ -217,7 +263,15 @@ mod tests {
         let spilled = admitted(&memory, 1000, 1);
         assert_eq!(memory.damaged().now_or_never(), None);
         memory.scratch.damage();
-        assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| spilled[0].bytes())).is_err());
-        assert!(memory.damaged().now_or_never().unwrap().contains("other bytes than were written"));
+        assert!(
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| spilled[0].bytes())).is_err()
+        );
+        assert!(
+            memory
+                .damaged()
+                .now_or_never()
+                .unwrap()
+                .contains("other bytes than were written")
+        );
     }
 }

@@ -1,8 +1,10 @@
 //! What a node is shown of the pods of other nodes.
 //!
-//! Its proxy lists all pods for NetworkPolicies. It gets what those need (labels, addresses, ports and phase) and nothing that may
-//! be confidential: no environment, arguments, images, volumes or annotations. Its writes are worked out on the same view, so that
-//! no error, `test` or dry run tells it more. That also holds for the Events of others, which it may patch and which quote pods.
+//! Its proxy lists all pods for NetworkPolicies. It gets what those need (labels, addresses, ports
+//! and phase) and nothing that may be confidential: no environment, arguments, images, volumes or
+//! annotations. Its writes are worked out on the same view, so that no error, `test` or dry run
+//! tells it more. That also holds for the Events of others, which it may patch and which quote
+//! pods.
 
 use std::sync::Arc;
 
@@ -62,14 +64,22 @@ kept!(Spec {
 kept!(Container { name "name": &'a RawValue, ports "ports": &'a RawValue });
 kept!(Status { phase "phase": &'a RawValue, ip "podIP": &'a RawValue, ips "podIPs": &'a RawValue });
 
-/// The node whose view the user has of this kind. None: whoever may read such an object sees all of it.
+/// The node whose view the user has of this kind. None: whoever may read such an object sees all of
+/// it.
 pub fn viewer<'u>(user: &'u User, kind: &Kind) -> Option<&'u str> {
-    user.node().filter(|_| kind.group.is_empty() && kind.resource == "pods")
+    user.node()
+        .filter(|_| kind.group.is_empty() && kind.resource == "pods")
 }
 
 /// What a write of this user is worked out on. None: the whole object.
-pub fn for_write(user: &User, kind: &Kind, entry: &Entry) -> Result<Option<Arc<Entry>>, StatusError> {
-    let Some(node) = user.node().filter(|_| kind.group.is_empty()) else { return Ok(None) };
+pub fn for_write(
+    user: &User,
+    kind: &Kind,
+    entry: &Entry,
+) -> Result<Option<Arc<Entry>>, StatusError> {
+    let Some(node) = user.node().filter(|_| kind.group.is_empty()) else {
+        return Ok(None);
+    };
     let is_whole = match &*kind.resource {
         "pods" => runs_on(kind, entry, node),
         "events" => {
@@ -78,16 +88,28 @@ pub fn for_write(user: &User, kind: &Kind, entry: &Entry) -> Result<Option<Arc<E
         }
         _ => true,
     };
-    if is_whole { Ok(None) } else { reduced(kind, entry).map(Some) }
+    if is_whole {
+        Ok(None)
+    } else {
+        reduced(kind, entry).map(Some)
+    }
 }
 
 /// # Errors
 /// 403 if the selector asks about a field of other nodes' pods that the view lacks.
 pub fn check_selector(pods: &Kind, selector: &str, node: &str) -> Result<(), StatusError> {
-    let selector = field::parse(selector).map_err(|error| StatusError::bad_request(error.to_string()))?;
-    match selector.terms().iter().find(|term| !SELECTABLE.contains(&term.field.as_str())) {
+    let selector =
+        field::parse(selector).map_err(|error| StatusError::bad_request(error.to_string()))?;
+    match selector
+        .terms()
+        .iter()
+        .find(|term| !SELECTABLE.contains(&term.field.as_str()))
+    {
         Some(term) if selector.required("spec.nodeName") != Some(node) => {
-            let why = format!("node {node:?} can select by {} only with spec.nodeName set to itself", term.field);
+            let why = format!(
+                "node {node:?} can select by {} only with spec.nodeName set to itself",
+                term.field
+            );
             Err(StatusError::forbidden(&pods.as_group_resource(), "", why))
         }
         _ => Ok(()),
@@ -103,11 +125,17 @@ fn reduced(pods: &Kind, pod: &Entry) -> Result<Arc<Entry>, StatusError> {
     let whole = pod.to_json();
     let kept: Pod<'_> = serde_json::from_slice(&whole).map_err(StatusError::internal)?;
     let json = serde_json::to_vec(&kept).map_err(StatusError::internal)?;
-    decode(pods, pod.key(), &json, pod.revision()).map(Arc::new).map_err(StatusError::internal)
+    decode(pods, pod.key(), &json, pod.revision())
+        .map(Arc::new)
+        .map_err(StatusError::internal)
 }
 
 pub fn of_entry(pods: &Kind, pod: &Arc<Entry>, node: &str) -> Result<Arc<Entry>, StatusError> {
-    if runs_on(pods, pod, node) { Ok(pod.clone()) } else { reduced(pods, pod) }
+    if runs_on(pods, pod, node) {
+        Ok(pod.clone())
+    } else {
+        reduced(pods, pod)
+    }
 }
 
 pub(super) fn of_item(pods: &Kind, item: WatchItem, node: &str) -> Result<WatchItem, StatusError> {
@@ -116,7 +144,11 @@ pub(super) fn of_item(pods: &Kind, item: WatchItem, node: &str) -> Result<WatchI
         WatchItem::Change(event, change) => (event, change),
         other => return Ok(other),
     };
-    let shown = if change == Change::Deleted { &event.previous } else { &event.current };
+    let shown = if change == Change::Deleted {
+        &event.previous
+    } else {
+        &event.current
+    };
     if shown.as_ref().is_some_and(|pod| runs_on(pods, pod, node)) {
         return Ok(WatchItem::Change(event, change));
     }
@@ -125,6 +157,13 @@ pub(super) fn of_item(pods: &Kind, item: WatchItem, node: &str) -> Result<WatchI
         return Ok(WatchItem::Change(shared.clone(), change));
     }
     let state = |pod: &Option<Arc<Entry>>| pod.as_ref().map(|pod| reduced(pods, pod)).transpose();
-    let made = Arc::new(Event::new(event.revision, state(&event.current)?, state(&event.previous)?));
-    Ok(WatchItem::Change(event.reduced.get_or_init(|| made).clone(), change))
+    let made = Arc::new(Event::new(
+        event.revision,
+        state(&event.current)?,
+        state(&event.previous)?,
+    ));
+    Ok(WatchItem::Change(
+        event.reduced.get_or_init(|| made).clone(),
+        change,
+    ))
 }

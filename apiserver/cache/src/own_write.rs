@@ -1,8 +1,8 @@
 //! A write of this process that is alone is seen as soon as the store has responded.
 //!
-//! The store's watch brings it, too, but that is a message to another thread, which takes longer than all else between
-//! the response and the first watcher. Among many writes their events come together in large batches; there the feed's way
-//! costs less.
+//! The store's watch brings it, too, but that is a message to another thread, which takes longer
+//! than all else between the response and the first watcher. Among many writes their events come
+//! together in large batches; there the feed's way costs less.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,17 +27,30 @@ impl Cache {
         OwnWrite(self)
     }
 
-    /// Waits until the cache shows what this process has written of the kind. Unlike `caught_up` it does not ask the store.
+    /// Waits until the cache shows what this process has written of the kind. Unlike `caught_up` it
+    /// does not ask the store.
     pub async fn shows_own_writes(&self, kind: &Kind) -> Result<(), StatusError> {
         let written = self.of(kind).written.load(Ordering::Relaxed);
-        if self.revision() >= written { Ok(()) } else { self.reached(written).await }
+        if self.revision() >= written {
+            Ok(())
+        } else {
+            self.reached(written).await
+        }
     }
 }
 
 impl OwnWrite<'_> {
-    /// The write was committed as the only change of `revision`; `stored` is what the key holds now (None: it was deleted).
-    /// It is shown only if the write is alone, and the cache holds all that was committed before it.
-    pub fn committed(&self, kind: &Kind, namespace: &str, name: &str, stored: Option<&Bytes>, revision: i64) {
+    /// The write was committed as the only change of `revision`; `stored` is what the key holds now
+    /// (None: it was deleted). It is shown only if the write is alone, and the cache holds all that
+    /// was committed before it.
+    pub fn committed(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+        stored: Option<&Bytes>,
+        revision: i64,
+    ) {
         let cache = self.0;
         if let Some(kind_cache) = cache.kinds.load().of(kind) {
             kind_cache.written.fetch_max(revision, Ordering::Relaxed);
@@ -46,7 +59,9 @@ impl OwnWrite<'_> {
             return;
         }
         // Whoever holds it may have much to do; then the feed shows this, too.
-        let Some(feed) = cache.feed.try_lock() else { return };
+        let Some(feed) = cache.feed.try_lock() else {
+            return;
+        };
         if !feed.is_filled || cache.revision() != revision - 1 {
             return;
         }
@@ -54,7 +69,12 @@ impl OwnWrite<'_> {
         let key = kind.relative_key(namespace, name);
         let kinds = cache.kinds.load();
         for index in kinds.beside(kind) {
-            changes.add(&kinds.all()[*index], &key, stored.map(|stored| &**stored), revision);
+            changes.add(
+                &kinds.all()[*index],
+                &key,
+                stored.map(|stored| &**stored),
+                revision,
+            );
         }
         changes.publish_to_workers(cache, revision);
     }
@@ -95,7 +115,10 @@ mod tests {
             }),
             prev_kv: None,
         };
-        WatchResponse { events: writes.iter().map(event).collect(), ..Default::default() }
+        WatchResponse {
+            events: writes.iter().map(event).collect(),
+            ..Default::default()
+        }
     }
 
     #[tokio::test]
@@ -103,7 +126,8 @@ mod tests {
         let kind = Kind::new("", "v1", "ConfigMap", "configmaps");
         let registry = Registry::new(vec![kind]);
         let kind = registry.served("", "v1", "configmaps").unwrap();
-        let nowhere = Endpoints::new(&["http://127.0.0.1:1".to_owned()], &StoreTls::default()).unwrap();
+        let nowhere =
+            Endpoints::new(&["http://127.0.0.1:1".to_owned()], &StoreTls::default()).unwrap();
         let cache = Cache::new(
             &registry,
             &Store::start(nowhere, |_| ()),
@@ -113,22 +137,42 @@ mod tests {
         let events = || {
             let mut events = Vec::new();
             let ring = cache.of(&kind);
-            ring.read(ring.cursor_after(0).unwrap(), 100, &mut events).unwrap();
-            events.iter().map(|event| event.revision).collect::<Vec<_>>()
+            ring.read(ring.cursor_after(0).unwrap(), 100, &mut events)
+                .unwrap();
+            events
+                .iter()
+                .map(|event| event.revision)
+                .collect::<Vec<_>>()
         };
         let put = |name: &str, revision| {
-            cache.own_write().committed(&kind, "a", name, Some(&stored(name)), revision);
+            cache
+                .own_write()
+                .committed(&kind, "a", name, Some(&stored(name)), revision);
         };
 
         put("early", 1);
-        assert_eq!((cache.revision(), events()), (0, vec![]), "the cache is not filled yet");
+        assert_eq!(
+            (cache.revision(), events()),
+            (0, vec![]),
+            "the cache is not filled yet"
+        );
         cache.advance(10);
         cache.feed.lock().is_filled = true;
         put("first", 11);
         assert_eq!((cache.revision(), events()), (11, vec![11]));
-        assert!(cache.get(&kind, "a", "first").unwrap().to_json().starts_with(&stored("first")[..40]));
+        assert!(
+            cache
+                .get(&kind, "a", "first")
+                .unwrap()
+                .to_json()
+                .starts_with(&stored("first")[..40])
+        );
         feed::apply(&cache, told(&[("first", 11), ("others", 12)]));
-        assert_eq!((cache.revision(), events()), (12, vec![11, 12]), "the watch tells of it once more");
+        assert_eq!(
+            (cache.revision(), events()),
+            (12, vec![11, 12]),
+            "the watch tells of it once more"
+        );
 
         put("behind-a-gap", 14);
         let beside = cache.own_write();
@@ -136,12 +180,18 @@ mod tests {
         drop(beside);
         assert_eq!((cache.revision(), events()), (12, vec![11, 12]));
         let mut reader = std::pin::pin!(cache.shows_own_writes(&kind));
-        let early = reader.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let early = reader
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()));
         assert!(early.is_pending(), "a reader waits for what was answered");
         feed::apply(&cache, told(&[("not-alone", 13), ("behind-a-gap", 14)]));
         assert!(reader.await.is_ok());
         put("not-alone", 13);
-        assert_eq!((cache.revision(), events()), (14, vec![11, 12, 13, 14]), "the watch was faster");
+        assert_eq!(
+            (cache.revision(), events()),
+            (14, vec![11, 12, 13, 14]),
+            "the watch was faster"
+        );
 
         cache.own_write().committed(&kind, "a", "first", None, 15);
         assert_eq!((cache.revision(), events()), (15, vec![11, 12, 13, 14, 15]));

@@ -8,7 +8,8 @@ pub struct Options {
     pub resource_version: String,
     pub resource_version_match: String,
     pub limit: i64,
-    /// A page also ends before it has more JSON than this, unless it would be empty. The gRPC listener sets it, not a client.
+    /// A page also ends before it has more JSON than this, unless it would be empty. The gRPC
+    /// listener sets it, not a client.
     pub page_bytes: Option<usize>,
     pub continue_token: String,
     pub send_initial_events: Option<bool>,
@@ -21,16 +22,22 @@ pub struct Options {
     pub grace_period_seconds: Option<i64>,
     pub propagation_policy: Option<String>,
     pub orphan_dependents: Option<bool>,
-    /// The caller is one of the cluster's components, which continue the trace that an object carries.
+    /// The caller is one of the cluster's components, which continue the trace that an object
+    /// carries.
     pub with_trace: bool,
-    /// The `apiVersion` that the caller spoke, if the request was translated to that of the stored kind.
+    /// The `apiVersion` that the caller spoke, if the request was translated to that of the stored
+    /// kind.
     pub translated_from: Option<String>,
 }
 
 impl Options {
     /// A DELETE that has a body says there how it is meant.
     pub fn forget_delete_options(&mut self) {
-        (self.grace_period_seconds, self.propagation_policy, self.orphan_dependents) = (None, None, None);
+        (
+            self.grace_period_seconds,
+            self.propagation_policy,
+            self.orphan_dependents,
+        ) = (None, None, None);
         self.dry_run = false;
     }
 }

@@ -1,7 +1,7 @@
 //! Consistent reads: one question to the store for all readers that wait at a moment.
 //!
-//! A reader that arrives while a question is under way waits for the next one, because the response under way may
-//! be from before it came. Each worker thread asks for its own readers.
+//! A reader that arrives while a question is under way waits for the next one, because the response
+//! under way may be from before it came. Each worker thread asks for its own readers.
 
 use std::time::Duration;
 
@@ -34,7 +34,8 @@ impl ReadIndex {
             let (readers, mut waiting) = mpsc::channel(WAITING);
             let (store, revision) = (store.clone(), revision.clone());
             keelson_process::spawn(async move {
-                keelson_process::supervised!("read-index", serve(&mut waiting, &store, &revision)).await
+                keelson_process::supervised!("read-index", serve(&mut waiting, &store, &revision))
+                    .await
             });
             Readers(readers)
         });
@@ -44,12 +45,21 @@ impl ReadIndex {
     /// Returns when the cache holds everything that was committed before the call.
     pub async fn confirmed(&self) -> Result<(), Error> {
         let (reader, confirmed) = oneshot::channel();
-        self.readers.get().0.send(reader).await.map_err(|_| Error::Stopped)?;
+        self.readers
+            .get()
+            .0
+            .send(reader)
+            .await
+            .map_err(|_| Error::Stopped)?;
         confirmed.await.unwrap_or(Err(Error::Stopped))
     }
 }
 
-async fn serve(waiting: &mut mpsc::Receiver<Reader>, store: &Store, revision: &watch::Receiver<i64>) {
+async fn serve(
+    waiting: &mut mpsc::Receiver<Reader>,
+    store: &Store,
+    revision: &watch::Receiver<i64>,
+) {
     loop {
         let mut readers = Vec::new();
         if waiting.recv_many(&mut readers, WAITING).await == 0 {
@@ -58,14 +68,19 @@ async fn serve(waiting: &mut mpsc::Receiver<Reader>, store: &Store, revision: &w
         match store.read_index().await {
             Ok(index) if *revision.borrow() >= index => respond(readers, &Ok(())),
             // The cache lags: let these wait aside, and take the next ones along meanwhile.
-            Ok(index) => drop(keelson_process::spawn(wait(readers, index, revision.clone()))),
+            Ok(index) => drop(keelson_process::spawn(wait(
+                readers,
+                index,
+                revision.clone(),
+            ))),
             Err(error) => respond(readers, &Err(error)),
         }
     }
 }
 
 async fn wait(readers: Vec<Reader>, index: i64, mut revision: watch::Receiver<i64>) {
-    let reached = tokio::time::timeout(TIMEOUT, revision.wait_for(|revision| *revision >= index)).await;
+    let reached =
+        tokio::time::timeout(TIMEOUT, revision.wait_for(|revision| *revision >= index)).await;
     let result = match reached {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) => Err(Error::Stopped),

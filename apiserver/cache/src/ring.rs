@@ -1,4 +1,5 @@
-//! The recent events of one kind, bounded in number, in bytes and in age. Watchers are cursors into it.
+//! The recent events of one kind, bounded in number, in bytes and in age. Watchers are cursors into
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ pub(super) const MAX_EVENTS: usize = 16 * 1024;
 const MAX_BYTES: usize = 16 << 20;
 /// Upstream's watch cache aims at 75 seconds, and its store keeps five minutes.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// The last events stay whatever their age, as upstream's last 100 do, so that a watcher of a quiet kind can resume after a long time.
+/// The last events stay whatever their age, as upstream's last 100 do, so that a watcher of a quiet
+/// kind can resume after a long time.
 const LASTING_EVENTS: usize = 100;
 const LASTING_BYTES: usize = 64 << 10;
 
@@ -25,7 +27,8 @@ pub(super) struct Ring {
     /// Every change after this revision is in the ring.
     floor: i64,
     bytes: usize,
-    /// The ring's heads at calls of [`Ring::expire`], oldest first. They spare each event a look at the clock.
+    /// The ring's heads at calls of [`Ring::expire`], oldest first. They spare each event a look at
+    /// the clock.
     marks: VecDeque<(Instant, u64)>,
 }
 
@@ -49,12 +52,19 @@ impl Ring {
             self.bytes += event.cost();
             self.events.push_back(Arc::new(event));
         }
-        self.pop_while(|ring| ring.events.len() > MAX_EVENTS || (ring.bytes > MAX_BYTES && ring.events.len() > 1))
+        self.pop_while(|ring| {
+            ring.events.len() > MAX_EVENTS || (ring.bytes > MAX_BYTES && ring.events.len() > 1)
+        })
     }
 
     /// Drops the events that were already there at a call [`MAX_AGE`] ago.
     pub fn expire(&mut self, now: Instant) -> Aged {
-        if self.exceeds_lasting() && self.marks.back().is_none_or(|(_, head)| *head < self.head()) {
+        if self.exceeds_lasting()
+            && self
+                .marks
+                .back()
+                .is_none_or(|(_, head)| *head < self.head())
+        {
             self.marks.push_back((now, self.head()));
         }
         let mut old_before = 0;
@@ -83,9 +93,14 @@ impl Ring {
         aged
     }
 
-    /// Drops all events. Every cursor is then too old, also one at the head, so that its watcher notices the gap.
+    /// Drops all events. Every cursor is then too old, also one at the head, so that its watcher
+    /// notices the gap.
     pub fn reset(&mut self, floor: i64) {
-        *self = Ring { base: self.head() + 1, floor, ..Ring::default() };
+        *self = Ring {
+            base: self.head() + 1,
+            floor,
+            ..Ring::default()
+        };
     }
 
     /// Returns the cursor from which all changes after `revision` follow.
@@ -93,12 +108,22 @@ impl Ring {
         if revision < self.floor {
             return Err(TooOld { floor: self.floor });
         }
-        Ok(self.base + self.events.partition_point(|event| event.revision <= revision) as u64)
+        Ok(self.base
+            + self
+                .events
+                .partition_point(|event| event.revision <= revision) as u64)
     }
 
     /// Appends up to `limit` events from the cursor on.
-    pub fn read(&self, cursor: u64, limit: usize, events: &mut Vec<Arc<Event>>) -> Result<(), TooOld> {
-        let Some(skip) = cursor.checked_sub(self.base) else { return Err(TooOld { floor: self.floor }) };
+    pub fn read(
+        &self,
+        cursor: u64,
+        limit: usize,
+        events: &mut Vec<Arc<Event>>,
+    ) -> Result<(), TooOld> {
+        let Some(skip) = cursor.checked_sub(self.base) else {
+            return Err(TooOld { floor: self.floor });
+        };
         events.extend(self.events.iter().skip(skip as usize).take(limit).cloned());
         Ok(())
     }
@@ -112,10 +137,22 @@ mod tests {
     use crate::decode;
 
     fn deletions(revisions: std::ops::RangeInclusive<i64>, length: usize) -> Vec<Event> {
-        let stored = format!(r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#, "x".repeat(length));
-        let entry =
-            Arc::new(decode(&Kind::new("", "v1", "ConfigMap", "configmaps"), "a/b", stored.as_bytes(), 1).unwrap());
-        revisions.map(|revision| Event::new(revision, None, Some(entry.clone()))).collect()
+        let stored = format!(
+            r#"{{"metadata":{{}},"data":{{"a":"{}"}}}}"#,
+            "x".repeat(length)
+        );
+        let entry = Arc::new(
+            decode(
+                &Kind::new("", "v1", "ConfigMap", "configmaps"),
+                "a/b",
+                stored.as_bytes(),
+                1,
+            )
+            .unwrap(),
+        );
+        revisions
+            .map(|revision| Event::new(revision, None, Some(entry.clone())))
+            .collect()
     }
 
     #[test]
@@ -130,7 +167,11 @@ mod tests {
         assert_eq!(ring.floor, 1000, "only the first events are old");
         ring.expire(start + 2 * MAX_AGE);
         assert_eq!((ring.floor, ring.bytes), (1010, 0));
-        assert_eq!(ring.cursor_after(1010), Ok(ring.head()), "a watcher that has seen everything can resume");
+        assert_eq!(
+            ring.cursor_after(1010),
+            Ok(ring.head()),
+            "a watcher that has seen everything can resume"
+        );
 
         ring.push(deletions(1011..=2000, 10));
         ring.expire(start + 3 * MAX_AGE);

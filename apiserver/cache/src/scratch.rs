@@ -1,8 +1,9 @@
 //! An unnamed file that holds the JSON of cached objects for which there is no room in memory.
 //!
-//! The kernel keeps as much of the file in its page cache as it can spare, and frees the file when the process ends. Nothing is synced,
-//! because the store has every object. Each piece is sealed with AES-GCM under a key that exists only in this process, so that no
-//! Secret reaches the disk in plain text, and a damaged piece is never served.
+//! The kernel keeps as much of the file in its page cache as it can spare, and frees the file when
+//! the process ends. Nothing is synced, because the store has every object. Each piece is sealed
+//! with AES-GCM under a key that exists only in this process, so that no Secret reaches the disk in
+//! plain text, and a damaged piece is never served.
 
 use std::fs::File;
 use std::io;
@@ -40,7 +41,8 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    /// Slots have powers of two as sizes, so that a freed one fits many later pieces. The file is sparse, so the rest of a slot is free.
+    /// Slots have powers of two as sizes, so that a freed one fits many later pieces. The file is
+    /// sparse, so the rest of a slot is free.
     fn slot_bytes(&self) -> u64 {
         (self.length + TAG_BYTES).next_power_of_two() as u64
     }
@@ -69,9 +71,15 @@ impl Slots {
     fn allocate(&mut self, length: usize) -> Extent {
         self.in_use += 1;
         self.last_number += 1;
-        let extent = Extent { offset: 0, number: self.last_number, length };
+        let extent = Extent {
+            offset: 0,
+            number: self.last_number,
+            length,
+        };
         let offset = self.free[extent.size_class()].pop().unwrap_or_else(|| {
-            let offset = self.end.next_multiple_of(extent.slot_bytes().min(BLOCK_BYTES));
+            let offset = self
+                .end
+                .next_multiple_of(extent.slot_bytes().min(BLOCK_BYTES));
             self.end = offset + extent.slot_bytes();
             offset
         });
@@ -81,20 +89,30 @@ impl Slots {
 
 impl Scratch {
     pub fn new(directory: PathBuf) -> Scratch {
-        let key = UnboundKey::new(&AES_256_GCM, &rand::random::<[u8; 32]>()).expect("the key has 256 bits");
-        Scratch { directory, file: OnceLock::new(), key: LessSafeKey::new(key), slots: Mutex::default() }
+        let key = UnboundKey::new(&AES_256_GCM, &rand::random::<[u8; 32]>())
+            .expect("the key has 256 bits");
+        Scratch {
+            directory,
+            file: OnceLock::new(),
+            key: LessSafeKey::new(key),
+            slots: Mutex::default(),
+        }
     }
 
     /// Fails if the file cannot be created or written, or if its disk is nearly full.
     pub fn write(&self, plain: &[u8]) -> io::Result<Extent> {
-        self.try_write(plain).map_err(|error| self.in_directory(&error))
+        self.try_write(plain)
+            .map_err(|error| self.in_directory(&error))
     }
 
     fn try_write(&self, plain: &[u8]) -> io::Result<Extent> {
         let file = self.open()?;
         let disk = fstatvfs(file)?;
         if disk.blocks_available() * disk.fragment_size() < FREE_BYTES_KEPT {
-            return Err(io::Error::other(format!("less than {} MiB are free", FREE_BYTES_KEPT >> 20)));
+            return Err(io::Error::other(format!(
+                "less than {} MiB are free",
+                FREE_BYTES_KEPT >> 20
+            )));
         }
         let extent = self.slots.lock().allocate(plain.len());
         let mut sealed = Vec::with_capacity(plain.len() + TAG_BYTES);
@@ -102,9 +120,11 @@ impl Scratch {
         self.key
             .seal_in_place_append_tag(extent.nonce(), Aad::empty(), &mut sealed)
             .expect("an object is not too long");
-        file.write_all_at(&sealed, extent.offset).inspect_err(|_| self.free(extent))?;
+        file.write_all_at(&sealed, extent.offset)
+            .inspect_err(|_| self.free(extent))?;
         if extent.slot_bytes() > BLOCK_BYTES {
-            // On dirty pages this starts the writeback and does not wait for it. The kernel can reclaim only clean pages quickly.
+            // On dirty pages this starts the writeback and does not wait for it. The kernel can
+            // reclaim only clean pages quickly.
             let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
             let _ = posix_fadvise(file, extent.offset as i64, sealed.len() as i64, advice);
         }
@@ -121,35 +141,51 @@ impl Scratch {
 
     /// Fails if the disk does not return what was written.
     pub fn read(&self, extent: Extent) -> io::Result<Bytes> {
-        self.try_read(extent).map_err(|error| self.in_directory(&error))
+        self.try_read(extent)
+            .map_err(|error| self.in_directory(&error))
     }
 
     fn try_read(&self, extent: Extent) -> io::Result<Bytes> {
         let mut piece = vec![0; extent.length + TAG_BYTES];
         self.open()?.read_exact_at(&mut piece, extent.offset)?;
-        let opened = self.key.open_in_place(extent.nonce(), Aad::empty(), &mut piece);
-        opened.map_err(|_| io::Error::other("the disk has returned other bytes than were written"))?;
+        let opened = self
+            .key
+            .open_in_place(extent.nonce(), Aad::empty(), &mut piece);
+        opened
+            .map_err(|_| io::Error::other("the disk has returned other bytes than were written"))?;
         piece.truncate(extent.length);
         Ok(piece.into())
     }
 
-    /// Gives the piece's disk space back. Where the file system cannot do that, the next piece of the same size takes it.
+    /// Gives the piece's disk space back. Where the file system cannot do that, the next piece of
+    /// the same size takes it.
     pub fn free(&self, extent: Extent) {
         let Some(file) = self.file.get() else { return };
         if extent.slot_bytes() >= BLOCK_BYTES {
             let punch = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-            let _ = fallocate(file, punch, extent.offset as i64, extent.slot_bytes() as i64);
+            let _ = fallocate(
+                file,
+                punch,
+                extent.offset as i64,
+                extent.slot_bytes() as i64,
+            );
         }
         let mut slots = self.slots.lock();
         slots.free[extent.size_class()].push(extent.offset);
         slots.in_use -= 1;
         if slots.in_use == 0 && file.set_len(0).is_ok() {
-            *slots = Slots { last_number: slots.last_number, ..Slots::default() };
+            *slots = Slots {
+                last_number: slots.last_number,
+                ..Slots::default()
+            };
         }
     }
 
     fn in_directory(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("the scratch file in {}: {error}", self.directory.display()))
+        io::Error::new(
+            error.kind(),
+            format!("the scratch file in {}: {error}", self.directory.display()),
+        )
     }
 
     /// Changes the file's first bytes, as a bad disk would.

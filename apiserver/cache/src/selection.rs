@@ -31,34 +31,56 @@ enum Source {
 
 impl Selection {
     /// Parses the selectors; an unknown field is a bad request in upstream's words.
-    pub fn parse(kind: &Kind, namespace: &str, labels: &str, fields: &str) -> Result<Selection, StatusError> {
+    pub fn parse(
+        kind: &Kind,
+        namespace: &str,
+        labels: &str,
+        fields: &str,
+    ) -> Result<Selection, StatusError> {
         let labels = if labels.is_empty() {
             label::Selector::everything()
         } else {
-            label::parse(labels)
-                .map_err(|error| StatusError::bad_request(format!("unable to parse requirement: {error}")))?
+            label::parse(labels).map_err(|error| {
+                StatusError::bad_request(format!("unable to parse requirement: {error}"))
+            })?
         };
         let mut terms = Vec::new();
         if !fields.is_empty() {
-            let selector = field::parse(fields).map_err(|error| StatusError::bad_request(error.to_string()))?;
+            let selector = field::parse(fields)
+                .map_err(|error| StatusError::bad_request(error.to_string()))?;
             for term in selector.terms() {
                 let source = match term.field.as_str() {
                     "metadata.name" => Source::Name,
                     "metadata.namespace" => Source::Namespace,
                     name => {
-                        let index = kind.selectable_fields.iter().position(|field| field.name == name);
+                        let index = kind
+                            .selectable_fields
+                            .iter()
+                            .position(|field| field.name == name);
                         Source::Field(index.ok_or_else(|| unknown_field(kind, name))?)
                     }
                 };
-                terms.push(FieldTerm { source, equal: term.equal, value: term.value.clone() });
+                terms.push(FieldTerm {
+                    source,
+                    equal: term.equal,
+                    value: term.value.clone(),
+                });
             }
         }
-        Ok(Selection { namespace: namespace.to_owned(), labels, fields: terms })
+        Ok(Selection {
+            namespace: namespace.to_owned(),
+            labels,
+            fields: terms,
+        })
     }
 
     /// Narrows to one object, as a watch on a named path does.
     pub fn named(mut self, name: &str) -> Selection {
-        self.fields.push(FieldTerm { source: Source::Name, equal: true, value: name.to_owned() });
+        self.fields.push(FieldTerm {
+            source: Source::Name,
+            equal: true,
+            value: name.to_owned(),
+        });
         self
     }
 
@@ -71,13 +93,17 @@ impl Selection {
     pub(super) fn widen(&mut self) -> Selection {
         let narrow = self.clone();
         self.labels = label::Selector::everything();
-        self.fields.retain(|term| matches!(term.source, Source::Name | Source::Namespace));
+        self.fields
+            .retain(|term| matches!(term.source, Source::Name | Source::Namespace));
         narrow
     }
 
     /// The one object that it can be, for a list that names it.
     pub fn single_key(&self, kind: &Kind) -> Option<String> {
-        let name = self.fields.iter().find(|term| term.equal && matches!(term.source, Source::Name))?;
+        let name = self
+            .fields
+            .iter()
+            .find(|term| term.equal && matches!(term.source, Source::Name))?;
         if kind.namespaced() && self.namespace.is_empty() {
             return None;
         }
@@ -95,7 +121,8 @@ impl Selection {
             };
             (value == term.value) == term.equal
         };
-        self.fields.iter().all(field_holds) && (self.labels.is_everything() || self.labels.matches(entry))
+        self.fields.iter().all(field_holds)
+            && (self.labels.is_everything() || self.labels.matches(entry))
     }
 
     /// Everything: what a watcher asks of each event.
@@ -110,7 +137,9 @@ impl Selection {
 
 fn unknown_field(kind: &Kind, name: &str) -> StatusError {
     let message = if kind.selectable_fields.is_empty() && kind.form.is_none() {
-        format!("{name:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"")
+        format!(
+            "{name:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
+        )
     } else {
         format!("field label not supported: {name}")
     };
@@ -124,9 +153,15 @@ mod tests {
 
     #[test]
     fn selections_choose() {
-        let node = |object: &serde_json::Value| object["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
+        let node = |object: &serde_json::Value| {
+            object["spec"]["nodeName"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned()
+        };
         let kind = Kind::new("", "v1", "Pod", "pods").selectable_field("spec.nodeName", node);
-        let stored = br#"{"metadata":{"name":"a","labels":{"app":"web"}},"spec":{"nodeName":"n1"}}"#;
+        let stored =
+            br#"{"metadata":{"name":"a","labels":{"app":"web"}},"spec":{"nodeName":"n1"}}"#;
         let entry = decode(&kind, "ns/a", stored, 1).unwrap();
         let table = [
             ("", "", "", true),
@@ -142,9 +177,16 @@ mod tests {
         ];
         for (namespace, labels, fields, expected) in table {
             let selection = Selection::parse(&kind, namespace, labels, fields).unwrap();
-            assert_eq!(selection.covers(&entry), expected, "{namespace} {labels} {fields}");
+            assert_eq!(
+                selection.covers(&entry),
+                expected,
+                "{namespace} {labels} {fields}"
+            );
         }
         let error = Selection::parse(&kind, "", "", "spec.foo=1").unwrap_err();
-        assert_eq!((error.code(), error.to_string().as_str()), (400, "field label not supported: spec.foo"));
+        assert_eq!(
+            (error.code(), error.to_string().as_str()),
+            (400, "field label not supported: spec.foo")
+        );
     }
 }

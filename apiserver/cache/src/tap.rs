@@ -1,7 +1,8 @@
 //! The store's events as the feed gets them, for one reader that needs every key: the history.
 //!
-//! The feed never waits for that reader. What does not fit into the queue is dropped, the next [`Batch`] then begins later than
-//! the last one ended, and the reader gets the rest from the store itself ([`Replay`]).
+//! The feed never waits for that reader. What does not fit into the queue is dropped, the next
+//! [`Batch`] then begins later than the last one ended, and the reader gets the rest from the store
+//! itself ([`Replay`]).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -66,9 +67,13 @@ impl Tap {
     pub fn push(&self, response: &WatchResponse) {
         let mut queue = self.queue.lock();
         let (batch, bytes) = &mut *queue;
-        let Some(through) = reached(response).filter(|through| *through > batch.through) else { return };
+        let Some(through) = reached(response).filter(|through| *through > batch.through) else {
+            return;
+        };
         let pairs = response.events.iter().filter_map(|event| event.kv.as_ref());
-        *bytes += pairs.map(|pair| EVENT_BYTES + pair.key.len() + pair.value.len()).sum::<usize>();
+        *bytes += pairs
+            .map(|pair| EVENT_BYTES + pair.key.len() + pair.value.len())
+            .sum::<usize>();
         if batch.after == batch.through {
             self.filled.notify_one();
         }
@@ -94,15 +99,24 @@ impl Tap {
 
 impl Batch {
     fn empty(revision: i64) -> Batch {
-        Batch { after: revision, through: revision, events: Vec::new() }
+        Batch {
+            after: revision,
+            through: revision,
+            events: Vec::new(),
+        }
     }
 }
 
-/// The revision up to which a watch has sent everything with this response. The response to its creation says nothing of that.
+/// The revision up to which a watch has sent everything with this response. The response to its
+/// creation says nothing of that.
 fn reached(response: &WatchResponse) -> Option<i64> {
     match response.events.last() {
         Some(event) => event.kv.as_ref().map(|pair| pair.mod_revision),
-        None => response.header.as_ref().filter(|_| !response.created).map(|header| header.revision),
+        None => response
+            .header
+            .as_ref()
+            .filter(|_| !response.created)
+            .map(|header| header.revision),
     }
 }
 
@@ -121,9 +135,14 @@ pub enum Replayed {
 
 impl Replay<'_> {
     pub async fn start(store: &Store, after: i64) -> Result<Replay<'_>, Error> {
-        let opening = async { feed::open(store.endpoints().connect().await?.channel, after + 1).await };
+        let opening =
+            async { feed::open(store.endpoints().connect().await?.channel, after + 1).await };
         let call = tokio::time::timeout(SILENCE * MAX_SILENT_PERIODS as u32, opening).await;
-        Ok(Replay { store, call: call.unwrap_or(Err(Error::TimedOut))?, after })
+        Ok(Replay {
+            store,
+            call: call.unwrap_or(Err(Error::TimedOut))?,
+            after,
+        })
     }
 
     pub async fn next(&mut self) -> Result<Replayed, Error> {
@@ -132,21 +151,31 @@ impl Replay<'_> {
             let Ok(response) = tokio::time::timeout(SILENCE, responses.message()).await else {
                 let request = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 // A full buffer means that a request is under way already.
-                let _ = requests.try_send(WatchRequest { request_union: Some(request) });
+                let _ = requests.try_send(WatchRequest {
+                    request_union: Some(request),
+                });
                 continue;
             };
             let response = response.map_err(|status| Error::from_status(&status))?;
-            let mut response = response.ok_or_else(|| Error::Lost("the stream ended".to_owned()))?;
+            let mut response =
+                response.ok_or_else(|| Error::Lost("the stream ended".to_owned()))?;
             if response.compact_revision > 0 {
                 return Ok(Replayed::Compacted(response.compact_revision));
             }
             if response.canceled {
-                return Err(Error::Lost(format!("cancelled: {}", response.cancel_reason)));
+                return Err(Error::Lost(format!(
+                    "cancelled: {}",
+                    response.cancel_reason
+                )));
             }
             if let Some(through) = reached(&response).filter(|through| *through > self.after) {
                 self.store.decrypt_events(&mut response).await;
                 let after = std::mem::replace(&mut self.after, through);
-                return Ok(Replayed::Batch(Batch { after, through, events: response.events }));
+                return Ok(Replayed::Batch(Batch {
+                    after,
+                    through,
+                    events: response.events,
+                }));
             }
         }
         Err(Error::TimedOut)
@@ -163,13 +192,21 @@ mod tests {
     fn a_batch_says_what_was_dropped_before_it() {
         let tap = Tap::default();
         let push = |mod_revision, bytes| {
-            let pair = KeyValue { mod_revision, value: vec![0; bytes].into(), ..KeyValue::default() };
+            let pair = KeyValue {
+                mod_revision,
+                value: vec![0; bytes].into(),
+                ..KeyValue::default()
+            };
             tap.push(&WatchResponse {
-                events: vec![Event { kv: Some(pair), ..Event::default() }],
+                events: vec![Event {
+                    kv: Some(pair),
+                    ..Event::default()
+                }],
                 ..Default::default()
             });
         };
-        let take = || Some(tap.take()).map(|batch| (batch.after, batch.through, batch.events.len()));
+        let take =
+            || Some(tap.take()).map(|batch| (batch.after, batch.through, batch.events.len()));
         tap.resume(10);
         push(11, 1);
         tap.open();

@@ -1,4 +1,5 @@
-//! A few short texts, packed: apart, each would take more for its pointer and its allocation than for its letters.
+//! A few short texts, packed: apart, each would take more for its pointer and its allocation than
+//! for its letters.
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Texts {
@@ -19,7 +20,9 @@ impl Texts {
 
     /// Returns the value of `key`, reading the texts as alternating keys and values.
     pub fn value(&self, key: &str) -> Option<&str> {
-        let index = (0..self.ends.len()).step_by(2).find(|index| self.get(*index) == Some(key))?;
+        let index = (0..self.ends.len())
+            .step_by(2)
+            .find(|index| self.get(*index) == Some(key))?;
         self.get(index + 1)
     }
 }
@@ -32,7 +35,10 @@ impl<Text: AsRef<str>> FromIterator<Text> for Texts {
             // They are of one object, which has a few megabytes at most.
             all.len() as u32
         };
-        Texts { ends: texts.into_iter().map(add).collect(), all: all.into() }
+        Texts {
+            ends: texts.into_iter().map(add).collect(),
+            all: all.into(),
+        }
     }
 }
 
@@ -43,7 +49,10 @@ mod tests {
     #[test]
     fn a_value_is_never_taken_for_a_key() {
         let texts = Texts::from_iter(["a", "é", "é", "", "c", "d"]);
-        assert_eq!(["a", "é", "c", "d", ""].map(|key| texts.value(key)), [Some("é"), Some(""), Some("d"), None, None]);
+        assert_eq!(
+            ["a", "é", "c", "d", ""].map(|key| texts.value(key)),
+            [Some("é"), Some(""), Some("d"), None, None]
+        );
         assert_eq!(texts.get(6), None);
     }
 }

@@ -1,4 +1,5 @@
-//! `continue` tokens, in upstream's form: unpadded base64 of `{"v":"meta.k8s.io/v1","rv":...,"start":...}`.
+//! `continue` tokens, in upstream's form: unpadded base64 of
+//! `{"v":"meta.k8s.io/v1","rv":...,"start":...}`.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,7 +18,8 @@ struct Wire<'a> {
 /// Where the next page begins.
 #[derive(Debug, PartialEq)]
 pub struct Token {
-    /// The revision of the first page; -1 continues on the newest state (an inconsistent continuation).
+    /// The revision of the first page; -1 continues on the newest state (an inconsistent
+    /// continuation).
     pub revision: i64,
     /// The first key that may be in the page.
     pub start: String,
@@ -26,32 +28,52 @@ pub struct Token {
 impl Token {
     /// `after` is the last key that was served.
     pub fn after(revision: i64, after: &str) -> Token {
-        Token { revision, start: format!("{after}\0") }
+        Token {
+            revision,
+            start: format!("{after}\0"),
+        }
     }
 
     pub fn encode(&self) -> String {
-        let wire = Wire { v: VERSION, rv: self.revision, start: self.start.clone() };
+        let wire = Wire {
+            v: VERSION,
+            rv: self.revision,
+            start: self.start.clone(),
+        };
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(&wire).expect("numbers and texts serialize"))
     }
 
     pub fn decode(text: &str) -> Result<Token, StatusError> {
-        let invalid = |why: &str| StatusError::bad_request(format!("continue key is not valid: {why}"));
-        let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).map_err(|error| invalid(&error.to_string()))?;
-        let wire: Wire<'_> = serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))?;
+        let invalid =
+            |why: &str| StatusError::bad_request(format!("continue key is not valid: {why}"));
+        let bytes = URL_SAFE_NO_PAD
+            .decode(text.trim_end_matches('='))
+            .map_err(|error| invalid(&error.to_string()))?;
+        let wire: Wire<'_> =
+            serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))?;
         if wire.v != VERSION {
-            return Err(invalid(&format!("server does not recognize this encoded version {:?}", wire.v)));
+            return Err(invalid(&format!(
+                "server does not recognize this encoded version {:?}",
+                wire.v
+            )));
         }
         if wire.rv == 0 || wire.rv < -1 {
-            return Err(invalid("incorrect encoded start resourceVersion (version meta.k8s.io/v1)"));
+            return Err(invalid(
+                "incorrect encoded start resourceVersion (version meta.k8s.io/v1)",
+            ));
         }
         if wire.start.is_empty() {
             return Err(invalid("encoded start key empty (version meta.k8s.io/v1)"));
         }
-        Ok(Token { revision: wire.rv, start: wire.start })
+        Ok(Token {
+            revision: wire.rv,
+            start: wire.start,
+        })
     }
 }
 
-/// The history that the token needs is gone; the response carries a token that continues on the newest state.
+/// The history that the token needs is gone; the response carries a token that continues on the
+/// newest state.
 pub fn expired(start: &str) -> StatusError {
     let mut status = StatusError::expired(
         "The provided continue parameter is too old to display a consistent list result. You can start a new list without \
@@ -60,7 +82,10 @@ pub fn expired(start: &str) -> StatusError {
          deleted between the time the first chunk was returned and now may show up in the list.",
     )
     .into_status();
-    let token = Token { revision: -1, start: start.to_owned() };
+    let token = Token {
+        revision: -1,
+        start: start.to_owned(),
+    };
     status.metadata = serde_json::json!({ "continue": token.encode() });
     status.into()
 }

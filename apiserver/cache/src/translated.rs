@@ -11,15 +11,25 @@ fn entry(kind: &Kind, translation: &Translation, entry: &Entry) -> Option<Arc<En
     let told = |error: &dyn std::fmt::Display| tracing::error!(key = entry.key(), %error, "an object is left out");
     let stored = entry.value().inspect_err(|error| told(error)).ok()?;
     let own = encode(&(translation.from_stored)(stored));
-    let mut own = decode(kind, entry.key(), &own, entry.revision()).inspect_err(|error| told(error)).ok()?;
+    let mut own = decode(kind, entry.key(), &own, entry.revision())
+        .inspect_err(|error| told(error))
+        .ok()?;
     own.json.admit_beside(&entry.json);
     Some(Arc::new(own))
 }
 
 impl Listing {
     pub fn translated(self, kind: &Arc<Kind>, translation: &Translation) -> Listing {
-        let entries = self.entries.iter().filter_map(|stored| entry(kind, translation, stored)).collect();
-        Listing { kind: kind.clone(), entries, ..self }
+        let entries = self
+            .entries
+            .iter()
+            .filter_map(|stored| entry(kind, translation, stored))
+            .collect();
+        Listing {
+            kind: kind.clone(),
+            entries,
+            ..self
+        }
     }
 }
 
@@ -29,8 +39,14 @@ impl WatchItem {
         Some(match self {
             WatchItem::Initial(stored) => WatchItem::Initial(own(&stored)?),
             WatchItem::Change(event, change) => {
-                let (current, previous) = (event.current.as_ref().and_then(own), event.previous.as_ref().and_then(own));
-                WatchItem::Change(Arc::new(Event::new(event.revision, current, previous)), change)
+                let (current, previous) = (
+                    event.current.as_ref().and_then(own),
+                    event.previous.as_ref().and_then(own),
+                );
+                WatchItem::Change(
+                    Arc::new(Event::new(event.revision, current, previous)),
+                    change,
+                )
             }
             told @ (WatchItem::Bookmark(_) | WatchItem::Error(_)) => told,
         })

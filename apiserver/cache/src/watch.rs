@@ -1,10 +1,10 @@
 //! Watch streams: the initial state if asked for, then every change in order, with bookmarks.
 //!
-//! A stream is a cursor into the kind's ring. It ends by its own timeout, or with an ERROR item when the position
-//! that it would need is no longer there; it never skips.
+//! A stream is a cursor into the kind's ring. It ends by its own timeout, or with an ERROR item
+//! when the position that it would need is no longer there; it never skips.
 //!
-//! [`WatchStream::step`] is all of it but the waiting, of which there are two ways: a task that is woken
-//! ([`WatchStream::next`]), and a listener ([`WatchStream::listen`]).
+//! [`WatchStream::step`] is all of it but the waiting, of which there are two ways: a task that is
+//! woken ([`WatchStream::next`]), and a listener ([`WatchStream::listen`]).
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -29,12 +29,13 @@ use crate::query::Options;
 
 /// The most watch events in one batch.
 const MAX_BATCH_ITEMS: usize = 256;
-/// The most object bytes in one batch. A batch is copied for its watcher, and a slow watcher holds that copy. A larger
-/// object is sent alone, and is shared instead of copied.
+/// The most object bytes in one batch. A batch is copied for its watcher, and a slow watcher holds
+/// that copy. A larger object is sent alone, and is shared instead of copied.
 const MAX_BATCH_BYTES: usize = 64 << 10;
 /// Upstream sends a bookmark about every minute.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// Upstream's `--min-request-timeout`: a watch without timeoutSeconds lives between this and twice as long.
+/// Upstream's `--min-request-timeout`: a watch without timeoutSeconds lives between this and twice
+/// as long.
 const MIN_LIFETIME_SECONDS: u64 = 1800;
 /// Caps `timeoutSeconds` at ten years, so that computing the deadline cannot overflow.
 const MAX_LIFETIME_SECONDS: u64 = 10 * 365 * 24 * 3600;
@@ -98,22 +99,27 @@ pub enum Step {
     Over,
 }
 
-/// One client's watch: a cursor into a kind's cached events, with the client's selectors and deadline.
+/// One client's watch: a cursor into a kind's cached events, with the client's selectors and
+/// deadline.
 pub struct WatchStream {
-    /// The kind that the client watches. Objects that are stored as another kind are translated to it.
+    /// The kind that the client watches. Objects that are stored as another kind are translated to
+    /// it.
     pub kind: Arc<Kind>,
     cache: Arc<Cache>,
     source: Arc<KindCache>,
     selection: Selection,
-    /// The client's selectors if a conversion webhook is used, in which case they apply to the converted objects.
+    /// The client's selectors if a conversion webhook is used, in which case they apply to the
+    /// converted objects.
     converted_selection: Option<Selection>,
-    /// The name of the node that is watching pods, if the client is a node. It gets a reduced view of other nodes' pods.
+    /// The name of the node that is watching pods, if the client is a node. It gets a reduced view
+    /// of other nodes' pods.
     node: Option<Box<str>>,
     /// Signals new events. It is created when a task first waits on this stream.
     head: Option<channel::Receiver<u64>>,
     initial: Option<Initial>,
     cursor: u64,
-    /// Changes up to this revision are skipped: the client has them already, or did not ask for them.
+    /// Changes up to this revision are skipped: the client has them already, or did not ask for
+    /// them.
     after: i64,
     /// The revision of the last change that was looked at. The cache's own may be a moment behind.
     seen: i64,
@@ -127,7 +133,8 @@ pub struct WatchStream {
     _slot: Slot,
 }
 
-/// A reusable timer. It is kept between events, because setting a timer costs more than handling an event.
+/// A reusable timer. It is kept between events, because setting a timer costs more than handling an
+/// event.
 #[derive(Default)]
 pub struct Timer(Option<Pin<Box<Sleep>>>);
 
@@ -170,21 +177,26 @@ fn parse_resource_version(text: &str) -> Result<i64, StatusError> {
     }
     match text.parse::<i64>() {
         Ok(revision) if revision >= 0 => Ok(revision),
-        _ => Err(StatusError::bad_request(format!("invalid resource version: {text:?}"))),
+        _ => Err(StatusError::bad_request(format!(
+            "invalid resource version: {text:?}"
+        ))),
     }
 }
 
-/// Returns how long a watch stays open: its `timeoutSeconds`, or else a random default as upstream has it.
+/// Returns how long a watch stays open: its `timeoutSeconds`, or else a random default as upstream
+/// has it.
 fn watch_lifetime(options: &Options) -> Duration {
     match u64::try_from(options.timeout_seconds) {
         Ok(seconds) if seconds > 0 => Duration::from_secs(seconds.min(MAX_LIFETIME_SECONDS)),
-        _ => Duration::from_secs(rand::random_range(MIN_LIFETIME_SECONDS..2 * MIN_LIFETIME_SECONDS)),
+        _ => Duration::from_secs(rand::random_range(
+            MIN_LIFETIME_SECONDS..2 * MIN_LIFETIME_SECONDS,
+        )),
     }
 }
 
 impl Cache {
-    /// Opens a watch. A resourceVersion that is too old is not an `Err`: as upstream, the stream reports it in an ERROR
-    /// event.
+    /// Opens a watch. A resourceVersion that is too old is not an `Err`: as upstream, the stream
+    /// reports it in an ERROR event.
     #[keelson_process::boxed]
     pub async fn watch(
         self: &Arc<Cache>,
@@ -232,9 +244,15 @@ impl Cache {
             let revision = revision.max(snapshot.revision);
             stream.after = revision;
             let end_bookmark = options.allow_watch_bookmarks;
-            stream.initial = Some(Initial { snapshot, revision, at: None, end_bookmark });
+            stream.initial = Some(Initial {
+                snapshot,
+                revision,
+                at: None,
+                end_bookmark,
+            });
         } else if requested == 0 {
-            // With sendInitialEvents=false and no resourceVersion, the watch starts at the current revision.
+            // With sendInitialEvents=false and no resourceVersion, the watch starts at the current
+            // revision.
             self.caught_up(store).await?;
             stream.after = self.revision();
         }
@@ -250,11 +268,15 @@ impl Cache {
     /// Reserves a slot for a new watch, or fails with 429 if too many are open.
     fn acquire_watch_slot(&self) -> Result<Slot, StatusError> {
         let permit = self.watches.clone().try_acquire_owned();
-        let permit =
-            permit.map_err(|_| StatusError::too_many_requests("too many watches, please try again later", 5))?;
+        let permit = permit.map_err(|_| {
+            StatusError::too_many_requests("too many watches, please try again later", 5)
+        })?;
         let open = self.open_watches.clone();
         open.inc();
-        Ok(Slot { _permit: permit, open })
+        Ok(Slot {
+            _permit: permit,
+            open,
+        })
     }
 }
 
@@ -264,15 +286,18 @@ fn too_old(requested: i64, floor: i64) -> StatusError {
 }
 
 impl WatchStream {
-    /// Ends the watch as expired if it resumes after a revision that the store has never had. The store has then gone back in time, and
-    /// the client has to list again. Upstream lets such a watch wait, and skips the changes up to that revision.
+    /// Ends the watch as expired if it resumes after a revision that the store has never had. The
+    /// store has then gone back in time, and the client has to list again. Upstream lets such a
+    /// watch wait, and skips the changes up to that revision.
     pub async fn expire_if_ahead(&mut self, store: &Store) -> Result<(), StatusError> {
         if self.after > self.cache.revision() {
             self.cache.caught_up(store).await?;
         }
         let (after, present) = (self.after, self.cache.revision());
         if after > present {
-            self.fail(&StatusError::expired(format!("the store has gone back from revision {after} to {present}")));
+            self.fail(&StatusError::expired(format!(
+                "the store has gone back from revision {after} to {present}"
+            )));
         }
         Ok(())
     }
@@ -281,7 +306,9 @@ impl WatchStream {
     pub async fn next(&mut self) -> Option<Vec<WatchItem>> {
         loop {
             let items = self.next_cached().await?;
-            let Some(selection) = &self.converted_selection else { return Some(items) };
+            let Some(selection) = &self.converted_selection else {
+                return Some(items);
+            };
             match converted::items(&self.kind, selection, items).await {
                 Ok(items) if items.is_empty() => {}
                 Ok(items) => return Some(items),
@@ -293,15 +320,20 @@ impl WatchStream {
     /// Waits for the next batch of events as they are cached, before any conversion by a webhook.
     async fn next_cached(&mut self) -> Option<Vec<WatchItem>> {
         loop {
-            // Mark the signal as seen before polling, so that an event which the poll misses wakes this task.
+            // Mark the signal as seen before polling, so that an event which the poll misses wakes
+            // this task.
             let source = &self.source;
-            self.head.get_or_insert_with(|| source.subscribe()).borrow_and_update();
+            self.head
+                .get_or_insert_with(|| source.subscribe())
+                .borrow_and_update();
             let until = match self.step() {
                 Step::Items(items) => return Some(items),
                 Step::Over => return None,
                 Step::Wait(until) => until,
             };
-            let Some(head) = &mut self.head else { return None };
+            let Some(head) = &mut self.head else {
+                return None;
+            };
             tokio::select! {
                 changed = head.changed() => self.ended |= changed.is_err(),
                 () = self.timer.wait(until) => {}
@@ -309,20 +341,30 @@ impl WatchStream {
         }
     }
 
-    /// Registers a listener that is notified whenever [`step`](Self::step) may have events. Returns `None` if that is
-    /// not possible on this thread or for this kind, and the caller must use [`next`](Self::next).
+    /// Registers a listener that is notified whenever [`step`](Self::step) may have events. Returns
+    /// `None` if that is not possible on this thread or for this kind, and the caller must use
+    /// [`next`](Self::next).
     pub fn listen(&self, listener: Rc<dyn Listener>) -> Option<Listening> {
         // A listener cannot wait for a webhook.
-        if self.converted_selection.is_some() { None } else { self.source.listen(listener) }
+        if self.converted_selection.is_some() {
+            None
+        } else {
+            self.source.listen(listener)
+        }
     }
 
-    /// Polls the stream without blocking, and returns the events that are ready as the client should see them.
+    /// Polls the stream without blocking, and returns the events that are ready as the client
+    /// should see them.
     pub fn step(&mut self) -> Step {
         let (items, node) = match (self.translated_step(), &self.node) {
             (Step::Items(items), Some(node)) => (items, node),
             (step, _) => return step,
         };
-        match items.into_iter().map(|item| node_view::of_item(&self.kind, item, node)).collect() {
+        match items
+            .into_iter()
+            .map(|item| node_view::of_item(&self.kind, item, node))
+            .collect()
+        {
             Ok(items) => Step::Items(items),
             Err(error) => {
                 self.fail(&error);
@@ -343,7 +385,9 @@ impl WatchStream {
                 (Step::Items(items), Some(translation)) => (items, translation),
                 (step, _) => return step,
             };
-            let own = items.into_iter().filter_map(|item| item.translated(&self.kind, translation));
+            let own = items
+                .into_iter()
+                .filter_map(|item| item.translated(&self.kind, translation));
             let own: Vec<WatchItem> = own.collect();
             if !own.is_empty() {
                 return Step::Items(own);
@@ -356,7 +400,8 @@ impl WatchStream {
         self.next_bookmark = Instant::now();
     }
 
-    /// Polls for events of the stored kind: first the initial state, then changes, then a bookmark or the end if one is due.
+    /// Polls for events of the stored kind: first the initial state, then changes, then a bookmark
+    /// or the end if one is due.
     fn stored_step(&mut self) -> Step {
         if !self.waiting.is_empty() {
             return Step::Items(self.waiting.drain(..).collect());
@@ -381,20 +426,30 @@ impl WatchStream {
         let now = Instant::now();
         if now >= self.deadline {
             self.ended = true;
-            return if self.bookmarks { Step::Items(vec![self.bookmark(self.position(), false)]) } else { Step::Over };
+            return if self.bookmarks {
+                Step::Items(vec![self.bookmark(self.position(), false)])
+            } else {
+                Step::Over
+            };
         }
         if self.bookmarks && now >= self.next_bookmark {
             self.next_bookmark = now + BOOKMARK_INTERVAL;
             return Step::Items(vec![self.bookmark(self.position(), false)]);
         }
-        Step::Wait(if self.bookmarks { self.next_bookmark.min(self.deadline) } else { self.deadline })
+        Step::Wait(if self.bookmarks {
+            self.next_bookmark.min(self.deadline)
+        } else {
+            self.deadline
+        })
     }
 
     /// Returns the next batch of the initial state, or `None` once all of it has been sent.
     fn next_initial(&mut self) -> Option<Vec<WatchItem>> {
         let initial = self.initial.as_mut()?;
         let (mut items, mut bytes) = (Vec::new(), 0);
-        let remaining = initial.snapshot.range(&self.selection.namespace, initial.at.as_deref());
+        let remaining = initial
+            .snapshot
+            .range(&self.selection.namespace, initial.at.as_deref());
         for entry in remaining.filter(|entry| self.selection.matches(entry)) {
             bytes += entry.json_length();
             if items.len() == MAX_BATCH_ITEMS || (bytes > MAX_BATCH_BYTES && !items.is_empty()) {
@@ -411,12 +466,14 @@ impl WatchStream {
         (!items.is_empty()).then_some(items)
     }
 
-    /// Advances the cursor, and returns the next batch of changes that match the selectors, or `None` if there are
-    /// none. Fails the stream if the cursor has fallen out of the ring.
+    /// Advances the cursor, and returns the next batch of changes that match the selectors, or
+    /// `None` if there are none. Fails the stream if the cursor has fallen out of the ring.
     fn next_changes(&mut self) -> Option<Vec<WatchItem>> {
         let (mut events, mut items, mut bytes) = (Vec::new(), Vec::new(), 0);
         loop {
-            if let Err(TooOld { floor }) = self.source.read(self.cursor, MAX_BATCH_ITEMS, &mut events) {
+            if let Err(TooOld { floor }) =
+                self.source.read(self.cursor, MAX_BATCH_ITEMS, &mut events)
+            {
                 self.fail(&too_old(self.after, floor));
                 break;
             }
@@ -425,9 +482,15 @@ impl WatchStream {
             }
             for event in events.drain(..) {
                 let is_new = event.revision > self.after;
-                let change = is_new.then(|| event.seen_by(|entry| self.selection.covers(entry))).flatten();
+                let change = is_new
+                    .then(|| event.seen_by(|entry| self.selection.covers(entry)))
+                    .flatten();
                 if let Some(change) = change {
-                    let shown = if change == Change::Deleted { &event.previous } else { &event.current };
+                    let shown = if change == Change::Deleted {
+                        &event.previous
+                    } else {
+                        &event.current
+                    };
                     bytes += shown.as_ref().map_or(0, |entry| entry.json_length());
                     if bytes > MAX_BATCH_BYTES && !items.is_empty() {
                         break;
@@ -444,20 +507,26 @@ impl WatchStream {
         (!items.is_empty()).then_some(items)
     }
 
-    /// Returns the revision from which the client can resume. It is never older than an event that was sent.
+    /// Returns the revision from which the client can resume. It is never older than an event that
+    /// was sent.
     fn position(&self) -> i64 {
         self.after.max(self.seen)
     }
 
     /// Queues an ERROR event and ends the stream after it.
     fn fail(&mut self, error: &StatusError) {
-        self.waiting.push_back(WatchItem::Error(error.status().to_bytes().into()));
+        self.waiting
+            .push_back(WatchItem::Error(error.status().to_bytes().into()));
         self.ended = true;
     }
 
     /// Builds a BOOKMARK event. With `initial_end` it marks the end of the initial state.
     fn bookmark(&self, revision: i64, initial_end: bool) -> WatchItem {
-        let annotations = if initial_end { r#","annotations":{"k8s.io/initial-events-end":"true"}"# } else { "" };
+        let annotations = if initial_end {
+            r#","annotations":{"k8s.io/initial-events-end":"true"}"#
+        } else {
+            ""
+        };
         let (kind, version) = (&self.kind.kind, self.kind.api_version());
         let object = format!(
             r#"{{"kind":"{kind}","apiVersion":"{version}","metadata":{{"resourceVersion":"{revision}"{annotations},"creationTimestamp":null}}}}"#

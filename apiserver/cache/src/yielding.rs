@@ -1,8 +1,8 @@
 //! Yields the CPU to the threads that this one has just woken.
 //!
-//! On a machine with few CPUs those wait behind the thread that woke them, until it sleeps: readers of a watch until
-//! all others are written to, a worker with a hundred of them until controllers are told. Where nobody waits it costs a
-//! system call.
+//! On a machine with few CPUs those wait behind the thread that woke them, until it sleeps: readers
+//! of a watch until all others are written to, a worker with a hundred of them until controllers
+//! are told. Where nobody waits it costs a system call.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ thread_local! {
     static WITHHELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Lets other threads run that wait for this CPU, as long as that takes little time, and not again within `pause`.
+/// Lets other threads run that wait for this CPU, as long as that takes little time, and not again
+/// within `pause`.
 pub fn give_way(pause: Duration) {
     let begun = Instant::now();
     if WITHHELD.get().is_some_and(|until| begun < until) {
@@ -25,5 +26,11 @@ pub fn give_way(pause: Duration) {
     }
     std::thread::yield_now();
     let now = Instant::now();
-    WITHHELD.set(Some(now + if now - begun > HELD_BY_OTHERS { BACK_OFF } else { pause }));
+    WITHHELD.set(Some(
+        now + if now - begun > HELD_BY_OTHERS {
+            BACK_OFF
+        } else {
+            pause
+        },
+    ));
 }

@@ -20,11 +20,18 @@ pub struct Backups {
 impl Backups {
     /// None for any other Lease.
     pub fn of(lease: &Entry) -> Option<Backups> {
-        let lease: Value = lease.name().starts_with("keelson-").then(|| lease.value().ok())??;
-        let problem = meta::annotation(&lease, keys::BACKUP_PROBLEM).filter(|problem| !problem.is_empty());
+        let lease: Value = lease
+            .name()
+            .starts_with("keelson-")
+            .then(|| lease.value().ok())??;
+        let problem =
+            meta::annotation(&lease, keys::BACKUP_PROBLEM).filter(|problem| !problem.is_empty());
         Some(Backups {
             node: lease.sub("spec").text("holderIdentity").to_owned(),
-            kind: lease.at(&["metadata", "labels", keys::BACKUP_KIND]).as_str()?.to_owned(),
+            kind: lease
+                .at(&["metadata", "labels", keys::BACKUP_KIND])
+                .as_str()?
+                .to_owned(),
             last_good: lease.sub("spec").text("renewTime").parse().ok(),
             problem: problem.map(str::to_owned),
         })

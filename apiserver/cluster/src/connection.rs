@@ -1,4 +1,5 @@
-//! The HTTP request of a handler that takes over its connection: logs, exec, attach, port-forward, proxies and WebSockets.
+//! The HTTP request of a handler that takes over its connection: logs, exec, attach, port-forward,
+//! proxies and WebSockets.
 
 use std::net::SocketAddr;
 
@@ -28,13 +29,25 @@ impl HttpRequest {
 
     /// Returns the host and port that the client has asked for.
     pub fn host(&self) -> &str {
-        let named = self.headers.get(header::HOST).and_then(|value| value.to_str().ok());
-        named.or_else(|| Some(self.uri.authority()?.as_str())).unwrap_or("localhost")
+        let named = self
+            .headers
+            .get(header::HOST)
+            .and_then(|value| value.to_str().ok());
+        named
+            .or_else(|| Some(self.uri.authority()?.as_str()))
+            .unwrap_or("localhost")
     }
 
     /// Returns the items of a header that holds a comma-separated list.
     pub fn items(&self, name: impl AsHeaderName) -> Vec<&str> {
-        let values = self.headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-        values.flat_map(|value| value.split(',')).map(str::trim).collect()
+        let values = self
+            .headers
+            .get_all(name)
+            .into_iter()
+            .filter_map(|value| value.to_str().ok());
+        values
+            .flat_map(|value| value.split(','))
+            .map(str::trim)
+            .collect()
     }
 }

@@ -1,7 +1,7 @@
 //! The handlers of requests that are more than a read or a write of a stored object.
 //!
-//! By the time that one is called, the request is authenticated, authorized and counted against the limits. Its body is decoded, and
-//! checked against the schema.
+//! By the time that one is called, the request is authenticated, authorized and counted against the
+//! limits. Its body is decoded, and checked against the schema.
 
 use apiserver_registry::Kind;
 use async_trait::async_trait;
@@ -15,8 +15,14 @@ use crate::response::Response;
 
 #[async_trait]
 pub trait Exchange: Send + Sync + 'static {
-    /// `body` is the decoded object (POST) or null (GET, also of a list). Use `Cluster::modify` for an optimistic update of the main object.
-    async fn exchange(&self, cluster: &Cluster, request: &Request, body: Value) -> Result<Reply, StatusError>;
+    /// `body` is the decoded object (POST) or null (GET, also of a list). Use `Cluster::modify` for
+    /// an optimistic update of the main object.
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        body: Value,
+    ) -> Result<Reply, StatusError>;
 }
 
 #[async_trait(?Send)]
@@ -53,9 +59,14 @@ impl Handlers {
     }
 }
 
-fn find<'a, Handler: ?Sized>(routes: &'a [Route<Handler>], kind: &Kind, subresource: &str) -> Option<&'a Handler> {
+fn find<'a, Handler: ?Sized>(
+    routes: &'a [Route<Handler>],
+    kind: &Kind,
+    subresource: &str,
+) -> Option<&'a Handler> {
     let (.., handler) = routes.iter().find(|(group, path, _)| {
-        kind.group == *group && path.split_once('/').unwrap_or((path, "")) == (&kind.resource, subresource)
+        kind.group == *group
+            && path.split_once('/').unwrap_or((path, "")) == (&kind.resource, subresource)
     })?;
     Some(handler)
 }

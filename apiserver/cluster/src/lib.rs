@@ -1,7 +1,8 @@
 //! What admission plugins and handlers may ask of the server.
 //!
-//! [`Cluster`] is a cheap clone. Reads come from the watch cache; `current` and `modify` are exact. Further requests go through the
-//! pipeline, which depends on this crate and is known here only as [`Requests`].
+//! [`Cluster`] is a cheap clone. Reads come from the watch cache; `current` and `modify` are exact.
+//! Further requests go through the pipeline, which depends on this crate and is known here only as
+//! [`Requests`].
 
 #![forbid(unsafe_code)]
 
@@ -52,18 +53,32 @@ pub struct Shared {
     pub clients: Clients,
 }
 
-pub const DEFINITIONS: GroupResource<'static> =
-    GroupResource { group: "apiextensions.k8s.io", resource: "customresourcedefinitions" };
+pub const DEFINITIONS: GroupResource<'static> = GroupResource {
+    group: "apiextensions.k8s.io",
+    resource: "customresourcedefinitions",
+};
 /// How long a request for a kind that nobody knows waits for the definitions of a moment ago.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shared {
     pub fn authentication_sources(&self) -> Sources<'_> {
-        let Shared { registry, cache, store, settings, .. } = self;
-        Sources { registry, cache, store, audiences: &settings.api_audiences }
+        let Shared {
+            registry,
+            cache,
+            store,
+            settings,
+            ..
+        } = self;
+        Sources {
+            registry,
+            cache,
+            store,
+            audiences: &settings.api_audiences,
+        }
     }
 
-    /// The kind that a request names. One that is not served may have been defined a moment ago, perhaps by another server.
+    /// The kind that a request names. One that is not served may have been defined a moment ago,
+    /// perhaps by another server.
     pub async fn find_kind(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Kind>> {
         let found = self.registry.served(group, version, resource);
         // Groups of custom kinds are domains.
@@ -83,7 +98,12 @@ impl Shared {
 
     /// Waits until what the cached definitions define is served, but not for long.
     pub async fn kinds_settled(&self) {
-        let Some(definitions) = self.registry.served_resource(DEFINITIONS.group, DEFINITIONS.resource) else { return };
+        let Some(definitions) = self
+            .registry
+            .served_resource(DEFINITIONS.group, DEFINITIONS.resource)
+        else {
+            return;
+        };
         let revision = self.cache.snapshot(&definitions).revision;
         // Then the requests go on with what there is.
         let _ = tokio::time::timeout(TIMEOUT, self.registry.followed(revision)).await;
@@ -111,7 +131,11 @@ pub trait Requests: Any + Send + Sync {
 
     async fn call(self: Arc<Self>, request: Request) -> Result<Reply, StatusError>;
 
-    async fn admit(self: Arc<Self>, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError>;
+    async fn admit(
+        self: Arc<Self>,
+        request: &Request,
+        body: &mut Value,
+    ) -> Result<Vec<String>, StatusError>;
 }
 
 #[derive(Clone)]
@@ -170,9 +194,17 @@ impl Cluster {
     }
 
     /// Whose token it is, and for which of the audiences.
-    pub async fn user_of_token(&self, token: &str, audiences: &[String]) -> Option<(Arc<User>, Vec<String>)> {
+    pub async fn user_of_token(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Option<(Arc<User>, Vec<String>)> {
         let shared = self.0.shared();
-        shared.authenticator.review_token(token, audiences, shared.authentication_sources()).await.ok()
+        shared
+            .authenticator
+            .review_token(token, audiences, shared.authentication_sources())
+            .await
+            .ok()
     }
 
     /// Waits until what the cached definitions define is served, but not for long.
@@ -181,12 +213,19 @@ impl Cluster {
     }
 
     /// The cached object, which may be some milliseconds old. Never blocks.
-    pub fn cached(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+    pub fn cached(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Arc<Entry>> {
         let kind = self.registry().served_resource(group, resource)?;
         self.cache().get(&kind, namespace, name)
     }
 
-    /// The cached object, or that of the store where the cache has none: it may not know yet what was made a moment ago.
+    /// The cached object, or that of the store where the cache has none: it may not know yet what
+    /// was made a moment ago.
     #[keelson_process::boxed]
     pub async fn find(
         &self,
@@ -201,7 +240,8 @@ impl Cluster {
         }
     }
 
-    /// A snapshot of all cached objects of a kind: `snapshot.in_namespace(ns)` or `snapshot.iter()` yield `&Arc<Entry>`.
+    /// A snapshot of all cached objects of a kind: `snapshot.in_namespace(ns)` or `snapshot.iter()`
+    /// yield `&Arc<Entry>`.
     pub fn snapshot(&self, group: &str, resource: &str) -> Option<Arc<Snapshot>> {
         let kind = self.registry().served_resource(group, resource)?;
         Some(self.cache().snapshot(&kind))
@@ -216,7 +256,9 @@ impl Cluster {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<Entry>>, StatusError> {
-        let Some(kind) = self.registry().served_resource(group, resource) else { return Ok(None) };
+        let Some(kind) = self.registry().served_resource(group, resource) else {
+            return Ok(None);
+        };
         self.caught_up().await?;
         Ok(self.cache().get(&kind, namespace, name))
     }
@@ -226,8 +268,9 @@ impl Cluster {
         self.cache().caught_up(self.store()).await
     }
 
-    /// An optimistic update of one object. `change` sees it with its resourceVersion. Generic metadata is kept as it is; no
-    /// admission and no validation runs. Returns the stored object with its resourceVersion.
+    /// An optimistic update of one object. `change` sees it with its resourceVersion. Generic
+    /// metadata is kept as it is; no admission and no validation runs. Returns the stored object
+    /// with its resourceVersion.
     pub async fn modify(
         &self,
         request: &Request,
@@ -236,7 +279,9 @@ impl Cluster {
         name: &str,
         mut change: impl FnMut(&mut Value) -> Result<(), StatusError> + Send,
     ) -> Result<Bytes, StatusError> {
-        self.0.modify(request, kind, namespace, name, &mut change).await
+        self.0
+            .modify(request, kind, namespace, name, &mut change)
+            .await
     }
 
     /// Deletes an object without asking admission. One that is not there is well.
@@ -249,8 +294,13 @@ impl Cluster {
         self.0.clone().call(request).await
     }
 
-    /// Lets the admission plugins see a body that is not stored, or the options of a connection. Returns warnings.
-    pub async fn admit(&self, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
+    /// Lets the admission plugins see a body that is not stored, or the options of a connection.
+    /// Returns warnings.
+    pub async fn admit(
+        &self,
+        request: &Request,
+        body: &mut Value,
+    ) -> Result<Vec<String>, StatusError> {
         self.0.clone().admit(request, body).await
     }
 }
@@ -261,19 +311,30 @@ impl ClusterView for Cluster {
     }
 
     fn service_cidrs(&self) -> Vec<ipnet::IpNet> {
-        [self.settings().service_cidr].into_iter().chain(self.settings().second_service_cidr).collect()
+        [self.settings().service_cidr]
+            .into_iter()
+            .chain(self.settings().second_service_cidr)
+            .collect()
     }
 
     fn node_port_range(&self) -> PortRange {
         self.settings().node_ports
     }
 
-    fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<dyn CachedObject>> {
+    fn get(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Arc<dyn CachedObject>> {
         Some(self.cached(group, resource, namespace, name)?)
     }
 
     fn list(&self, group: &str, resource: &str) -> Vec<Arc<dyn CachedObject>> {
-        let Some(snapshot) = self.snapshot(group, resource) else { return Vec::new() };
+        let Some(snapshot) = self.snapshot(group, resource) else {
+            return Vec::new();
+        };
         snapshot.iter().map(|entry| entry.clone() as _).collect()
     }
 }

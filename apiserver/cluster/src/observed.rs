@@ -1,4 +1,5 @@
-//! What this API server has lately seen of workloads and webhooks, for `keelson why`. Like metrics, it is in memory and of the process.
+//! What this API server has lately seen of workloads and webhooks, for `keelson why`. Like metrics,
+//! it is in memory and of the process.
 
 use std::hash::Hash;
 use std::sync::LazyLock;
@@ -83,11 +84,22 @@ pub fn decided(user: &User, info: &RequestInfo<'_>, is_allowed: bool) {
     if is_allowed && !(matches!(info.verb, "watch" | "list") && info.group.contains('.')) {
         return;
     }
-    let account = user.name.strip_prefix(User::SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':'));
+    let account = user
+        .name
+        .strip_prefix(User::SERVICE_ACCOUNT)
+        .and_then(|rest| rest.split_once(':'));
     // An operator outside the cluster has any name. A person lists, too.
     let is_operator = is_allowed && info.verb == "watch" && !user.name.starts_with("system:");
-    let Some(namespace) = account.map(|(namespace, _)| namespace).or(is_operator.then_some("")) else { return };
-    let pod = user.extra.get("authentication.kubernetes.io/pod-name").and_then(|names| names.first());
+    let Some(namespace) = account
+        .map(|(namespace, _)| namespace)
+        .or(is_operator.then_some(""))
+    else {
+        return;
+    };
+    let pod = user
+        .extra
+        .get("authentication.kubernetes.io/pod-name")
+        .and_then(|names| names.first());
     let resource = match (info.path, info.subresource) {
         ("", "") => shortened(info.resource),
         ("", subresource) => shortened(&format!("{}/{subresource}", info.resource)),
@@ -102,7 +114,11 @@ pub fn decided(user: &User, info: &RequestInfo<'_>, is_allowed: bool) {
         namespace: shortened(info.namespace),
         name: shortened(&info.name),
     };
-    if is_allowed { &WATCHES } else { &DENIALS }.note(&shortened(namespace), &access, String::new());
+    if is_allowed { &WATCHES } else { &DENIALS }.note(
+        &shortened(namespace),
+        &access,
+        String::new(),
+    );
 }
 
 pub fn webhook(namespace: &str, call: &Call, message: &str) {
@@ -112,15 +128,22 @@ pub fn webhook(namespace: &str, call: &Call, message: &str) {
 impl Observed {
     pub fn of_this_server() -> Observed {
         fn all<What: Hash + Eq + Clone>(account: &Account<What>) -> Vec<Noted<What>> {
-            let noted = account.entries(|_| true).into_iter().map(|(namespace, what, entry)| Noted {
-                namespace,
-                what,
-                count: entry.count,
-                seconds_ago: entry.seconds_ago(),
-                message: entry.detail,
-            });
+            let noted = account
+                .entries(|_| true)
+                .into_iter()
+                .map(|(namespace, what, entry)| Noted {
+                    namespace,
+                    what,
+                    count: entry.count,
+                    seconds_ago: entry.seconds_ago(),
+                    message: entry.detail,
+                });
             noted.collect()
         }
-        Observed { denials: all(&DENIALS), watches: all(&WATCHES), webhooks: all(&WEBHOOKS) }
+        Observed {
+            denials: all(&DENIALS),
+            watches: all(&WATCHES),
+            webhooks: all(&WEBHOOKS),
+        }
     }
 }

@@ -36,7 +36,13 @@ pub const APPLY: &str = "application/apply-patch+yaml";
 
 impl Request {
     /// Creates a request without a body. `kind` is the one that the target names.
-    pub fn new(target: Target<'_>, user: Arc<User>, verb: Verb, kind: Arc<Kind>, options: Options) -> Request {
+    pub fn new(
+        target: Target<'_>,
+        user: Arc<User>,
+        verb: Verb,
+        kind: Arc<Kind>,
+        options: Options,
+    ) -> Request {
         Request {
             user,
             verb,
@@ -54,9 +60,22 @@ impl Request {
     }
 
     pub fn info(&self) -> RequestInfo<'_> {
-        let Request { kind, subresource, namespace, name, .. } = self;
+        let Request {
+            kind,
+            subresource,
+            namespace,
+            name,
+            ..
+        } = self;
         let (group, version, resource) = (&kind.group, &kind.version, &kind.resource);
-        let target = Target { group, version, resource, subresource, namespace, name };
+        let target = Target {
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name,
+        };
         RequestInfo::new(self.verb.name(), target, &self.options)
     }
 
@@ -66,13 +85,22 @@ impl Request {
 
     /// What the API server asks of itself: that an object be made.
     pub fn to_create(kind: &Arc<Kind>, namespace: &str, name: &str, object: &Value) -> Request {
-        let body = Body { bytes: object.to_string().into(), content_type: String::new() };
-        Request { body, ..Request::own(Verb::Create, kind, namespace, name) }
+        let body = Body {
+            bytes: object.to_string().into(),
+            content_type: String::new(),
+        };
+        Request {
+            body,
+            ..Request::own(Verb::Create, kind, namespace, name)
+        }
     }
 
     /// That the status of a cluster-scoped object change.
     pub fn for_status(kind: &Arc<Kind>, name: &str) -> Request {
-        Request { subresource: "status".to_owned(), ..Request::own(Verb::Update, kind, "", name) }
+        Request {
+            subresource: "status".to_owned(),
+            ..Request::own(Verb::Update, kind, "", name)
+        }
     }
 
     /// Anything else that it asks of itself.
@@ -130,10 +158,18 @@ impl Reply {
     /// An object that is not served from shared buffers.
     pub fn value(code: u16, value: &Value) -> Reply {
         let bytes = serde_json::to_vec(value).expect("a JSON value always serializes");
-        Reply { code, content: Content::Object(bytes.into()), warnings: Vec::new() }
+        Reply {
+            code,
+            content: Content::Object(bytes.into()),
+            warnings: Vec::new(),
+        }
     }
 
     pub fn bytes(code: u16, bytes: Bytes) -> Reply {
-        Reply { code, content: Content::Object(bytes), warnings: Vec::new() }
+        Reply {
+            code,
+            content: Content::Object(bytes),
+            warnings: Vec::new(),
+        }
     }
 }

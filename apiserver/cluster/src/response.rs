@@ -1,4 +1,5 @@
-//! The HTTP responses of the REST listener. Their bodies stay on the thread that serves the connection.
+//! The HTTP responses of the REST listener. Their bodies stay on the thread that serves the
+//! connection.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -16,7 +17,10 @@ pub type Response = http::Response<Body>;
 pub enum Body {
     Whole(Bytes),
     /// With their length in all, if that is known.
-    Chunks(LocalBoxStream<'static, Result<Bytes, BoxError>>, Option<u64>),
+    Chunks(
+        LocalBoxStream<'static, Result<Bytes, BoxError>>,
+        Option<u64>,
+    ),
 }
 
 impl Default for Body {
@@ -39,7 +43,9 @@ impl Stream for Body {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         match self.get_mut() {
-            Body::Whole(bytes) => Poll::Ready((!bytes.is_empty()).then(|| Ok(std::mem::take(bytes)))),
+            Body::Whole(bytes) => {
+                Poll::Ready((!bytes.is_empty()).then(|| Ok(std::mem::take(bytes))))
+            }
             Body::Chunks(chunks, _) => chunks.poll_next_unpin(context),
         }
     }
@@ -49,7 +55,10 @@ impl hyper::body::Body for Body {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.poll_next(context).map_ok(Frame::data)
     }
 
@@ -58,7 +67,8 @@ impl hyper::body::Body for Body {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.length().map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.length()
+            .map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 
@@ -76,7 +86,9 @@ pub fn json(value: &impl serde::Serialize) -> Result<Response, StatusError> {
 }
 
 pub fn text(code: StatusCode, text: impl Into<Bytes>) -> Response {
-    with_status(code).content_type("text/plain; charset=utf-8").bytes(text)
+    with_status(code)
+        .content_type("text/plain; charset=utf-8")
+        .bytes(text)
 }
 
 pub fn not_found() -> Response {
@@ -94,8 +106,14 @@ pub trait Build: Sized {
         self.finish(Body::Whole(bytes.into()))
     }
 
-    fn streaming<Error: Into<BoxError>>(self, chunks: impl Stream<Item = Result<Bytes, Error>> + 'static) -> Response {
-        self.finish(Body::Chunks(chunks.map_err(|error| error.into()).boxed_local(), None))
+    fn streaming<Error: Into<BoxError>>(
+        self,
+        chunks: impl Stream<Item = Result<Bytes, Error>> + 'static,
+    ) -> Response {
+        self.finish(Body::Chunks(
+            chunks.map_err(|error| error.into()).boxed_local(),
+            None,
+        ))
     }
 
     fn chunks(self, chunks: impl Stream<Item = Bytes> + 'static, length: Option<u64>) -> Response {
@@ -105,10 +123,14 @@ pub trait Build: Sized {
 
 impl Build for Builder {
     fn content_type(self, media_type: &'static str) -> Builder {
-        self.header(header::CONTENT_TYPE, header::HeaderValue::from_static(media_type))
+        self.header(
+            header::CONTENT_TYPE,
+            header::HeaderValue::from_static(media_type),
+        )
     }
 
     fn finish(self, body: Body) -> Response {
-        self.body(body).unwrap_or_else(|error| text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))
+        self.body(body)
+            .unwrap_or_else(|error| text(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))
     }
 }

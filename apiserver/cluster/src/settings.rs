@@ -54,6 +54,10 @@ impl FromStr for PodNetwork {
     type Err = !;
 
     fn from_str(text: &str) -> Result<PodNetwork, !> {
-        Ok(if text == "host" { PodNetwork::Host } else { PodNetwork::Namespace(text.into()) })
+        Ok(if text == "host" {
+            PodNetwork::Host
+        } else {
+            PodNetwork::Namespace(text.into())
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! `GET /keelson/v1/backups`: the state of each PersistentVolumeClaim's backups, for whoever may list the claims.
+//! `GET /keelson/v1/backups`: the state of each PersistentVolumeClaim's backups, for whoever may
+//! list the claims.
 
 use apiserver_auth::request_info::RequestInfo;
 use apiserver_cluster::caller::{Caller, Parameters};
@@ -25,11 +26,20 @@ pub async fn backups(
 ) -> Result<Report, StatusError> {
     static TURNS: Turns = Turns::new(2);
     let turn = TURNS.take(&caller.user).await;
-    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let namespace = parameters.get("namespace");
-        view.require(RequestInfo::list(CLAIMS.0, CLAIMS.1, namespace))?;
-        let claims = view.entries(CLAIMS, namespace);
-        Ok(Report { claims: claims.iter().filter_map(|claim| view.backup_of(claim)).collect() })
-    })
+    view::run(
+        turn,
+        (caller, explain.advisers.clone(), runtime.clone()),
+        move |view| {
+            let namespace = parameters.get("namespace");
+            view.require(RequestInfo::list(CLAIMS.0, CLAIMS.1, namespace))?;
+            let claims = view.entries(CLAIMS, namespace);
+            Ok(Report {
+                claims: claims
+                    .iter()
+                    .filter_map(|claim| view.backup_of(claim))
+                    .collect(),
+            })
+        },
+    )
     .await
 }

@@ -25,7 +25,10 @@ impl Budgets {
         let namespace = meta::namespace(pod);
         let read = || view.memory.keep(view.outlines(BUDGETS, namespace));
         let budgets = self.0.entry(namespace.to_owned()).or_insert_with(read);
-        budgets.iter_mut().filter(|it| budget::covers(it, pod)).collect()
+        budgets
+            .iter_mut()
+            .filter(|it| budget::covers(it, pod))
+            .collect()
     }
 
     /// Takes the pod off its budget, or says why it has to stay.
@@ -42,8 +45,12 @@ impl Budgets {
                     shift(budget, -i64::from(is_ready(pod)));
                     return Ok(());
                 }
-                let [desired, healthy] = ["desiredHealthy", "currentHealthy"].map(|field| count(budget, field));
-                format!("{} allows no eviction: it needs {desired} healthy pods and has {healthy}", Ref::of(budget))
+                let [desired, healthy] =
+                    ["desiredHealthy", "currentHealthy"].map(|field| count(budget, field));
+                format!(
+                    "{} allows no eviction: it needs {desired} healthy pods and has {healthy}",
+                    Ref::of(budget)
+                )
             }
             several => {
                 let names = listed(several.iter().map(|budget| Ref::of(budget)));
@@ -51,21 +58,36 @@ impl Budgets {
             }
         };
         Err(match view.may_list(BUDGETS, meta::namespace(pod)) {
-            true => Blocked { budget: Some(covering[0].clone()), message },
-            false => Blocked { budget: None, message: "a PodDisruptionBudget allows no eviction".to_owned() },
+            true => Blocked {
+                budget: Some(covering[0].clone()),
+                message,
+            },
+            false => Blocked {
+                budget: None,
+                message: "a PodDisruptionBudget allows no eviction".to_owned(),
+            },
         })
     }
 
     /// A pod has become ready, or with -1 has gone otherwise than by an eviction.
     pub fn shift(&mut self, view: &Visible, pod: &Value, by: i64) {
-        self.covering(view, pod).into_iter().for_each(|budget| shift(budget, by));
+        self.covering(view, pod)
+            .into_iter()
+            .for_each(|budget| shift(budget, by));
     }
 }
 
 fn shift(budget: &mut Value, by: i64) {
-    let (healthy, desired) = (count(budget, "currentHealthy") + by, count(budget, "desiredHealthy"));
+    let (healthy, desired) = (
+        count(budget, "currentHealthy") + by,
+        count(budget, "desiredHealthy"),
+    );
     // The controller allows nothing while it cannot tell how many pods there should be.
-    let allowed = if count(budget, "expectedPods") > 0 { (healthy - desired).max(0) } else { 0 };
+    let allowed = if count(budget, "expectedPods") > 0 {
+        (healthy - desired).max(0)
+    } else {
+        0
+    };
     budget.object("status").put("currentHealthy", healthy);
     budget.object("status").put("disruptionsAllowed", allowed);
 }

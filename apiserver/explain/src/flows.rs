@@ -1,4 +1,5 @@
-//! `GET /keelson/v1/flows`: who has talked to whom in the last hour, by workload, and what NetworkPolicies have dropped.
+//! `GET /keelson/v1/flows`: who has talked to whom in the last hour, by workload, and what
+//! NetworkPolicies have dropped.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -77,34 +78,62 @@ pub async fn flows(
 ) -> Result<Report, StatusError> {
     static TURNS: Turns = Turns::new(2);
     let turn = TURNS.take(&caller.user).await;
-    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let namespace = parameters.get("namespace");
-        if !namespace.is_empty() {
-            view.require(RequestInfo::list("", "pods", namespace))?;
-            view.require(RequestInfo { subresource: "log", ..RequestInfo::get("", "pods", namespace, "") })?;
-        } else if !view.may_observe("") {
-            view.note("Only namespaces in which you may list pods and read their logs are shown.");
-        }
-        let seen = nodes::observe(view, namespace, true);
-        let counted_seconds = seen.counted_seconds.map_or(HOUR, i64::from).min(HOUR);
-        let mut warnings = young(view, namespace, &seen.traffic, counted_seconds);
-        if counted_seconds < HOUR {
-            let time = duration(counted_seconds);
-            warnings.push(format!("A node has counted connections for only {time}: earlier ones are not known."));
-        }
-        let pods = seen.traffic.iter().flat_map(|it| [&it.client, &it.server]).filter_map(Party::pod);
-        let oldest = pods.map(|pod| view.age(pod.created)).max().unwrap_or(0);
-        let has_gap = counted_seconds < HOUR && oldest > counted_seconds + AGE_TOLERANCE;
-        let flows = by_workload(view, &seen.traffic);
-        Ok(Report { counted_seconds, has_gap, flows, warnings, notes: view.notes() })
-    })
+    view::run(
+        turn,
+        (caller, explain.advisers.clone(), runtime.clone()),
+        move |view| {
+            let namespace = parameters.get("namespace");
+            if !namespace.is_empty() {
+                view.require(RequestInfo::list("", "pods", namespace))?;
+                view.require(RequestInfo {
+                    subresource: "log",
+                    ..RequestInfo::get("", "pods", namespace, "")
+                })?;
+            } else if !view.may_observe("") {
+                view.note(
+                    "Only namespaces in which you may list pods and read their logs are shown.",
+                );
+            }
+            let seen = nodes::observe(view, namespace, true);
+            let counted_seconds = seen.counted_seconds.map_or(HOUR, i64::from).min(HOUR);
+            let mut warnings = young(view, namespace, &seen.traffic, counted_seconds);
+            if counted_seconds < HOUR {
+                let time = duration(counted_seconds);
+                warnings.push(format!(
+                    "A node has counted connections for only {time}: earlier ones are not known."
+                ));
+            }
+            let pods = seen
+                .traffic
+                .iter()
+                .flat_map(|it| [&it.client, &it.server])
+                .filter_map(Party::pod);
+            let oldest = pods.map(|pod| view.age(pod.created)).max().unwrap_or(0);
+            let has_gap = counted_seconds < HOUR && oldest > counted_seconds + AGE_TOLERANCE;
+            let flows = by_workload(view, &seen.traffic);
+            Ok(Report {
+                counted_seconds,
+                has_gap,
+                flows,
+                warnings,
+                notes: view.notes(),
+            })
+        },
+    )
     .await
 }
 
-/// The connections of a pod go with it, so those of a workload are known only as far back as its oldest pod.
+/// The connections of a pod go with it, so those of a workload are known only as far back as its
+/// oldest pod.
 fn young(view: &View, namespace: &str, all: &[Traffic], counted_seconds: i64) -> Vec<String> {
-    let pods = all.iter().flat_map(|it| [&it.client, &it.server]).filter_map(Party::pod);
-    let pods: HashMap<&str, &Pod> = pods.filter(|pod| pod.namespace == namespace).map(|pod| (&*pod.uid, pod)).collect();
+    let pods = all
+        .iter()
+        .flat_map(|it| [&it.client, &it.server])
+        .filter_map(Party::pod);
+    let pods: HashMap<&str, &Pod> = pods
+        .filter(|pod| pod.namespace == namespace)
+        .map(|pod| (&*pod.uid, pod))
+        .collect();
     let mut oldest = BTreeMap::<Ref, i64>::new();
     for pod in pods.into_values() {
         let age = oldest.entry(view.workload_of(pod)).or_default();
@@ -112,32 +141,64 @@ fn young(view: &View, namespace: &str, all: &[Traffic], counted_seconds: i64) ->
     }
     let warning = |(workload, age)| {
         let time = duration(age);
-        format!("{workload} was observed for only {time}: the connections of its earlier pods are not known.")
+        format!(
+            "{workload} was observed for only {time}: the connections of its earlier pods are not known."
+        )
     };
-    oldest.into_iter().filter(|(_, age)| *age < counted_seconds).map(warning).collect()
+    oldest
+        .into_iter()
+        .filter(|(_, age)| *age < counted_seconds)
+        .map(warning)
+        .collect()
 }
 
 fn by_workload(view: &View, all: &[Traffic]) -> Vec<Flow> {
-    let key = |it: &Traffic, outcome| (it.client.address, it.server.address, it.protocol, it.port, outcome);
-    let seen: HashMap<_, _> = all.iter().map(|it| (key(it, it.outcome), it.seen)).collect();
+    let key = |it: &Traffic, outcome| {
+        (
+            it.client.address,
+            it.server.address,
+            it.protocol,
+            it.port,
+            outcome,
+        )
+    };
+    let seen: HashMap<_, _> = all
+        .iter()
+        .map(|it| (key(it, it.outcome), it.seen))
+        .collect();
     let counts = |it: &&Traffic| {
         let also = |outcome| seen.get(&key(it, outcome));
         match it.outcome {
             Outcome::Accepted => {
-                also(Outcome::Open).is_some() || also(Outcome::Refused).is_none_or(|other| other.count < it.seen.count)
+                also(Outcome::Open).is_some()
+                    || also(Outcome::Refused).is_none_or(|other| other.count < it.seen.count)
             }
             // Conntrack cannot tell probes from the gateway.
-            Outcome::Open => also(Outcome::Accepted).is_none() && !matches!(it.client.identity, Identity::Gateway),
+            Outcome::Open => {
+                also(Outcome::Accepted).is_none()
+                    && !matches!(it.client.identity, Identity::Gateway)
+            }
             outcome => outcome == Outcome::Dropped,
         }
     };
     let (mut flows, mut workloads) = (BTreeMap::<Key, Flow>::new(), HashMap::new());
     for traffic in all.iter().filter(counts) {
-        let [Some(from), Some(to)] = [&traffic.client, &traffic.server].map(|it| end(view, it, &mut workloads)) else {
+        let [Some(from), Some(to)] =
+            [&traffic.client, &traffic.server].map(|it| end(view, it, &mut workloads))
+        else {
             continue;
         };
-        let (dropped, seconds_ago) = (traffic.outcome == Outcome::Dropped, traffic.seen.seconds_ago);
-        let key = Key { from, to, protocol: traffic.protocol, port: traffic.port, dropped };
+        let (dropped, seconds_ago) = (
+            traffic.outcome == Outcome::Dropped,
+            traffic.seen.seconds_ago,
+        );
+        let key = Key {
+            from,
+            to,
+            protocol: traffic.protocol,
+            port: traffic.port,
+            dropped,
+        };
         if flows.len() == MAX_FLOWS && !flows.contains_key(&key) {
             view.note(format!("Only the newest {MAX_FLOWS} flows are shown."));
             continue;
@@ -146,7 +207,12 @@ fn by_workload(view: &View, all: &[Traffic]) -> Vec<Flow> {
             Fate::Dropped(_, policies) => policies.into_iter().map(|policy| policy.name).collect(),
             Fate::Passes | Fate::Unknown => BTreeSet::new(),
         };
-        let new = || Flow { key: key.clone(), connections: 0, seconds_ago, policies: dropped.then(policies) };
+        let new = || Flow {
+            key: key.clone(),
+            connections: 0,
+            seconds_ago,
+            policies: dropped.then(policies),
+        };
         flows.entry(key.clone()).or_insert_with(new).connections += traffic.seen.count;
     }
     flows.into_values().collect()
@@ -161,20 +227,48 @@ fn end(view: &View, party: &Party, workloads: &mut HashMap<String, End>) -> Opti
         ..End::default()
     };
     Some(match &party.identity {
-        Identity::Pod(pod) => workloads.entry(pod.uid.clone()).or_insert_with(|| workload(view, pod)).clone(),
+        Identity::Pod(pod) => workloads
+            .entry(pod.uid.clone())
+            .or_insert_with(|| workload(view, pod))
+            .clone(),
         Identity::Gateway => component(GATEWAY),
         Identity::NameServer => component("kube-dns"),
-        Identity::Node(name) => End { object: Ref::new("Node", "", name), address, ..End::default() },
+        Identity::Node(name) => End {
+            object: Ref::new("Node", "", name),
+            address,
+            ..End::default()
+        },
         Identity::Gone => return None,
-        Identity::HiddenPod(_) => End { object: Ref::new("PodAddress", "", &address), address, ..End::default() },
-        _ => End { object: Ref::new("Address", "", &address), address, ..End::default() },
+        Identity::HiddenPod(_) => End {
+            object: Ref::new("PodAddress", "", &address),
+            address,
+            ..End::default()
+        },
+        _ => End {
+            object: Ref::new("Address", "", &address),
+            address,
+            ..End::default()
+        },
     })
 }
 
 /// A selector stays when the version changes. A Job's has only labels that its controller made up.
 fn workload(view: &View, pod: &Pod) -> End {
-    let owner: Workload = view.controller(pod).and_then(|owner| owner.read()).unwrap_or_default();
-    let selected = given_labels(&Texts::deserialize(&owner.spec.selector.0["matchLabels"]).unwrap_or_default());
-    let labels = if selected.is_empty() { given_labels(&pod.labels) } else { selected };
-    End { object: view.workload_of(pod), labels, ..End::default() }
+    let owner: Workload = view
+        .controller(pod)
+        .and_then(|owner| owner.read())
+        .unwrap_or_default();
+    let selected = given_labels(
+        &Texts::deserialize(&owner.spec.selector.0["matchLabels"]).unwrap_or_default(),
+    );
+    let labels = if selected.is_empty() {
+        given_labels(&pod.labels)
+    } else {
+        selected
+    };
+    End {
+        object: view.workload_of(pod),
+        labels,
+        ..End::default()
+    }
 }

@@ -1,7 +1,9 @@
-//! The cluster explains itself: `keelson why`, `network flows`, `plan` and `trace`, with the rights of who asks. The listeners have the routes.
+//! The cluster explains itself: `keelson why`, `network flows`, `plan` and `trace`, with the rights
+//! of who asks. The listeners have the routes.
 //!
-//! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on threads of their own. What only the
-//! scheduler, the controllers or a node's agent can decide or see is asked of them (`advisers`, `view::components`).
+//! `why` and `plan` are plain functions over a [`view::View`] of the watch cache, and run on
+//! threads of their own. What only the scheduler, the controllers or a node's agent can decide or
+//! see is asked of them (`advisers`, `view::components`).
 
 #![forbid(unsafe_code)]
 
@@ -41,9 +43,18 @@ pub struct Explain {
 }
 
 impl Explain {
-    /// `keelson up` gives each process a directory of its name, side by side. Any other `--trace-dir` is read alone.
+    /// `keelson up` gives each process a directory of its name, side by side. Any other
+    /// `--trace-dir` is read alone.
     pub fn new(trace_dir: Option<&Path>) -> Explain {
-        let shared = |own: &Path| own.parent().filter(|_| own.ends_with("traces/apiserver")).unwrap_or(own).to_owned();
-        Explain { traces: trace_dir.map(shared), ..Explain::default() }
+        let shared = |own: &Path| {
+            own.parent()
+                .filter(|_| own.ends_with("traces/apiserver"))
+                .unwrap_or(own)
+                .to_owned()
+        };
+        Explain {
+            traces: trace_dir.map(shared),
+            ..Explain::default()
+        }
     }
 }

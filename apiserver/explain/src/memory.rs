@@ -1,4 +1,5 @@
-//! What one request of `why` or `plan` may keep of parsed objects, which are ten to sixty times as large as their JSON.
+//! What one request of `why` or `plan` may keep of parsed objects, which are ten to sixty times as
+//! large as their JSON.
 
 use std::cell::Cell;
 
@@ -9,7 +10,8 @@ use serde_json::Value;
 use crate::model::Object;
 
 const OF_TENANT: usize = 64 << 20;
-/// An administrator's request gets the machine's memory divided by this, but at least a tenant's limit and at most the maximum.
+/// An administrator's request gets the machine's memory divided by this, but at least a tenant's
+/// limit and at most the maximum.
 const ADMINISTRATOR_DIVISOR: usize = 8;
 const MAX_OF_ADMINISTRATOR: usize = 1 << 30;
 
@@ -20,8 +22,16 @@ pub struct Memory {
 
 impl Memory {
     pub fn of(user: &User, machine_bytes: usize) -> Memory {
-        let of_administrator = (machine_bytes / ADMINISTRATOR_DIVISOR).clamp(OF_TENANT, MAX_OF_ADMINISTRATOR);
-        Memory { limit: if user.in_group(User::MASTERS) { of_administrator } else { OF_TENANT }, used: Cell::new(0) }
+        let of_administrator =
+            (machine_bytes / ADMINISTRATOR_DIVISOR).clamp(OF_TENANT, MAX_OF_ADMINISTRATOR);
+        Memory {
+            limit: if user.in_group(User::MASTERS) {
+                of_administrator
+            } else {
+                OF_TENANT
+            },
+            used: Cell::new(0),
+        }
     }
 
     /// Counts so many copies of an object. Nothing is given back before the request ends.
@@ -30,12 +40,17 @@ impl Memory {
         self.check()
     }
 
-    /// The objects up to the first that does not fit. Then the request fails at its next [`check`](Self::check).
+    /// The objects up to the first that does not fit. Then the request fails at its next
+    /// [`check`](Self::check).
     pub fn keep<T: Footprint>(&self, objects: impl IntoIterator<Item = T>) -> Vec<T> {
-        objects.into_iter().take_while(|object| self.take(object, 1).is_ok()).collect()
+        objects
+            .into_iter()
+            .take_while(|object| self.take(object, 1).is_ok())
+            .collect()
     }
 
-    /// The same for objects that are dropped again soon: they have to fit, and do not count afterwards.
+    /// The same for objects that are dropped again soon: they have to fit, and do not count
+    /// afterwards.
     pub fn hold<T: Footprint>(&self, objects: impl IntoIterator<Item = T>) -> Vec<T> {
         let (before, objects) = (self.used.get(), self.keep(objects));
         if self.check().is_ok() {
@@ -67,21 +82,29 @@ impl Footprint for Value {
 }
 
 impl<T: Object> Footprint for T {
-    /// The object holds its JSON and copies of its texts, and at most one struct or string for each brace or comma.
+    /// The object holds its JSON and copies of its texts, and at most one struct or string for each
+    /// brace or comma.
     fn bytes(&self) -> usize {
         2 * self.json.len() + 64 * memchr::memchr2_iter(b'{', b',', &self.json).count()
     }
 }
 
 fn size(value: &Value) -> usize {
-    /// A map has room for at least this many members, each with its name, its hash and a slot in the index.
+    /// A map has room for at least this many members, each with its name, its hash and a slot in
+    /// the index.
     const MIN_MEMBERS: usize = 3;
     const MEMBER: usize = size_of::<Value>() + size_of::<String>() + 2 * size_of::<usize>();
     match value {
         Value::String(text) => text.len(),
-        Value::Array(items) => items.iter().map(|item| size_of::<Value>() + size(item)).sum(),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| size_of::<Value>() + size(item))
+            .sum(),
         Value::Object(members) if !members.is_empty() => {
-            let own: usize = members.iter().map(|(name, value)| name.len() + size(value)).sum();
+            let own: usize = members
+                .iter()
+                .map(|(name, value)| name.len() + size(value))
+                .sum();
             own + members.len().max(MIN_MEMBERS) * MEMBER
         }
         _ => 0,
@@ -94,9 +117,15 @@ mod tests {
 
     #[test]
     fn endless_objects_end_at_the_limit_and_fail_the_request() {
-        let (memory, mebibyte) = (Memory::of(&User::new("ann", &[]), usize::MAX), Value::from("x".repeat(1 << 20)));
+        let (memory, mebibyte) = (
+            Memory::of(&User::new("ann", &[]), usize::MAX),
+            Value::from("x".repeat(1 << 20)),
+        );
         for _ in 0..2 {
-            assert_eq!(memory.hold(std::iter::repeat_n(mebibyte.clone(), 64)).len(), 64);
+            assert_eq!(
+                memory.hold(std::iter::repeat_n(mebibyte.clone(), 64)).len(),
+                64
+            );
         }
         assert!(memory.check().is_ok());
         assert_eq!(memory.hold(std::iter::repeat(mebibyte)).len(), 64);
@@ -106,7 +135,8 @@ mod tests {
     #[test]
     fn an_administrator_gets_an_eighth_of_the_machine() {
         let administrator = User::new("root", &[User::MASTERS]);
-        let limits = [256 << 20, 1 << 30, 64 << 30].map(|machine| Memory::of(&administrator, machine).limit >> 20);
+        let limits = [256 << 20, 1 << 30, 64 << 30]
+            .map(|machine| Memory::of(&administrator, machine).limit >> 20);
         assert_eq!(limits, [64, 128, 1024]);
     }
 }

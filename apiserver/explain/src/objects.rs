@@ -41,12 +41,19 @@ pub const POLICIES: Resource = ("networking.k8s.io", "networkpolicies");
 pub const QUOTAS: Resource = ("", "resourcequotas");
 pub const ACCOUNTS: Resource = ("", "serviceaccounts");
 pub const WEBHOOKS: [Resource; 2] = [
-    ("admissionregistration.k8s.io", "mutatingwebhookconfigurations"),
-    ("admissionregistration.k8s.io", "validatingwebhookconfigurations"),
+    (
+        "admissionregistration.k8s.io",
+        "mutatingwebhookconfigurations",
+    ),
+    (
+        "admissionregistration.k8s.io",
+        "validatingwebhookconfigurations",
+    ),
 ];
 
-/// An object by name. It shows as kubectl takes it, `deployment/web`, and in quotes where a shell would act on the name: a Role's
-/// name, or what an owner reference says, can be any text. The alternate form adds the flag for its namespace.
+/// An object by name. It shows as kubectl takes it, `deployment/web`, and in quotes where a shell
+/// would act on the name: a Role's name, or what an owner reference says, can be any text. The
+/// alternate form adds the flag for its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Ref {
     pub kind: String,
@@ -57,11 +64,19 @@ pub struct Ref {
 
 impl Ref {
     pub fn new(kind: &str, namespace: &str, name: &str) -> Ref {
-        Ref { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+        Ref {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
     }
 
     pub fn of(object: &Value) -> Ref {
-        Ref::new(meta::kind(object), meta::namespace(object), meta::name(object))
+        Ref::new(
+            meta::kind(object),
+            meta::namespace(object),
+            meta::name(object),
+        )
     }
 }
 
@@ -70,16 +85,24 @@ impl Display for Ref {
         if formatter.alternate() && !self.namespace.is_empty() {
             write!(formatter, "-n {} ", quoted(&self.namespace))?;
         }
-        // A plan ends the name of a pod that does not exist yet with a star, which no stored pod's name has.
+        // A plan ends the name of a pod that does not exist yet with a star, which no stored pod's
+        // name has.
         let name = self.name.strip_suffix('*').filter(|_| self.kind == "Pod");
-        let word = quoted(format_args!("{}/{}", self.kind.to_ascii_lowercase(), name.unwrap_or(&self.name)));
+        let word = quoted(format_args!(
+            "{}/{}",
+            self.kind.to_ascii_lowercase(),
+            name.unwrap_or(&self.name)
+        ));
         write!(formatter, "{word}{}", if name.is_some() { "*" } else { "" })
     }
 }
 
 /// The group and the kind: a custom kind may have the name of a built-in one.
 pub fn group_and_kind(object: &Value) -> (&str, &str) {
-    (meta::split_api_version(meta::api_version(object)).0, meta::kind(object))
+    (
+        meta::split_api_version(meta::api_version(object)).0,
+        meta::kind(object),
+    )
 }
 
 pub fn phase(object: &Value) -> &str {
@@ -98,7 +121,8 @@ pub fn node_of(pod: &Value) -> &str {
     pod.sub("spec").text("nodeName")
 }
 
-/// Whether the text is anywhere in the object's JSON. It spares parsing most of a large cluster's objects.
+/// Whether the text is anywhere in the object's JSON. It spares parsing most of a large cluster's
+/// objects.
 pub fn mentions(entry: &Entry, text: &str) -> bool {
     // Callers search many objects for one text, and making a finder takes longer than a search.
     thread_local!(static LAST: RefCell<Finder<'static>> = RefCell::new(Finder::new("")));
@@ -110,7 +134,8 @@ pub fn mentions(entry: &Entry, text: &str) -> bool {
     })
 }
 
-/// Returns the strings that follow `key` in JSON, without parsing it. The key ends with the value's opening quote.
+/// Returns the strings that follow `key` in JSON, without parsing it. The key ends with the value's
+/// opening quote.
 pub fn values_after<'a>(json: &'a [u8], key: &'a str) -> impl Iterator<Item = &'a str> {
     let starts = memchr::memmem::find_iter(json, key).map(move |at| &json[at + key.len()..]);
     starts.filter_map(|rest| str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok())
@@ -134,7 +159,12 @@ pub fn counted(count: usize, noun: &str) -> String {
 pub fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
     const SHOWN: usize = 5;
     let mut items = items.into_iter();
-    let shown = items.by_ref().take(SHOWN).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    let shown = items
+        .by_ref()
+        .take(SHOWN)
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
     match items.count() {
         0 => shown,
         more => format!("{shown} and {more} more"),

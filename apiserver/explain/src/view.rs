@@ -1,7 +1,8 @@
 //! The cluster as one caller may see it, for code that runs on a thread of its own and may block.
 //!
-//! The cluster is private to this module and those below it, so `why`, `plan` and `trace` have no other way to an object. What a
-//! decision needs of objects that the caller may not read, it gets from [`sealed`].
+//! The cluster is private to this module and those below it, so `why`, `plan` and `trace` have no
+//! other way to an object. What a decision needs of objects that the caller may not read, it gets
+//! from [`sealed`].
 
 mod backups;
 pub mod components;
@@ -43,7 +44,8 @@ use super::memory::Memory;
 use super::objects::Resource;
 use crate::model::LabelSelector;
 
-/// The time limit of the work itself, which goes on after its client has disconnected, while other requests wait for it.
+/// The time limit of the work itself, which goes on after its client has disconnected, while other
+/// requests wait for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 type AnyOutput = Box<dyn std::any::Any + Send>;
@@ -78,26 +80,57 @@ impl Source for WatchCache {
         self.runtime.block_on(self.caller.require(access))
     }
 
-    fn entry(&self, (group, resource): Resource, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+    fn entry(
+        &self,
+        (group, resource): Resource,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Arc<Entry>> {
         self.caller.cluster.cached(group, resource, namespace, name)
     }
 
-    fn scan(&self, (group, resource): Resource, namespace: &str, visit: &mut dyn FnMut(&Arc<Entry>)) {
-        self.caller.cluster.snapshot(group, resource).iter().flat_map(|it| it.in_namespace(namespace)).for_each(visit);
+    fn scan(
+        &self,
+        (group, resource): Resource,
+        namespace: &str,
+        visit: &mut dyn FnMut(&Arc<Entry>),
+    ) {
+        self.caller
+            .cluster
+            .snapshot(group, resource)
+            .iter()
+            .flat_map(|it| it.in_namespace(namespace))
+            .for_each(visit);
     }
 }
 
-/// Runs `work` on a blocking thread. If it has run out of memory on the way, its report lacks something, and is not sent.
+/// Runs `work` on a blocking thread. If it has run out of memory on the way, its report lacks
+/// something, and is not sent.
 pub async fn run<Report: Send + 'static>(
     turn: Turn,
     (caller, advisers, runtime): (Caller, Arc<Advisers>, Handle),
     work: impl FnOnce(&View) -> Result<Report, StatusError> + Send + 'static,
 ) -> Result<Report, StatusError> {
     let working = runtime.clone().spawn_blocking(move || {
-        let (cache, _turn) = (WatchCache { caller: caller.clone(), runtime: runtime.clone() }, turn);
-        let memory = Memory::of(&caller.user, caller.cluster.cache().memory().usage().machine);
+        let (cache, _turn) = (
+            WatchCache {
+                caller: caller.clone(),
+                runtime: runtime.clone(),
+            },
+            turn,
+        );
+        let memory = Memory::of(
+            &caller.user,
+            caller.cluster.cache().memory().usage().machine,
+        );
         let visible = Visible::new(cache, Timestamp::now(), memory);
-        let view = View { visible, caller, advisers, runtime, deadline: Instant::now() + TIMEOUT };
+        let view = View {
+            visible,
+            caller,
+            advisers,
+            runtime,
+            deadline: Instant::now() + TIMEOUT,
+        };
         let report = work(&view);
         view.memory.check().and(report)
     });
@@ -105,14 +138,18 @@ pub async fn run<Report: Send + 'static>(
 }
 
 impl View {
-    /// Runs a future on the server's own threads, which have the connections to the store, and waits for it.
+    /// Runs a future on the server's own threads, which have the connections to the store, and
+    /// waits for it.
     pub fn wait<Output: Send + 'static>(
         &self,
         limit: Duration,
         work: impl Future<Output = Result<Output, StatusError>> + Send + 'static,
     ) -> Result<Output, StatusError> {
         let erased = async move { Ok(Box::new(work.await?) as AnyOutput) };
-        Ok(*self.wait_erased(limit, Box::pin(erased))?.downcast().expect("the work returns this type"))
+        Ok(*self
+            .wait_erased(limit, Box::pin(erased))?
+            .downcast()
+            .expect("the work returns this type"))
     }
 
     /// tokio's task would be compiled for each type of output.
@@ -122,8 +159,12 @@ impl View {
         work: futures::future::BoxFuture<'static, Result<AnyOutput, StatusError>>,
     ) -> Result<AnyOutput, StatusError> {
         let limit = limit.min(self.time_left());
-        let done = self.runtime.block_on(self.runtime.spawn(async move { tokio::time::timeout(limit, work).await }));
-        done.map_err(StatusError::internal)?.unwrap_or_else(|_| Err(StatusError::timeout("no response in time", 0)))
+        let done = self.runtime.block_on(
+            self.runtime
+                .spawn(async move { tokio::time::timeout(limit, work).await }),
+        );
+        done.map_err(StatusError::internal)?
+            .unwrap_or_else(|_| Err(StatusError::timeout("no response in time", 0)))
     }
 
     pub fn time_left(&self) -> Duration {
@@ -137,15 +178,26 @@ impl View {
         limit: Duration,
     ) -> Result<Reply, StatusError> {
         self.memory.check()?;
-        self.runtime.block_on(self.advisers.ask(adviser, question, limit.min(self.time_left())))
+        self.runtime.block_on(
+            self.advisers
+                .ask(adviser, question, limit.min(self.time_left())),
+        )
     }
 
     /// Returns the stored object in the API version of `kind`, or None if it does not exist.
     ///
     /// # Errors
     /// The 403 that a `get` would meet.
-    pub fn stored(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Value>, StatusError> {
-        match self.runtime.block_on(self.caller.get(kind, namespace, name)) {
+    pub fn stored(
+        &self,
+        kind: &Kind,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Value>, StatusError> {
+        match self
+            .runtime
+            .block_on(self.caller.get(kind, namespace, name))
+        {
             Err(error) if error.is_not_found() => Ok(None),
             entry => entry?.value().map(Some),
         }

@@ -1,7 +1,9 @@
-//! The authorizer, as expressions ask it: `authorizer.group('').resource('pods').check('create').allowed()`.
+//! The authorizer, as expressions ask it:
+//! `authorizer.group('').resource('pods').check('create').allowed()`.
 //!
-//! An expression cannot wait for an authorization webhook. So [`Asker::settle`] evaluates it, sends the first check that needed
-//! a webhook, and evaluates it again with that decision known, until no check is open.
+//! An expression cannot wait for an authorization webhook. So [`Asker::settle`] evaluates it, sends
+//! the first check that needed a webhook, and evaluates it again with that decision known, until no
+//! check is open.
 
 use std::fmt;
 
@@ -42,12 +44,27 @@ impl Check {
             Subject::Path(path) => (Resource::default(), path.to_owned()),
             Subject::Resource(resource) => (resource.clone(), String::new()),
         };
-        let service_account = question.service_account.map(|(namespace, name)| service_account(namespace, name));
-        Check { service_account, verb: question.verb.to_owned(), resource, path }
+        let service_account = question
+            .service_account
+            .map(|(namespace, name)| service_account(namespace, name));
+        Check {
+            service_account,
+            verb: question.verb.to_owned(),
+            resource,
+            path,
+        }
     }
 
     fn info(&self) -> RequestInfo<'_> {
-        let Resource { group, resource, subresource, namespace, name, field_selector, label_selector } = &self.resource;
+        let Resource {
+            group,
+            resource,
+            subresource,
+            namespace,
+            name,
+            field_selector,
+            label_selector,
+        } = &self.resource;
         let (verb, path, name) = (self.verb.as_str(), self.path.as_str(), (&**name).into());
         RequestInfo {
             verb,
@@ -66,15 +83,22 @@ impl Check {
 
 impl<'a> Asker<'a> {
     pub fn new(cluster: &'a Cluster, user: &'a User, resource: Resource) -> Asker<'a> {
-        Asker { cluster, user, resource, checks: Mutex::default() }
+        Asker {
+            cluster,
+            user,
+            resource,
+            checks: Mutex::default(),
+        }
     }
 
-    /// What `evaluate` returns once every check in it has its decision. Without a webhook it is called once. The cost budget of
-    /// expressions bounds the checks, and with them the rounds.
+    /// What `evaluate` returns once every check in it has its decision. Without a webhook it is
+    /// called once. The cost budget of expressions bounds the checks, and with them the rounds.
     pub async fn settle<T>(&self, evaluate: impl Fn() -> T) -> T {
         loop {
             let result = evaluate();
-            let Some(check) = self.checks.lock().open.take() else { return result };
+            let Some(check) = self.checks.lock().open.take() else {
+                return result;
+            };
             let user = check.service_account.as_ref().unwrap_or(self.user);
             let outcome = self.cluster.evaluate(user, &check.info()).await;
             self.checks.lock().decided.push((check, decision(outcome)));
@@ -101,16 +125,27 @@ impl Authorizer for Asker<'_> {
         }
         // Later checks may depend on this one's decision, so they wait for the next round.
         checks.open.get_or_insert(check);
-        Decision { error: Some("the authorization webhook has not been asked".to_owned()), ..Decision::default() }
+        Decision {
+            error: Some("the authorization webhook has not been asked".to_owned()),
+            ..Decision::default()
+        }
     }
 }
 
 fn decision(outcome: Outcome) -> Decision {
-    Decision { allowed: outcome.is_allowed(), reason: outcome.reason().to_owned(), error: outcome.error }
+    Decision {
+        allowed: outcome.is_allowed(),
+        reason: outcome.reason().to_owned(),
+        error: outcome.error,
+    }
 }
 
 fn service_account(namespace: &str, name: &str) -> User {
     let mut groups = User::service_account_groups(namespace);
     groups.push(User::AUTHENTICATED.to_owned());
-    User { name: format!("{}{namespace}:{name}", User::SERVICE_ACCOUNT), groups, ..User::default() }
+    User {
+        name: format!("{}{namespace}:{name}", User::SERVICE_ACCOUNT),
+        groups,
+        ..User::default()
+    }
 }

@@ -1,4 +1,5 @@
-//! `matchConditions` of webhooks and policies: expressions that must all hold before anything else is asked.
+//! `matchConditions` of webhooks and policies: expressions that must all hold before anything else
+//! is asked.
 
 use apiserver_validation::fields::Fields;
 use keelson_cel::{MATCH_CONDITIONS_BUDGET, Type, Value};
@@ -13,18 +14,27 @@ pub struct MatchConditions {
 }
 
 impl MatchConditions {
-    /// Compiles the `matchConditions` of a webhook. `fails_open` is true for `failurePolicy: Ignore`.
+    /// Compiles the `matchConditions` of a webhook. `fails_open` is true for
+    /// `failurePolicy: Ignore`.
     pub fn new(conditions: &[Json], fails_open: bool) -> MatchConditions {
         match conditions {
             [] => MatchConditions::default(),
-            _ => MatchConditions::compile(&Compiler::new(Names::MATCH_CONDITIONS), conditions, fails_open),
+            _ => MatchConditions::compile(
+                &Compiler::new(Names::MATCH_CONDITIONS),
+                conditions,
+                fails_open,
+            ),
         }
     }
 
     /// Compiles the `matchConditions` of a policy, which can refer to the policy's variables.
     pub fn compile(compiler: &Compiler, conditions: &[Json], fails_open: bool) -> MatchConditions {
-        let compile = |condition: &Json| compiler.compile(condition.text("expression"), &[Type::Bool]);
-        MatchConditions { conditions: conditions.iter().map(compile).collect(), fails_open }
+        let compile =
+            |condition: &Json| compiler.compile(condition.text("expression"), &[Type::Bool]);
+        MatchConditions {
+            conditions: conditions.iter().map(compile).collect(),
+            fails_open,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -34,7 +44,8 @@ impl MatchConditions {
     /// Whether a webhook is to be asked.
     ///
     /// # Errors
-    /// A condition failed, none was false, and the failure policy is Fail: why the request is refused.
+    /// A condition failed, none was false, and the failure policy is Fail: why the request is
+    /// refused.
     pub fn match_input(&self, input: &Input<'_>) -> Result<bool, String> {
         if self.is_empty() {
             return Ok(true);
@@ -75,10 +86,18 @@ mod tests {
     use super::*;
 
     fn hold(conditions: &[&str], fails_open: bool) -> Result<bool, String> {
-        let conditions: Vec<Json> = conditions.iter().map(|text| json!({"name": "a", "expression": text})).collect();
+        let conditions: Vec<Json> = conditions
+            .iter()
+            .map(|text| json!({"name": "a", "expression": text}))
+            .collect();
         let object = json!({"metadata": {"name": "web", "labels": {"app": "web"}}});
-        let request = json!({"operation": "CREATE", "userInfo": {"username": "bob", "groups": ["dev"]}});
-        let input = Input { object: &object, request: &request, ..Input::default() };
+        let request =
+            json!({"operation": "CREATE", "userInfo": {"username": "bob", "groups": ["dev"]}});
+        let input = Input {
+            object: &object,
+            request: &request,
+            ..Input::default()
+        };
         MatchConditions::new(&conditions, fails_open).match_input(&input)
     }
 
@@ -86,8 +105,20 @@ mod tests {
     fn all_conditions_must_hold() {
         assert_eq!(hold(&[], false), Ok(true));
         let dev = "'dev' in request.userInfo.groups";
-        assert_eq!(hold(&[dev, "object.metadata.labels.app == 'web' && oldObject == null"], false), Ok(true));
-        assert_eq!(hold(&[dev, "request.operation == 'DELETE'"], false), Ok(false));
+        assert_eq!(
+            hold(
+                &[
+                    dev,
+                    "object.metadata.labels.app == 'web' && oldObject == null"
+                ],
+                false
+            ),
+            Ok(true)
+        );
+        assert_eq!(
+            hold(&[dev, "request.operation == 'DELETE'"], false),
+            Ok(false)
+        );
     }
 
     #[test]
@@ -98,6 +129,9 @@ mod tests {
         assert_eq!(hold(&[missing], true), Ok(false));
         // A condition that is false settles it.
         assert_eq!(hold(&[missing, "false"], false), Ok(false));
-        assert_eq!(hold(&[missing, missing], false), Err(format!("[{told}, {told}]")));
+        assert_eq!(
+            hold(&[missing, missing], false),
+            Err(format!("[{told}, {told}]"))
+        );
     }
 }

@@ -13,8 +13,9 @@
 //! }
 //! ```
 //!
-//! `request` is the AdmissionRequest as webhooks get it. When a configuration is written, [`Expression::problem`] says
-//! what is wrong with an expression, in the words that upstream's validation has.
+//! `request` is the AdmissionRequest as webhooks get it. When a configuration is written,
+//! [`Expression::problem`] says what is wrong with an expression, in the words that upstream's
+//! validation has.
 
 #![forbid(unsafe_code)]
 
@@ -43,10 +44,15 @@ pub struct Names {
 }
 
 impl Names {
-    pub const MATCH_CONDITIONS: Names = Names { params: false, authorizer: true, patches: false };
+    pub const MATCH_CONDITIONS: Names = Names {
+        params: false,
+        authorizer: true,
+        patches: false,
+    };
 }
 
-/// Compiles the expressions of one policy or webhook. The order of the variables is that of [`Input`]'s scope.
+/// Compiles the expressions of one policy or webhook. The order of the variables is that of
+/// [`Input`]'s scope.
 #[derive(Clone)]
 pub struct Compiler {
     environment: Environment,
@@ -75,34 +81,57 @@ impl Compiler {
             .json("namespaceObject", schemas::NAMESPACE.clone())
             .json(name("params", names.params), params)
             .variable(name("authorizer", names.authorizer), Type::AUTHORIZER)
-            .variable(name("authorizer.requestResource", names.authorizer), Type::RESOURCE_CHECK)
-            // Variables that are expressions have names with a point; this one is for those that there are not.
+            .variable(
+                name("authorizer.requestResource", names.authorizer),
+                Type::RESOURCE_CHECK,
+            )
+            // Variables that are expressions have names with a point; this one is for those that
+            // there are not.
             .json("variables", Schema::object("kubernetes.variables", []));
-        let environment = if names.patches { environment.with_patches() } else { environment };
+        let environment = if names.patches {
+            environment.with_patches()
+        } else {
+            environment
+        };
         Compiler { environment }
     }
 
-    /// Expressions that are compiled from now on can name `variables.NAME`, which is this one's value.
+    /// Expressions that are compiled from now on can name `variables.NAME`, which is this one's
+    /// value.
     #[must_use]
     pub fn with_variable(self, name: &str, expression: &Expression) -> Compiler {
-        let found = expression.program.as_ref().map_or(Type::Dyn, |program| program.result().clone());
-        let environment = self.environment.variable(&format!("variables.{name}"), found);
+        let found = expression
+            .program
+            .as_ref()
+            .map_or(Type::Dyn, |program| program.result().clone());
+        let environment = self
+            .environment
+            .variable(&format!("variables.{name}"), found);
         Compiler { environment }
     }
 
     /// Compiles what is to give a value of one of these types; none of them means any.
     pub fn compile(&self, text: &str, results: &[Type]) -> Expression {
-        let program = self.environment.compile(text).map_err(|issues| format!("compilation failed: {issues}"));
+        let program = self
+            .environment
+            .compile(text)
+            .map_err(|issues| format!("compilation failed: {issues}"));
         let program = program.and_then(|program| match misfit(program.result(), results) {
             None => Ok(program),
             Some(why) => Err(why),
         });
-        Expression { text: text.into(), program }
+        Expression {
+            text: text.into(),
+            program,
+        }
     }
 
     /// What is wrong with an expression, whatever it gives.
     pub fn issues(&self, text: &str) -> Option<String> {
-        self.environment.compile(text).err().map(|issues| issues.to_string())
+        self.environment
+            .compile(text)
+            .err()
+            .map(|issues| issues.to_string())
     }
 }
 
@@ -112,11 +141,17 @@ fn misfit(found: &Type, wanted: &[Type]) -> Option<String> {
         return None;
     }
     let shown: Vec<&str> = wanted.iter().map(Type::runtime_name).collect();
-    let found =
-        if found.runtime_name().contains(['(', '.']) { found.to_string() } else { found.runtime_name().to_owned() };
+    let found = if found.runtime_name().contains(['(', '.']) {
+        found.to_string()
+    } else {
+        found.runtime_name().to_owned()
+    };
     Some(match shown[..] {
         [one] => format!("must evaluate to {one} but got {found}"),
-        _ => format!("must evaluate to one of [{}] but got {found}", shown.join(" ")),
+        _ => format!(
+            "must evaluate to one of [{}] but got {found}",
+            shown.join(" ")
+        ),
     })
 }
 

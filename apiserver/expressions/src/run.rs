@@ -1,4 +1,5 @@
-//! Runs the expressions of one webhook or policy on one request, within what they may cost together.
+//! Runs the expressions of one webhook or policy on one request, within what they may cost
+//! together.
 
 use std::sync::Arc;
 
@@ -37,7 +38,9 @@ impl Default for Input<'_> {
 
 /// The expressions have cost all that they may; none of them has said anything.
 #[derive(Debug, thiserror::Error)]
-#[error("validation failed due to running out of cost budget, no further validation rules will be run")]
+#[error(
+    "validation failed due to running out of cost budget, no further validation rules will be run"
+)]
 pub struct OutOfBudget;
 
 pub struct Run<'a> {
@@ -53,7 +56,11 @@ impl<'a> Run<'a> {
         budget: u64,
     ) -> Run<'a> {
         let typed = |json: &'a Json, schema: &'a Schema| {
-            if json.is_null() { Value::Null } else { Value::read(json, schema).unwrap_or(Value::Null) }
+            if json.is_null() {
+                Value::Null
+            } else {
+                Value::read(json, schema).unwrap_or(Value::Null)
+            }
         };
         let mut scope = Scope::new()
             .with(Value::json(input.object))
@@ -65,7 +72,9 @@ impl<'a> Run<'a> {
             Some(asker) => {
                 let resource = asker.resource.clone();
                 let checks = [Check::new(asker), Check::on(asker, resource)];
-                checks.into_iter().fold(scope, |scope, check| scope.with(Value::Authorizer(Arc::new(check))))
+                checks.into_iter().fold(scope, |scope, check| {
+                    scope.with(Value::Authorizer(Arc::new(check)))
+                })
             }
             None => scope.with(Value::Null).with(Value::Null),
         };
@@ -83,7 +92,10 @@ impl<'a> Run<'a> {
     }
 
     /// What an expression gives, or why it gives nothing.
-    pub fn evaluate(&mut self, expression: &'a Expression) -> Result<Result<Value<'a>, String>, OutOfBudget> {
+    pub fn evaluate(
+        &mut self,
+        expression: &'a Expression,
+    ) -> Result<Result<Value<'a>, String>, OutOfBudget> {
         let program = match &expression.program {
             Ok(program) => program,
             Err(why) => return Ok(Err(format!("compilation error: {why}"))),
@@ -91,7 +103,12 @@ impl<'a> Run<'a> {
         let outcome = program.run(&self.scope);
         let cost = outcome.cost.saturating_add(self.scope.take_spent());
         self.budget = self.budget.checked_sub(cost).ok_or(OutOfBudget)?;
-        let failed = |error: Error| format!("expression '{}' resulted in error: {error}", expression.text);
+        let failed = |error: Error| {
+            format!(
+                "expression '{}' resulted in error: {error}",
+                expression.text
+            )
+        };
         Ok(outcome.result.map_err(failed))
     }
 }

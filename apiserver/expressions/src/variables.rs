@@ -13,7 +13,10 @@ impl Variables {
     pub fn compile(mut compiler: Compiler, definitions: &[Json]) -> Variables {
         let mut variables = Vec::new();
         for definition in definitions {
-            let (name, expression) = (definition.text("name"), compiler.compile(definition.text("expression"), &[]));
+            let (name, expression) = (
+                definition.text("name"),
+                compiler.compile(definition.text("expression"), &[]),
+            );
             compiler = compiler.with_variable(name, &expression);
             variables.push((name.into(), expression));
         }
@@ -22,10 +25,14 @@ impl Variables {
 
     /// A compiler for expressions that name them.
     pub fn known_to(&self, compiler: Compiler) -> Compiler {
-        self.iter().fold(compiler, |compiler, (name, expression)| compiler.with_variable(name, expression))
+        self.iter().fold(compiler, |compiler, (name, expression)| {
+            compiler.with_variable(name, expression)
+        })
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Expression)> {
-        self.0.iter().map(|(name, expression)| (&**name, expression))
+        self.0
+            .iter()
+            .map(|(name, expression)| (&**name, expression))
     }
 }

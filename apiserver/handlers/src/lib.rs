@@ -1,6 +1,7 @@
 //! What serves a request that is more than a read or a write of a stored object.
 //!
-//! - [`subresources`]: binding, eviction and tokens; `reviews`, `measurements` and `component_status`: kinds that are not stored.
+//! - [`subresources`]: binding, eviction and tokens; `reviews`, `measurements` and
+//!   `component_status`: kinds that are not stored.
 //! - [`streams`]: logs, exec, attach and port-forward.
 //! - `images`: pushes of images, and their copies on nodes.
 //! - [`aggregation`]: groups that other API servers serve; [`proxy`]: how requests are handed on.

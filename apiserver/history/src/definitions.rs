@@ -1,4 +1,5 @@
-//! Cuts a stored CustomResourceDefinition down to what discovery reads of it, without parsing its schemas.
+//! Cuts a stored CustomResourceDefinition down to what discovery reads of it, without parsing its
+//! schemas.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,9 @@ struct Spec<'a> {
 /// Returns the definition without its schemas, annotations and managed fields.
 pub(super) fn without_schemas(json: &RawValue) -> serde_json::Result<Bytes> {
     let mut definition: Definition<'_> = serde_json::from_str(json.get())?;
-    definition.metadata.retain(|name, _| !matches!(*name, "annotations" | "managedFields"));
+    definition
+        .metadata
+        .retain(|name, _| !matches!(*name, "annotations" | "managedFields"));
     for version in &mut definition.spec.versions {
         version.remove("schema");
     }

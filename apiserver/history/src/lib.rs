@@ -1,10 +1,13 @@
-//! The history: every revision of every object but for heartbeats, with its time and author, for a week.
+//! The history: every revision of every object but for heartbeats, with its time and author, for a
+//! week.
 //!
-//! - Each server keeps all of it in [`files`] of its own. The [`recorder`] fills them behind the watch cache, so no write waits
-//!   for it, and the store's last five minutes are its write-ahead log.
-//! - What a server has missed, it copies from the others ([`peers`]). What none has is a gap, and is reported as one.
-//! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have now. Earlier values of Secrets
-//!   also need the right at that time ([`tenure`]).
+//! - Each server keeps all of it in [`files`] of its own. The [`recorder`] fills them behind the
+//!   watch cache, so no write waits for it, and the store's last five minutes are its write-ahead
+//!   log.
+//! - What a server has missed, it copies from the others ([`peers`]). What none has is a gap, and
+//!   is reported as one.
+//! - [`changes`], [`deleted`] and [`past`] are what users ask, under the [`rights`] that they have
+//!   now. Earlier values of Secrets also need the right at that time ([`tenure`]).
 
 #![forbid(unsafe_code)]
 

@@ -53,7 +53,12 @@ pub struct History {
 
 impl History {
     /// Writes have authors from here on.
-    pub fn new(config: Config, cluster: &Cluster, kinds_of: KindsOf, process: &Process) -> Arc<History> {
+    pub fn new(
+        config: Config,
+        cluster: &Cluster,
+        kinds_of: KindsOf,
+        process: &Process,
+    ) -> Arc<History> {
         let metrics = &process.metrics;
         cluster.cache().tap().open();
         let oldest = "When the history begins, in seconds since the epoch";
@@ -68,18 +73,27 @@ impl History {
             damaged: Notify::new(),
             readers: Arc::new(Semaphore::new(READERS)),
             writer: Writer::start(process),
-            size: metrics.register("history_size_bytes", "Size of the history's files", Gauge::default()),
+            size: metrics.register(
+                "history_size_bytes",
+                "Size of the history's files",
+                Gauge::default(),
+            ),
             oldest: metrics.register("history_start_time_seconds", oldest, Gauge::default()),
             recorded: metrics.register(
                 "history_revisions",
                 "Revisions that the history has recorded",
                 Counter::default(),
             ),
-            failures: metrics.register("history_failures", "Times that recording was interrupted", Counter::default()),
+            failures: metrics.register(
+                "history_failures",
+                "Times that recording was interrupted",
+                Counter::default(),
+            ),
         })
     }
 
-    /// The history with all that was committed before the call, unless the recorder is failing or far behind.
+    /// The history with all that was committed before the call, unless the recorder is failing or
+    /// far behind.
     pub(super) async fn view(&self, cluster: &Cluster) -> Result<Arc<View>, StatusError> {
         let now = files::now();
         cluster.caught_up().await?;
@@ -89,7 +103,8 @@ impl History {
 
     pub(super) async fn reached(&self, revision: i64) -> Result<(), String> {
         let mut progress = self.progress.subscribe();
-        let waiting = progress.wait_for(|progress| !matches!(progress, Ok(recorded) if *recorded < revision));
+        let waiting =
+            progress.wait_for(|progress| !matches!(progress, Ok(recorded) if *recorded < revision));
         match tokio::time::timeout(RECORDER_TIMEOUT, waiting).await {
             Ok(Ok(progress)) => progress.clone().map(drop),
             _ => Err("the recorder is behind".to_owned()),
@@ -103,20 +118,28 @@ impl History {
         scan: impl FnOnce(&History, &View) -> io::Result<Output> + Send + 'static,
     ) -> Result<Output, StatusError> {
         // The permit goes along, since the scan goes on if the client leaves.
-        let permit = self.readers.clone().acquire_owned().await.map_err(StatusError::internal)?;
+        let permit = self
+            .readers
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(StatusError::internal)?;
         let (history, view) = (self.clone(), view.clone());
         let scanned = keelson_process::spawn_blocking(move || (scan(&history, &view), permit).0);
-        scanned.await.map_err(StatusError::internal)?.map_err(|error| match error.kind() {
-            io::ErrorKind::OutOfMemory => StatusError::request_entity_too_large(error),
-            _ if Damaged::is_in(&error) => {
-                self.archive.suspect_damage();
-                self.damaged.notify_one();
-                StatusError::service_unavailable(format!(
-                    "{error}; try again in a moment, when the history skips that part"
-                ))
-            }
-            _ => StatusError::internal(format!("the history cannot be read: {error}")),
-        })
+        scanned
+            .await
+            .map_err(StatusError::internal)?
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::OutOfMemory => StatusError::request_entity_too_large(error),
+                _ if Damaged::is_in(&error) => {
+                    self.archive.suspect_damage();
+                    self.damaged.notify_one();
+                    StatusError::service_unavailable(format!(
+                        "{error}; try again in a moment, when the history skips that part"
+                    ))
+                }
+                _ => StatusError::internal(format!("the history cannot be read: {error}")),
+            })
     }
 
     /// Has the [`Writer`] change the files. Nothing else may change them.
@@ -132,7 +155,13 @@ impl History {
                     history.archive.suspect_damage();
                 }
                 history.size.set(history.archive.bytes() as i64);
-                history.oldest.set(history.archive.summaries().first().map_or(0, |first| first.start.time / 1_000_000));
+                history.oldest.set(
+                    history
+                        .archive
+                        .summaries()
+                        .first()
+                        .map_or(0, |first| first.start.time / 1_000_000),
+                );
                 output
             })
             .await

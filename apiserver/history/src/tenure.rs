@@ -1,7 +1,9 @@
-//! Which earlier values of Secrets a caller may read: those that the caller could have read, or has written, at the time.
+//! Which earlier values of Secrets a caller may read: those that the caller could have read, or has
+//! written, at the time.
 //!
-//! The history proves a right at an earlier time only for a binding that names the user. It does not know when somebody joined a
-//! group. A ServiceAccount gets no earlier value, because anybody who may create a pod in its namespace can act as it.
+//! The history proves a right at an earlier time only for a binding that names the user. It does
+//! not know when somebody joined a group. A ServiceAccount gets no earlier value, because anybody
+//! who may create a pod in its namespace can act as it.
 
 use std::io;
 use std::sync::Arc;
@@ -29,8 +31,8 @@ struct Binding {
     role: Name,
 }
 
-/// Returns the values that the caller may read of the Secrets of `wanted`. Its namespace is the one in which the caller has the right
-/// to `verb`, or empty for the cluster.
+/// Returns the values that the caller may read of the Secrets of `wanted`. Its namespace is the one
+/// in which the caller has the right to `verb`, or empty for the cluster.
 pub(super) async fn readable_values(
     history: &Arc<History>,
     view: &Arc<View>,
@@ -40,7 +42,11 @@ pub(super) async fn readable_values(
 ) -> Result<Values, StatusError> {
     let (user, verb) = (caller.user.clone(), verb.to_owned());
     let is_person = !user.name.starts_with(User::SERVICE_ACCOUNT);
-    let bindings = if is_person { bindings_of(caller, &wanted.namespace) } else { Vec::new() };
+    let bindings = if is_person {
+        bindings_of(caller, &wanted.namespace)
+    } else {
+        Vec::new()
+    };
     let present = caller.cluster.snapshot("", "secrets").unwrap_or_default();
     let read = history.read(view, move |history, view| {
         let request = RequestInfo { verb: &verb, ..RequestInfo::get("", "secrets", &wanted.namespace, &wanted.name) };
@@ -75,8 +81,14 @@ fn bindings_of(caller: &Caller, namespace: &str) -> Vec<Binding> {
     for (resource, namespace) in [("rolebindings", namespace), ("clusterrolebindings", "")] {
         let all = caller.cluster.snapshot(RBAC, resource).unwrap_or_default();
         for entry in all.iter().filter(|entry| entry.namespace() == namespace) {
-            let role = entry.value().ok().and_then(|binding| bound_role(&binding, &caller.user));
-            bindings.extend(role.map(|role| Binding { name: rbac_name(resource, namespace, entry.name()), role }));
+            let role = entry
+                .value()
+                .ok()
+                .and_then(|binding| bound_role(&binding, &caller.user));
+            bindings.extend(role.map(|role| Binding {
+                name: rbac_name(resource, namespace, entry.name()),
+                role,
+            }));
         }
     }
     bindings.truncate(MAX_BINDINGS);
@@ -85,7 +97,8 @@ fn bindings_of(caller: &Caller, namespace: &str) -> Vec<Binding> {
 
 /// Returns the role that a binding gives to the user by name.
 fn bound_role(binding: &Value, user: &User) -> Option<Name> {
-    let is_user = |subject: &Value| subject["kind"] == "User" && subject["name"] == user.name.as_str();
+    let is_user =
+        |subject: &Value| subject["kind"] == "User" && subject["name"] == user.name.as_str();
     if !binding["subjects"].as_array()?.iter().any(is_user) {
         return None;
     }
@@ -98,18 +111,34 @@ fn bound_role(binding: &Value, user: &User) -> Option<Name> {
 
 fn rbac_name(resource: &str, namespace: &str, name: &str) -> Name {
     let [group, resource, namespace, name] = [RBAC, resource, namespace, name].map(str::to_owned);
-    Name { group, resource, namespace, name }
+    Name {
+        group,
+        resource,
+        namespace,
+        name,
+    }
 }
 
-/// Returns the revision since which every value of the object has met the condition, or `i64::MAX` if its last one does not.
-fn holds_since(history: &History, view: &View, name: &Name, condition: impl Fn(&Value) -> bool) -> io::Result<i64> {
-    let Ok(key) = history.names.key(name) else { return Ok(i64::MAX) };
+/// Returns the revision since which every value of the object has met the condition, or `i64::MAX`
+/// if its last one does not.
+fn holds_since(
+    history: &History,
+    view: &View,
+    name: &Name,
+    condition: impl Fn(&Value) -> bool,
+) -> io::Result<i64> {
+    let Ok(key) = history.names.key(name) else {
+        return Ok(i64::MAX);
+    };
     let records = Window::whole().admit_all(view.of_key(key.as_bytes(), MAX_REVISIONS)?);
     let mut holds = vec![false; records.len()];
     view.each_value(&Vec::from_iter(&records), |index, value| {
-        holds[index] = !records[index].is_deleted() && stored::parse(value).is_some_and(|object| condition(&object));
+        holds[index] = !records[index].is_deleted()
+            && stored::parse(value).is_some_and(|object| condition(&object));
         Ok(())
     })?;
     let unbroken = records.iter().zip(holds).take_while(|(_, holds)| *holds);
-    Ok(unbroken.last().map_or(i64::MAX, |(oldest, _)| oldest.record.revision))
+    Ok(unbroken
+        .last()
+        .map_or(i64::MAX, |(oldest, _)| oldest.record.revision))
 }

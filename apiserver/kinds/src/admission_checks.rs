@@ -16,7 +16,13 @@ const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
 const MATCH_CONDITIONS: usize = 64;
 
 /// One of these, where it is given at all.
-pub fn one_of_if_present(object: &Value, field: &str, supported: &[&str], path: &Path, errors: &mut Errors) {
+pub fn one_of_if_present(
+    object: &Value,
+    field: &str,
+    supported: &[&str],
+    path: &Path,
+    errors: &mut Errors,
+) {
     if object.present(field) && !supported.contains(&object.text(field)) {
         errors.not_supported(&path.child(field), object.text(field), supported);
     }
@@ -44,10 +50,19 @@ pub fn rule(rule: &Value, path: &Path, errors: &mut Errors) {
     alone("apiGroups", "API groups", errors);
     alone("apiVersions", "API versions", errors);
     let versions = path.child("apiVersions");
-    for (index, _) in rule.strings("apiVersions").enumerate().filter(|(_, version)| version.is_empty()) {
+    for (index, _) in rule
+        .strings("apiVersions")
+        .enumerate()
+        .filter(|(_, version)| version.is_empty())
+    {
         errors.required(&versions.index(index), "");
     }
-    resources(rule.sub("resources"), &list("resources"), &path.child("resources"), errors);
+    resources(
+        rule.sub("resources"),
+        &list("resources"),
+        &path.child("resources"),
+        errors,
+    );
     one_of_if_present(rule, "scope", SCOPES, path, errors);
 }
 
@@ -68,10 +83,18 @@ fn resources(whole: &Value, resources: &[&str], path: &Path, errors: &mut Errors
             continue;
         };
         if every_subresource.contains(resource) {
-            errors.invalid(&path, *entry, format!("if '{resource}/*' is present, must not specify {entry}"));
+            errors.invalid(
+                &path,
+                *entry,
+                format!("if '{resource}/*' is present, must not specify {entry}"),
+            );
         }
         if of_every_resource.contains(subresource) {
-            errors.invalid(&path, *entry, format!("if '*/{subresource}' is present, must not specify {entry}"));
+            errors.invalid(
+                &path,
+                *entry,
+                format!("if '*/{subresource}' is present, must not specify {entry}"),
+            );
         }
         if subresource == "*" {
             every_subresource.insert(resource);
@@ -81,7 +104,11 @@ fn resources(whole: &Value, resources: &[&str], path: &Path, errors: &mut Errors
         }
     }
     if resources.len() > 1 && resources.contains(&"*/*") {
-        errors.invalid(path, whole.clone(), "if '*/*' is present, must not specify other resources");
+        errors.invalid(
+            path,
+            whole.clone(),
+            "if '*/*' is present, must not specify other resources",
+        );
     }
     if resources.contains(&"*") && names_a_resource {
         let detail = "if '*' is present, must not specify other resources without subresources";
@@ -90,7 +117,13 @@ fn resources(whole: &Value, resources: &[&str], path: &Path, errors: &mut Errors
 }
 
 /// An expression that is to give one of these types.
-pub fn expression_of(compiler: &Compiler, text: &str, results: &[Type], path: &Path, errors: &mut Errors) {
+pub fn expression_of(
+    compiler: &Compiler,
+    text: &str,
+    results: &[Type],
+    path: &Path,
+    errors: &mut Errors,
+) {
     if let Some(problem) = compiler.compile(text, results).problem() {
         errors.invalid(path, text, problem);
     }
@@ -109,7 +142,13 @@ pub fn match_conditions(conditions: &[Value], known: Names, path: &Path, errors:
         if expression.is_empty() {
             errors.required(&path.child("expression"), "");
         } else {
-            expression_of(&compiler, expression, &[Type::Bool], &path.child("expression"), errors);
+            expression_of(
+                &compiler,
+                expression,
+                &[Type::Bool],
+                &path.child("expression"),
+                errors,
+            );
         }
         let (name, name_path) = (condition.text("name"), path.child("name"));
         if name.is_empty() {
@@ -132,14 +171,18 @@ mod tests {
     #[test]
     fn rules_say_each_thing_once() {
         let told = |change: Value| {
-            let mut wanted =
-                json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]});
+            let mut wanted = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]});
             for (field, value) in change.as_object().into_iter().flatten() {
                 wanted[field] = value.clone();
             }
             let mut errors = Errors::new();
             rule(&wanted, &Path::root("rule"), &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; ")
         };
         let table = [
             (json!({}), ""),
@@ -162,7 +205,10 @@ mod tests {
                 json!({"resources": ["*/*", "a"]}),
                 r#"rule.resources: Invalid value: ["*/*","a"]: if '*/*' is present, must not specify other resources"#,
             ),
-            (json!({"apiVersions": [""]}), "rule.apiVersions[0]: Required value"),
+            (
+                json!({"apiVersions": [""]}),
+                "rule.apiVersions[0]: Required value",
+            ),
         ];
         for (change, expected) in table {
             assert_eq!(told(change.clone()), expected, "{change}");

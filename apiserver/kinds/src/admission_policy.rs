@@ -9,11 +9,17 @@ const GROUP: &str = "admissionregistration.k8s.io";
 
 /// `parts` is what the column calls what the policy is made of.
 pub fn of(kind: &'static str, resource: &'static str, parts: Column) -> Kind {
-    let parameters = Cell::Read(|policy, _| parameter_kind(policy.at(&["spec", "paramKind"])).into());
+    let parameters =
+        Cell::Read(|policy, _| parameter_kind(policy.at(&["spec", "paramKind"])).into());
     base(kind, resource).columns(vec![
         cells::name_column(),
         parts,
-        Column::new("ParamKind", "string", "Of which kind the policy's parameters are.", parameters),
+        Column::new(
+            "ParamKind",
+            "string",
+            "Of which kind the policy's parameters are.",
+            parameters,
+        ),
         cells::age_column(),
     ])
 }
@@ -22,18 +28,35 @@ pub fn binding_of(kind: &'static str, resource: &'static str) -> Kind {
     let parameters = Cell::Read(|binding, _| parameters(binding.at(&["spec", "paramRef"])).into());
     base(kind, resource).columns(vec![
         cells::name_column(),
-        Column::new("PolicyName", "string", "The policy that it binds.", Cell::Path(&["spec", "policyName"])),
-        Column::new("ParamRef", "string", "Where the policy's parameters are.", parameters),
+        Column::new(
+            "PolicyName",
+            "string",
+            "The policy that it binds.",
+            Cell::Path(&["spec", "policyName"]),
+        ),
+        Column::new(
+            "ParamRef",
+            "string",
+            "Where the policy's parameters are.",
+            parameters,
+        ),
         cells::age_column(),
     ])
 }
 
 fn base(kind: &'static str, resource: &'static str) -> Kind {
-    Kind::new(GROUP, "v1", kind, resource).cluster_scoped().categories(&["api-extensions"]).with_generation()
+    Kind::new(GROUP, "v1", kind, resource)
+        .cluster_scoped()
+        .categories(&["api-extensions"])
+        .with_generation()
 }
 
 fn parameter_kind(kind: &Value) -> String {
-    if kind.is_null() { "<unset>".to_owned() } else { format!("{}/{}", kind.text("apiVersion"), kind.text("kind")) }
+    if kind.is_null() {
+        "<unset>".to_owned()
+    } else {
+        format!("{}/{}", kind.text("apiVersion"), kind.text("kind"))
+    }
 }
 
 /// `namespace/name`, or the selector.
@@ -58,7 +81,10 @@ mod tests {
             (Value::Null, "<unset>"),
             (json!({"name": "a", "namespace": "b"}), "b/a"),
             (json!({"name": "a"}), "*/a"),
-            (json!({"selector": {"matchLabels": {"app": "web"}}}), "app=web"),
+            (
+                json!({"selector": {"matchLabels": {"app": "web"}}}),
+                "app=web",
+            ),
         ];
         for (reference, expected) in table {
             assert_eq!(parameters(&reference), expected);

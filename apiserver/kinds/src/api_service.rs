@@ -1,4 +1,5 @@
-//! APIService (apiregistration.k8s.io/v1): which server serves a version of a group, this one or another.
+//! APIService (apiregistration.k8s.io/v1): which server serves a version of a group, this one or
+//! another.
 
 use apiserver_registry::tables::cells;
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
@@ -12,23 +13,32 @@ pub const GROUP: &str = "apiregistration.k8s.io";
 const STATUSES: &[&str] = &["True", "False", "Unknown"];
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new(GROUP, "v1", "APIService", "apiservices")
         .cluster_scoped()
         .categories(&["api-extensions"])
         .storage_prefix("/registry/apiregistration.k8s.io/apiservices/")
         .columns(vec![
             cells::name_column(),
-            column("Service", "The Service behind which the server is.", |object, _| {
-                let service = object.at(&["spec", "service"]);
-                match service.is_null() {
-                    true => "Local".into(),
-                    false => format!("{}/{}", service.text("namespace"), service.text("name")).into(),
-                }
-            }),
-            column("Available", "Whether the extension API server is available.", |object, _| {
-                availability(object).into()
-            }),
+            column(
+                "Service",
+                "The Service behind which the server is.",
+                |object, _| {
+                    let service = object.at(&["spec", "service"]);
+                    match service.is_null() {
+                        true => "Local".into(),
+                        false => {
+                            format!("{}/{}", service.text("namespace"), service.text("name")).into()
+                        }
+                    }
+                },
+            ),
+            column(
+                "Available",
+                "Whether the extension API server is available.",
+                |object, _| availability(object).into(),
+            ),
             cells::age_column(),
         ])
         .subresource(Subresource::status())
@@ -37,7 +47,10 @@ pub fn kind() -> Kind {
 
 fn availability(object: &Value) -> String {
     let conditions = object.sub("status").items("conditions");
-    let Some(available) = conditions.iter().find(|condition| condition.text("type") == "Available") else {
+    let Some(available) = conditions
+        .iter()
+        .find(|condition| condition.text("type") == "Available")
+    else {
         return "Unknown".to_owned();
     };
     match (available.text("status"), available.text("reason")) {
@@ -62,7 +75,11 @@ struct ServiceStrategy;
 impl Strategy for ServiceStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, object: &mut Value) {
         let is_local = object.at(&["spec", "service"]).is_null();
-        let status = if is_local { json!({ "conditions": [locally_available(context.now)] }) } else { json!({}) };
+        let status = if is_local {
+            json!({ "conditions": [locally_available(context.now)] })
+        } else {
+            json!({})
+        };
         object.put("status", status);
     }
 
@@ -75,14 +92,23 @@ impl Strategy for ServiceStrategy {
         Errors::of(|errors| validate(object, errors))
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, object: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        object: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let status = Path::root("status");
         let path = status.child("conditions");
         for (index, condition) in object.sub("status").items("conditions").iter().enumerate() {
             if !STATUSES.contains(&condition.text("status")) {
                 let path = path.index(index);
-                errors.not_supported_in_order(&path.child("status"), condition.text("status"), STATUSES);
+                errors.not_supported_in_order(
+                    &path.child("status"),
+                    condition.text("status"),
+                    STATUSES,
+                );
             }
         }
         errors.into_vec()
@@ -95,7 +121,11 @@ impl Strategy for ServiceStrategy {
 
 fn validate(object: &Value, errors: &mut Errors) {
     let (spec, path) = (object.sub("spec"), Path::root("spec"));
-    let (name, group, version) = (object.sub("metadata").text("name"), spec.text("group"), spec.text("version"));
+    let (name, group, version) = (
+        object.sub("metadata").text("name"),
+        spec.text("group"),
+        spec.text("version"),
+    );
     let wanted = format!("{version}.{group}");
     if name != wanted && names::path_segment(name).is_empty() {
         let detail = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
@@ -104,29 +134,56 @@ fn validate(object: &Value, errors: &mut Errors) {
     if !group.is_empty() {
         errors.messages(&path.child("group"), group, names::dns1123_subdomain(group));
     } else if version != "v1" {
-        errors.required(&path.child("group"), "only v1 may have an empty group and it better be legacy kube");
+        errors.required(
+            &path.child("group"),
+            "only v1 may have an empty group and it better be legacy kube",
+        );
     }
-    errors.messages(&path.child("version"), version, names::dns1035_label(version));
+    errors.messages(
+        &path.child("version"),
+        version,
+        names::dns1035_label(version),
+    );
     for (field, most) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1_000)] {
         let value = spec.int(field).unwrap_or(0);
         if !(1..=most).contains(&value) {
-            errors.invalid(&path.child(field), value, format!("must be positive and less than {most}"));
+            errors.invalid(
+                &path.child(field),
+                value,
+                format!("must be positive and less than {most}"),
+            );
         }
     }
-    let (bundle, insecure) = (spec.text("caBundle"), spec.flag("insecureSkipTLSVerify") == Some(true));
-    let (bundle_path, insecure_path) = (path.child("caBundle"), path.child("insecureSkipTLSVerify"));
+    let (bundle, insecure) = (
+        spec.text("caBundle"),
+        spec.flag("insecureSkipTLSVerify") == Some(true),
+    );
+    let (bundle_path, insecure_path) =
+        (path.child("caBundle"), path.child("insecureSkipTLSVerify"));
     if !spec.present("service") {
         if !bundle.is_empty() {
-            errors.invalid(&bundle_path, bundle, "local APIServices may not have a caBundle");
+            errors.invalid(
+                &bundle_path,
+                bundle,
+                "local APIServices may not have a caBundle",
+            );
         }
         if insecure {
-            errors.invalid(&insecure_path, true, "local APIServices may not have insecureSkipTLSVerify");
+            errors.invalid(
+                &insecure_path,
+                true,
+                "local APIServices may not have insecureSkipTLSVerify",
+            );
         }
         return;
     }
     webhooks::reference(spec.sub("service"), &path.child("service"), errors);
     if insecure && !bundle.is_empty() {
-        errors.invalid(&insecure_path, true, "may not be true if caBundle is present");
+        errors.invalid(
+            &insecure_path,
+            true,
+            "may not be true if caBundle is present",
+        );
     }
 }
 
@@ -143,8 +200,16 @@ mod tests {
                 spec.put(field, value.clone());
             }
             let mut errors = Errors::new();
-            validate(&json!({"metadata": {"name": name}, "spec": spec}), &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+            validate(
+                &json!({"metadata": {"name": name}, "spec": spec}),
+                &mut errors,
+            );
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; ")
         };
         let name = "v1beta1.metrics.k8s.io";
         let table = [
@@ -165,7 +230,11 @@ mod tests {
                 json!({"insecureSkipTLSVerify": true, "caBundle": "YQ=="}),
                 "spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present",
             ),
-            (name, json!({"service": {"name": "m", "port": 443}}), "spec.service.namespace: Required value"),
+            (
+                name,
+                json!({"service": {"name": "m", "port": 443}}),
+                "spec.service.namespace: Required value",
+            ),
         ];
         for (name, change, expected) in table {
             assert_eq!(told(name, change.clone()), expected, "{change}");

@@ -5,5 +5,8 @@ use apiserver_registry::Kind;
 use super::role::{GROUP, RoleStrategy, columns};
 
 pub fn kind() -> Kind {
-    Kind::new(GROUP, "v1", "ClusterRole", "clusterroles").cluster_scoped().columns(columns()).strategy(RoleStrategy)
+    Kind::new(GROUP, "v1", "ClusterRole", "clusterroles")
+        .cluster_scoped()
+        .columns(columns())
+        .strategy(RoleStrategy)
 }

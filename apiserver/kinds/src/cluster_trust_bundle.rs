@@ -19,7 +19,12 @@ pub fn kind() -> Kind {
     let cell = Cell::Read(|bundle, _| cells::or_none(signer(bundle)));
     Kind::new(GROUP, "v1", "ClusterTrustBundle", "clustertrustbundles")
         .cluster_scoped()
-        .columns(vec![Column::new("SignerName", "string", "The signer whose certificates the bundle verifies.", cell)])
+        .columns(vec![Column::new(
+            "SignerName",
+            "string",
+            "The signer whose certificates the bundle verifies.",
+            cell,
+        )])
         .selectable_field("spec.signerName", |bundle| signer(bundle).to_owned())
         .strategy(BundleStrategy)
 }
@@ -33,11 +38,18 @@ struct BundleStrategy;
 impl Strategy for BundleStrategy {
     fn validate(&self, _context: &Context<'_>, bundle: &Value) -> Vec<FieldError> {
         let (name, signer, mut errors) = (meta::name(bundle), signer(bundle), Errors::new());
-        errors.messages(&Path::root("metadata.name"), name, signers::check_bundle_name(name, signer));
+        errors.messages(
+            &Path::root("metadata.name"),
+            name,
+            signers::check_bundle_name(name, signer),
+        );
         if !signer.is_empty() {
             signers::validate_name(signer, &Path::root("spec.signerName"), &mut errors);
         }
-        let (text, path) = (bundle.sub("spec").text("trustBundle"), Path::root("spec.trustBundle"));
+        let (text, path) = (
+            bundle.sub("spec").text("trustBundle"),
+            Path::root("spec.trustBundle"),
+        );
         if text.len() > MAX_BUNDLE_BYTES {
             errors.too_long(&path, MAX_BUNDLE_BYTES);
         } else if let Err(why) = check_anchors(text) {
@@ -46,9 +58,18 @@ impl Strategy for BundleStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, bundle: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        bundle: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| {
-            errors.immutable(&Path::root("spec.signerName"), &signer(bundle).into(), &signer(old).into())
+            errors.immutable(
+                &Path::root("spec.signerName"),
+                &signer(bundle).into(),
+                &signer(old).into(),
+            )
         })
     }
 
@@ -79,8 +100,14 @@ fn check_anchors(text: &str) -> Result<(), String> {
             return Err(format!("entry {index} does not have the CA bit set"));
         }
         if let Some(first) = seen.insert(block.contents(), index) {
-            return Err(format!("duplicate trust anchor (indices [{first} {index}])"));
+            return Err(format!(
+                "duplicate trust anchor (indices [{first} {index}])"
+            ));
         }
     }
-    if blocks.is_empty() { Err("at least one trust anchor must be provided".to_owned()) } else { Ok(()) }
+    if blocks.is_empty() {
+        Err("at least one trust anchor must be provided".to_owned())
+    } else {
+        Ok(())
+    }
 }

@@ -5,12 +5,24 @@ use apiserver_validation::fields::Fields;
 use serde_json::Value;
 
 pub fn kind() -> Kind {
-    let word = |status: &Value, _| if health(status).text("status") == "True" { "Healthy" } else { "Unhealthy" }.into();
+    let word = |status: &Value, _| {
+        if health(status).text("status") == "True" {
+            "Healthy"
+        } else {
+            "Unhealthy"
+        }
+        .into()
+    };
     let kind = Kind::new("", "v1", "ComponentStatus", "componentstatuses")
         .cluster_scoped()
         .short_names(&["cs"])
         .columns(vec![
-            Column::new("Status", "string", "Whether the component is well.", Cell::Read(word)),
+            Column::new(
+                "Status",
+                "string",
+                "Whether the component is well.",
+                Cell::Read(word),
+            ),
             Column::new(
                 "Message",
                 "string",
@@ -26,7 +38,10 @@ pub fn kind() -> Kind {
         ])
         .not_stored()
         .verbs(Verb::GET_LIST);
-    Kind { deprecation: Some("v1 ComponentStatus is deprecated in v1.19+".into()), ..kind }
+    Kind {
+        deprecation: Some("v1 ComponentStatus is deprecated in v1.19+".into()),
+        ..kind
+    }
 }
 
 fn health(status: &Value) -> &Value {

@@ -72,7 +72,8 @@ pub fn validate_immutable(new: &Value, old: &Value, fields: &[&str], errors: &mu
         errors.forbidden(&Path::root("immutable"), SET_IN_STONE);
     }
     for field in fields {
-        let [new, old] = [new, old].map(|object| object.map(field).filter(|entries| !entries.is_empty()));
+        let [new, old] =
+            [new, old].map(|object| object.map(field).filter(|entries| !entries.is_empty()));
         if new != old {
             errors.forbidden(&Path::root(field), SET_IN_STONE);
         }
@@ -81,7 +82,11 @@ pub fn validate_immutable(new: &Value, old: &Value, fields: &[&str], errors: &mu
 
 /// The length of what a base64 text stands for.
 pub fn decoded_length(base64: &str) -> usize {
-    let padding = base64.bytes().rev().take_while(|byte| *byte == b'=').count();
+    let padding = base64
+        .bytes()
+        .rev()
+        .take_while(|byte| *byte == b'=')
+        .count();
     (base64.len() / 4 * 3).saturating_sub(padding)
 }
 
@@ -97,7 +102,11 @@ mod tests {
         let check = |new: Value| {
             let mut errors = Errors::new();
             validate_immutable(&new, &old, &["data", "binaryData"], &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         assert!(check(json!({"immutable": true, "data": {"a": "1"}, "binaryData": {}})).is_empty());
         assert_eq!(
@@ -107,7 +116,10 @@ mod tests {
                 "data: Forbidden: field is immutable when `immutable` is set",
             ]
         );
-        assert_eq!(check(json!({"immutable": true, "data": {"a": "1", "b": ""}})).len(), 1);
+        assert_eq!(
+            check(json!({"immutable": true, "data": {"a": "1", "b": ""}})).len(),
+            1
+        );
     }
 
     #[test]

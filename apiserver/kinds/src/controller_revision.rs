@@ -1,4 +1,5 @@
-//! ControllerRevision (apps/v1): a template as it once was, kept by the controllers of StatefulSets and DaemonSets.
+//! ControllerRevision (apps/v1): a template as it once was, kept by the controllers of StatefulSets
+//! and DaemonSets.
 
 use apiserver_registry::tables::cells;
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
@@ -17,7 +18,12 @@ pub fn kind() -> Kind {
                 "Controller of the object",
                 Cell::Read(|revision, _| controller(revision).into()),
             ),
-            Column::new("Revision", "string", "The number of the revision.", Cell::Path(&["revision"])),
+            Column::new(
+                "Revision",
+                "string",
+                "The number of the revision.",
+                Cell::Path(&["revision"]),
+            ),
             cells::age_column(),
         ])
         .strategy(ControllerRevisionStrategy)
@@ -26,7 +32,10 @@ pub fn kind() -> Kind {
 /// `statefulset.apps/web`.
 fn controller(revision: &Value) -> String {
     let owners = revision.sub("metadata").items("ownerReferences");
-    let Some(owner) = owners.iter().find(|owner| owner.flag("controller") == Some(true)) else {
+    let Some(owner) = owners
+        .iter()
+        .find(|owner| owner.flag("controller") == Some(true))
+    else {
         return cells::NONE.to_owned();
     };
     let kind = owner.text("kind").to_lowercase();
@@ -50,8 +59,15 @@ impl Strategy for ControllerRevisionStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, revision: &Value, old: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| errors.immutable(&Path::root("data"), revision.sub("data"), old.sub("data")))
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        revision: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        Errors::of(|errors| {
+            errors.immutable(&Path::root("data"), revision.sub("data"), old.sub("data"))
+        })
     }
 }
 
@@ -64,7 +80,10 @@ mod tests {
     #[test]
     fn the_controller_is_named_with_its_kind() {
         let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "web", "controller": true});
-        assert_eq!(controller(&json!({"metadata": {"ownerReferences": [owner]}})), "statefulset.apps/web");
+        assert_eq!(
+            controller(&json!({"metadata": {"ownerReferences": [owner]}})),
+            "statefulset.apps/web"
+        );
         assert_eq!(controller(&json!({})), "<none>");
     }
 }

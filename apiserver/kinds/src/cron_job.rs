@@ -16,7 +16,8 @@ const MAX_NAME_LENGTH: usize = 52;
 const TEMPLATE: &[&str] = &["spec", "jobTemplate", "spec", "template"];
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new("batch", "v1", "CronJob", "cronjobs")
         .short_names(&["cj"])
         .categories(&["all"])
@@ -24,10 +25,14 @@ pub fn kind() -> Kind {
         .with_generation()
         .columns(vec![
             cells::name_column(),
-            column("Schedule", "The schedule, in cron format.", |job, _| job.sub("spec").text("schedule").into()),
-            column("Timezone", "The time zone that the schedule is read in.", |job, _| {
-                cells::or_none(job.sub("spec").text("timeZone"))
+            column("Schedule", "The schedule, in cron format.", |job, _| {
+                job.sub("spec").text("schedule").into()
             }),
+            column(
+                "Timezone",
+                "The time zone that the schedule is read in.",
+                |job, _| cells::or_none(job.sub("spec").text("timeZone")),
+            ),
             Column::new(
                 "Suspend",
                 "boolean",
@@ -44,12 +49,14 @@ pub fn kind() -> Kind {
                 "Jobs that run.",
                 Cell::Read(|job, _| job.sub("status").items("active").len().into()),
             ),
-            column("Last Schedule", "The time since a Job was last scheduled.", |job, now| {
-                match job.sub("status").sub("lastScheduleTime") {
+            column(
+                "Last Schedule",
+                "The time since a Job was last scheduled.",
+                |job, now| match job.sub("status").sub("lastScheduleTime") {
                     Value::Null => cells::NONE.into(),
                     time => cells::since(time, now).into(),
-                }
-            }),
+                },
+            ),
             cells::age_column(),
             cells::containers_column(|job, _| cells::containers(job.at(TEMPLATE)).0.into()).wide(),
             cells::images_column(|job, _| cells::containers(job.at(TEMPLATE)).1.into()).wide(),
@@ -66,7 +73,11 @@ struct CronJobStrategy;
 
 impl Strategy for CronJobStrategy {
     fn default(&self, job: &mut Value) {
-        let template = job.object("spec").object("jobTemplate").object("spec").object("template");
+        let template = job
+            .object("spec")
+            .object("jobTemplate")
+            .object("spec")
+            .object("template");
         defaults::of_spec(template.object("spec"));
     }
 
@@ -81,7 +92,11 @@ impl Strategy for CronJobStrategy {
         let (metadata, path) = (job.sub("metadata"), Path::root("metadata"));
         let name = metadata.text("name");
         if metadata.text("resourceVersion").is_empty() && name.len() > MAX_NAME_LENGTH {
-            errors.invalid(&path.child("name"), name, format!("must be no more than {MAX_NAME_LENGTH} characters"));
+            errors.invalid(
+                &path.child("name"),
+                name,
+                format!("must be no more than {MAX_NAME_LENGTH} characters"),
+            );
         }
         errors.into_vec()
     }
@@ -111,22 +126,39 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
             errors.invalid(&schedule_path, schedule, detail);
         }
     }
-    errors.non_negative(&path.child("startingDeadlineSeconds"), spec.int("startingDeadlineSeconds"));
+    errors.non_negative(
+        &path.child("startingDeadlineSeconds"),
+        spec.int("startingDeadlineSeconds"),
+    );
     if spec.present("timeZone") {
         validate_zone(spec.text("timeZone"), &path.child("timeZone"), errors);
     }
-    let (policy, policy_path) = (spec.text("concurrencyPolicy"), path.child("concurrencyPolicy"));
+    let (policy, policy_path) = (
+        spec.text("concurrencyPolicy"),
+        path.child("concurrencyPolicy"),
+    );
     errors.one_of(&policy_path, policy, &["Allow", "Forbid", "Replace"]);
 
-    let (template, template_path) = (spec.sub("jobTemplate").sub("spec"), path.child("jobTemplate"));
+    let (template, template_path) = (
+        spec.sub("jobTemplate").sub("spec"),
+        path.child("jobTemplate"),
+    );
     let template_path = template_path.child("spec");
     job::spec::validate(template, &template_path, errors);
     if template.present("selector") {
         let selector = template.sub("selector").clone();
-        errors.invalid(&template_path.child("selector"), selector, "`selector` will be auto-generated");
+        errors.invalid(
+            &template_path.child("selector"),
+            selector,
+            "`selector` will be auto-generated",
+        );
     }
     if template.flag("manualSelector") == Some(true) {
-        errors.not_supported_in_order(&template_path.child("manualSelector"), true, &["nil", "false"]);
+        errors.not_supported_in_order(
+            &template_path.child("manualSelector"),
+            true,
+            &["nil", "false"],
+        );
     }
     for field in ["successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
         errors.non_negative(&path.child(field), spec.int(field));
@@ -137,7 +169,8 @@ fn validate_zone(zone: &str, path: &Path, errors: &mut Errors) {
     if zone.is_empty() {
         errors.invalid(path, zone, "timeZone must be nil or non-empty string");
     } else if zone.eq_ignore_ascii_case("local") {
-        let detail = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones";
+        let detail =
+            "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones";
         errors.invalid(path, zone, detail);
     } else if let Err(error) = cron::time_zone(zone) {
         errors.invalid(path, zone, error.to_string());
@@ -151,7 +184,10 @@ mod tests {
     #[test]
     fn schedules_and_zones_are_validated() {
         let table = [
-            (json!({"schedule": "*/5 * * * *", "timeZone": "Europe/Rome"}), ""),
+            (
+                json!({"schedule": "*/5 * * * *", "timeZone": "Europe/Rome"}),
+                "",
+            ),
             (json!({"schedule": ""}), "spec.schedule: Required value"),
             (
                 json!({"schedule": "5 * * * ?!"}),
@@ -174,10 +210,16 @@ mod tests {
             let mut job = json!({ "spec": spec });
             job["spec"]["jobTemplate"] = json!({"spec": {"template": {"spec": {
                 "restartPolicy": "Never", "containers": [{"name": "a", "image": "b:1"}]}}}});
-            let schema = apiserver_schema::builtin().kind("batch", "v1", "CronJob").expect("a kind");
+            let schema = apiserver_schema::builtin()
+                .kind("batch", "v1", "CronJob")
+                .expect("a kind");
             apiserver_schema::default(&mut job, schema);
             CronJobStrategy.default(&mut job);
-            assert!(!job.at(&["spec", "jobTemplate", "spec"]).present("completions"), "that is the Job's own default");
+            assert!(
+                !job.at(&["spec", "jobTemplate", "spec"])
+                    .present("completions"),
+                "that is the Job's own default"
+            );
             let mut errors = Errors::new();
             validate_spec(job.sub("spec"), &Path::root("spec"), &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();

@@ -17,7 +17,8 @@ const MAX_TOKEN_SECONDS: i64 = 1 << 32;
 const MIN_PERIOD: i64 = 10;
 
 pub fn kind() -> Kind {
-    let column = |name, kind, description, read| Column::new(name, kind, description, Cell::Read(read));
+    let column =
+        |name, kind, description, read| Column::new(name, kind, description, Cell::Read(read));
     Kind::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers")
         .cluster_scoped()
         .with_generation()
@@ -27,30 +28,79 @@ pub fn kind() -> Kind {
                 "AttachRequired",
                 "boolean",
                 "Whether volumes are attached before they are mounted.",
-                |driver, _| driver.sub("spec").flag("attachRequired").unwrap_or(true).into(),
+                |driver, _| {
+                    driver
+                        .sub("spec")
+                        .flag("attachRequired")
+                        .unwrap_or(true)
+                        .into()
+                },
             ),
-            column("PodInfoOnMount", "boolean", "Whether it learns which pod a volume is for.", |driver, _| {
-                driver.sub("spec").flag("podInfoOnMount").unwrap_or(false).into()
-            }),
-            column("StorageCapacity", "boolean", "Whether pods go where it has room.", |driver, _| {
-                driver.sub("spec").flag("storageCapacity").unwrap_or(false).into()
-            }),
-            column("TokenRequests", "string", "Audiences of the tokens that it gets.", |driver, _| {
-                match driver.sub("spec").present("tokenRequests") {
-                    true => {
-                        joined(driver.sub("spec").items("tokenRequests").iter().map(|token| token.text("audience")))
-                            .into()
-                    }
+            column(
+                "PodInfoOnMount",
+                "boolean",
+                "Whether it learns which pod a volume is for.",
+                |driver, _| {
+                    driver
+                        .sub("spec")
+                        .flag("podInfoOnMount")
+                        .unwrap_or(false)
+                        .into()
+                },
+            ),
+            column(
+                "StorageCapacity",
+                "boolean",
+                "Whether pods go where it has room.",
+                |driver, _| {
+                    driver
+                        .sub("spec")
+                        .flag("storageCapacity")
+                        .unwrap_or(false)
+                        .into()
+                },
+            ),
+            column(
+                "TokenRequests",
+                "string",
+                "Audiences of the tokens that it gets.",
+                |driver, _| match driver.sub("spec").present("tokenRequests") {
+                    true => joined(
+                        driver
+                            .sub("spec")
+                            .items("tokenRequests")
+                            .iter()
+                            .map(|token| token.text("audience")),
+                    )
+                    .into(),
                     false => "<unset>".into(),
-                }
-            }),
-            column("RequiresRepublish", "boolean", "Whether volumes are published again and again.", |driver, _| {
-                driver.sub("spec").flag("requiresRepublish").unwrap_or(false).into()
-            }),
-            column("Modes", "string", "Volumes that it can provide.", |driver, _| {
-                let modes = joined(driver.sub("spec").strings("volumeLifecycleModes"));
-                if modes.is_empty() { cells::NONE.into() } else { modes.into() }
-            }),
+                },
+            ),
+            column(
+                "RequiresRepublish",
+                "boolean",
+                "Whether volumes are published again and again.",
+                |driver, _| {
+                    driver
+                        .sub("spec")
+                        .flag("requiresRepublish")
+                        .unwrap_or(false)
+                        .into()
+                },
+            ),
+            column(
+                "Modes",
+                "string",
+                "Volumes that it can provide.",
+                |driver, _| {
+                    let modes = joined(driver.sub("spec").strings("volumeLifecycleModes"));
+                    if modes.is_empty() {
+                        cells::NONE.into()
+                    } else {
+                        modes.into()
+                    }
+                },
+            ),
             cells::age_column(),
         ])
         .strategy(DriverStrategy)
@@ -72,11 +122,20 @@ impl Strategy for DriverStrategy {
         Errors::of(|errors| validate_spec(driver.sub("spec"), &Path::root("spec"), errors))
     }
 
-    fn validate_update(&self, _context: &Context<'_>, driver: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        driver: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (now, before, path) = (driver.sub("spec"), old.sub("spec"), Path::root("spec"));
         // Upstream's path has this name.
-        errors.immutable(&path.child("attachedRequired"), now.sub("attachRequired"), before.sub("attachRequired"));
+        errors.immutable(
+            &path.child("attachedRequired"),
+            now.sub("attachRequired"),
+            before.sub("attachRequired"),
+        );
         let modes = "volumeLifecycleModes";
         errors.immutable(&path.child(modes), now.sub(modes), before.sub(modes));
         errors.into_vec()
@@ -101,23 +160,44 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
             errors.duplicate(&path.child("audience"), audience);
             continue;
         }
-        let (path, lasts) = (path.child("expirationSeconds"), token.int("expirationSeconds"));
+        let (path, lasts) = (
+            path.child("expirationSeconds"),
+            token.int("expirationSeconds"),
+        );
         match lasts {
             Some(seconds) if seconds < MIN_TOKEN_SECONDS => {
-                errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
+                errors.invalid(
+                    &path,
+                    seconds,
+                    "may not specify a duration less than 10 minutes",
+                );
             }
             Some(seconds) if seconds > MAX_TOKEN_SECONDS => {
-                errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
+                errors.invalid(
+                    &path,
+                    seconds,
+                    "may not specify a duration larger than 2^32 seconds",
+                );
             }
             _ => {}
         }
     }
-    for mode in spec.strings("volumeLifecycleModes").filter(|mode| !MODES.contains(mode)) {
+    for mode in spec
+        .strings("volumeLifecycleModes")
+        .filter(|mode| !MODES.contains(mode))
+    {
         errors.not_supported_in_order(&path.child("volumeLifecycleModes"), mode, MODES);
     }
-    let (field, period) = ("nodeAllocatableUpdatePeriodSeconds", spec.int("nodeAllocatableUpdatePeriodSeconds"));
+    let (field, period) = (
+        "nodeAllocatableUpdatePeriodSeconds",
+        spec.int("nodeAllocatableUpdatePeriodSeconds"),
+    );
     if let Some(period) = period.filter(|period| *period < MIN_PERIOD) {
-        errors.invalid(&path.child(field), period, "must be greater than or equal to 10 seconds");
+        errors.invalid(
+            &path.child(field),
+            period,
+            "must be greater than or equal to 10 seconds",
+        );
     }
 }
 

@@ -17,7 +17,12 @@ pub fn kind() -> Kind {
         .cluster_scoped()
         .columns(vec![
             cells::name_column(),
-            Column::new("Drivers", "integer", "How many drivers there are on the node.", drivers),
+            Column::new(
+                "Drivers",
+                "integer",
+                "How many drivers there are on the node.",
+                drivers,
+            ),
             cells::age_column(),
         ])
         .strategy(NodeStrategy)
@@ -28,18 +33,39 @@ struct NodeStrategy;
 impl Strategy for NodeStrategy {
     fn validate(&self, _context: &Context<'_>, node: &Value) -> Vec<FieldError> {
         Errors::of(|errors| {
-            validate_drivers(node.sub("spec").items("drivers"), &Path::root("spec").child("drivers"), errors)
+            validate_drivers(
+                node.sub("spec").items("drivers"),
+                &Path::root("spec").child("drivers"),
+                errors,
+            )
         })
     }
 
     /// A driver comes and goes as a whole; how many volumes it takes may change.
-    fn validate_update(&self, _context: &Context<'_>, node: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        node: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let fixed = ["nodeID", "topologyKeys"];
         for driver in node.sub("spec").items("drivers") {
-            let before = old.sub("spec").items("drivers").iter().find(|old| old.text("name") == driver.text("name"));
-            if before.is_some_and(|old| !fixed.iter().all(|field| same(driver.sub(field), old.sub(field)))) {
-                errors.invalid(&Path::root("CSINodeDriver"), driver.clone(), "field is immutable");
+            let before = old
+                .sub("spec")
+                .items("drivers")
+                .iter()
+                .find(|old| old.text("name") == driver.text("name"));
+            if before.is_some_and(|old| {
+                !fixed
+                    .iter()
+                    .all(|field| same(driver.sub(field), old.sub(field)))
+            }) {
+                errors.invalid(
+                    &Path::root("CSINodeDriver"),
+                    driver.clone(),
+                    "field is immutable",
+                );
             }
         }
         errors.into_vec()
@@ -61,9 +87,16 @@ fn validate_drivers(drivers: &[Value], path: &Path, errors: &mut Errors) {
             errors.required(&id_path, "");
         }
         if id.len() > NODE_ID {
-            errors.invalid(&id_path, id, format!("must be {NODE_ID} characters or less"));
+            errors.invalid(
+                &id_path,
+                id,
+                format!("must be {NODE_ID} characters or less"),
+            );
         }
-        errors.non_negative(&path.child("allocatable").child("count"), driver.sub("allocatable").int("count"));
+        errors.non_negative(
+            &path.child("allocatable").child("count"),
+            driver.sub("allocatable").int("count"),
+        );
         if !known.insert(name) {
             errors.duplicate(&path.child("name"), name);
         }
@@ -88,13 +121,19 @@ mod tests {
 
     #[test]
     fn a_driver_is_there_once_and_knows_the_node() {
-        let drivers = [json!({"name": "disks.example.com", "nodeID": "a"}), json!({"name": "disks.example.com"})];
+        let drivers = [
+            json!({"name": "disks.example.com", "nodeID": "a"}),
+            json!({"name": "disks.example.com"}),
+        ];
         let mut errors = Errors::new();
         validate_drivers(&drivers, &Path::root("drivers"), &mut errors);
         let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
         assert_eq!(
             found,
-            ["drivers[1].nodeID: Required value", "drivers[1].name: Duplicate value: \"disks.example.com\""]
+            [
+                "drivers[1].nodeID: Required value",
+                "drivers[1].name: Duplicate value: \"disks.example.com\""
+            ]
         );
     }
 }

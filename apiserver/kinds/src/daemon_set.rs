@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::pod::{defaults, template};
 use super::replicas;
 
-/// Counts the templates. Older clients read it, and so does upstream's controller where it labels pods.
+/// Counts the templates. Older clients read it, and so does upstream's controller where it labels
+/// pods.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 const COUNTS: &[&str] = &[
     "currentNumberScheduled",
@@ -25,7 +26,8 @@ const COUNTS: &[&str] = &[
 ];
 
 pub fn kind() -> Kind {
-    let count = |name, description, read| Column::new(name, "integer", description, Cell::Read(read));
+    let count =
+        |name, description, read| Column::new(name, "integer", description, Cell::Read(read));
     let mut columns = vec![
         cells::name_column(),
         count("Desired", "Nodes that are to run the pod.", |set, _| {
@@ -34,18 +36,26 @@ pub fn kind() -> Kind {
         count("Current", "Nodes that run the pod and are to.", |set, _| {
             cells::count(set, &["status", "currentNumberScheduled"])
         }),
-        count("Ready", "Nodes on which the pod is ready.", |set, _| cells::count(set, &["status", "numberReady"])),
-        count("Up-to-date", "Nodes that run the pod of the present template.", |set, _| {
-            cells::count(set, &["status", "updatedNumberScheduled"])
+        count("Ready", "Nodes on which the pod is ready.", |set, _| {
+            cells::count(set, &["status", "numberReady"])
         }),
-        count("Available", "Nodes on which the pod has been ready for at least minReadySeconds.", |set, _| {
-            cells::count(set, &["status", "numberAvailable"])
-        }),
+        count(
+            "Up-to-date",
+            "Nodes that run the pod of the present template.",
+            |set, _| cells::count(set, &["status", "updatedNumberScheduled"]),
+        ),
+        count(
+            "Available",
+            "Nodes on which the pod has been ready for at least minReadySeconds.",
+            |set, _| cells::count(set, &["status", "numberAvailable"]),
+        ),
         Column::new(
             "Node Selector",
             "string",
             "The labels of the nodes that are to run the pod.",
-            Cell::Read(|set, _| cells::labels(set.at(&["spec", "template", "spec", "nodeSelector"])).into()),
+            Cell::Read(|set, _| {
+                cells::labels(set.at(&["spec", "template", "spec", "nodeSelector"])).into()
+            }),
         ),
         cells::age_column(),
     ];
@@ -78,9 +88,16 @@ impl Strategy for DaemonSetStrategy {
     }
 
     fn prepare_for_create(&self, _context: &Context<'_>, set: &mut Value) {
-        let counts = ["currentNumberScheduled", "numberMisscheduled", "desiredNumberScheduled", "numberReady"];
-        let status: serde_json::Map<String, Value> =
-            counts.into_iter().map(|field| (field.to_owned(), 0.into())).collect();
+        let counts = [
+            "currentNumberScheduled",
+            "numberMisscheduled",
+            "desiredNumberScheduled",
+            "numberReady",
+        ];
+        let status: serde_json::Map<String, Value> = counts
+            .into_iter()
+            .map(|field| (field.to_owned(), 0.into()))
+            .collect();
         set.put("status", status);
         let generation = template_generation(set).max(1);
         set_template_generation(set, generation);
@@ -100,7 +117,12 @@ impl Strategy for DaemonSetStrategy {
         replicas::keeps_selector(set, old)
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        set: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         replicas::validate_status(set.sub("status"), COUNTS, &[], &mut errors);
         replicas::collisions_grow(set.sub("status"), old.sub("status"), &mut errors);
@@ -113,11 +135,16 @@ impl Strategy for DaemonSetStrategy {
 }
 
 fn template_generation(set: &Value) -> i64 {
-    set.at(&["metadata", "annotations"]).text(TEMPLATE_GENERATION).parse().unwrap_or(0)
+    set.at(&["metadata", "annotations"])
+        .text(TEMPLATE_GENERATION)
+        .parse()
+        .unwrap_or(0)
 }
 
 fn set_template_generation(set: &mut Value, generation: i64) {
-    set.object("metadata").object("annotations").put(TEMPLATE_GENERATION, generation.to_string());
+    set.object("metadata")
+        .object("annotations")
+        .put(TEMPLATE_GENERATION, generation.to_string());
 }
 
 fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
@@ -128,13 +155,24 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
         template::must_match(template, selector, &template_path, errors);
     }
     if !selector.is_null() && selectors::is_empty(selector) {
-        errors.invalid(&selector_path, selector.clone(), "empty selector is invalid for daemonset");
+        errors.invalid(
+            &selector_path,
+            selector.clone(),
+            "empty selector is invalid for daemonset",
+        );
     }
     template::validate(template, &template_path, errors);
     template::validate_lasting(template, "DaemonSet", &template_path, errors);
     errors.non_negative(&path.child("minReadySeconds"), spec.int("minReadySeconds"));
-    validate_strategy(spec.sub("updateStrategy"), &path.child("updateStrategy"), errors);
-    errors.non_negative(&path.child("revisionHistoryLimit"), spec.int("revisionHistoryLimit"));
+    validate_strategy(
+        spec.sub("updateStrategy"),
+        &path.child("updateStrategy"),
+        errors,
+    );
+    errors.non_negative(
+        &path.child("revisionHistoryLimit"),
+        spec.int("revisionHistoryLimit"),
+    );
 }
 
 fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
@@ -153,8 +191,15 @@ fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
         rule(unavailable, &unavailable_path, errors);
         rule(surge, &surge_path, errors);
     }
-    match (percent::amount(unavailable) != 0, percent::amount(surge) != 0) {
-        (true, true) => errors.invalid(&surge_path, surge.clone(), "may not be set when maxUnavailable is non-zero"),
+    match (
+        percent::amount(unavailable) != 0,
+        percent::amount(surge) != 0,
+    ) {
+        (true, true) => errors.invalid(
+            &surge_path,
+            surge.clone(),
+            "may not be set when maxUnavailable is non-zero",
+        ),
         (false, false) => errors.required(&unavailable_path, "cannot be 0 when maxSurge is 0"),
         _ => {}
     }
@@ -199,7 +244,11 @@ mod tests {
         let mut set = json!({"metadata": {"annotations": {TEMPLATE_GENERATION: "4"}}});
         assert_eq!(template_generation(&set), 4);
         set_template_generation(&mut set, 5);
-        assert_eq!(set.at(&["metadata", "annotations"]).text(TEMPLATE_GENERATION), "5");
+        assert_eq!(
+            set.at(&["metadata", "annotations"])
+                .text(TEMPLATE_GENERATION),
+            "5"
+        );
         assert_eq!(template_generation(&json!({})), 0);
     }
 }

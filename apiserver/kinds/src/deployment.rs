@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use super::pod::{defaults, template};
 use super::replicas;
 
-/// Describes the Deployment resource for the registry: its names, table columns, subresources and strategy.
+/// Describes the Deployment resource for the registry: its names, table columns, subresources and
+/// strategy.
 pub fn kind() -> Kind {
     let mut columns = vec![
         cells::name_column(),
@@ -67,18 +68,26 @@ impl Strategy for DeploymentStrategy {
         deployment.put("status", json!({}));
     }
 
-    /// Increments the generation if the annotations changed, because the controller copies them to the ReplicaSets.
+    /// Increments the generation if the annotations changed, because the controller copies them to
+    /// the ReplicaSets.
     fn prepare_for_update(&self, _context: &Context<'_>, deployment: &mut Value, old: &Value) {
         let (now, before) = (deployment.sub("metadata"), old.sub("metadata"));
         let generation = before.int("generation").unwrap_or(0);
         let counted = now.int("generation").unwrap_or(0) > generation;
         if !counted && !apiserver_validation::meta::unchanged(deployment, old, "annotations") {
-            deployment.object("metadata").put("generation", generation + 1);
+            deployment
+                .object("metadata")
+                .put("generation", generation + 1);
         }
     }
 
     /// Restores the old labels, which a status update must not change.
-    fn prepare_for_status_update(&self, _context: &Context<'_>, deployment: &mut Value, old: &Value) {
+    fn prepare_for_status_update(
+        &self,
+        _context: &Context<'_>,
+        deployment: &mut Value,
+        old: &Value,
+    ) {
         let labels = old.sub("metadata").sub("labels").clone();
         deployment.object("metadata").put("labels", labels);
     }
@@ -88,7 +97,10 @@ impl Strategy for DeploymentStrategy {
         let (spec, path) = (deployment.sub("spec"), Path::root("spec"));
         replicas::validate_spec(spec, &path, &mut errors);
         validate_strategy(spec.sub("strategy"), &path.child("strategy"), &mut errors);
-        errors.non_negative(&path.child("revisionHistoryLimit"), spec.int("revisionHistoryLimit"));
+        errors.non_negative(
+            &path.child("revisionHistoryLimit"),
+            spec.int("revisionHistoryLimit"),
+        );
         if let Some(deadline) = spec.int("progressDeadlineSeconds") {
             let path = path.child("progressDeadlineSeconds");
             errors.non_negative(&path, Some(deadline));
@@ -100,11 +112,21 @@ impl Strategy for DeploymentStrategy {
     }
 
     /// Rejects a change of the selector.
-    fn validate_update(&self, _context: &Context<'_>, deployment: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        deployment: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         replicas::keeps_selector(deployment, old)
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, deployment: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        deployment: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let status = deployment.sub("status");
         replicas::validate_status(
@@ -127,8 +149,16 @@ impl Strategy for DeploymentStrategy {
         errors.into_vec()
     }
 
-    fn warnings(&self, _context: &Context<'_>, deployment: &Value, old: Option<&Value>) -> Vec<String> {
-        template::name_warning(deployment, old).into_iter().chain(template::warnings(deployment, old)).collect()
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        deployment: &Value,
+        old: Option<&Value>,
+    ) -> Vec<String> {
+        template::name_warning(deployment, old)
+            .into_iter()
+            .chain(template::warnings(deployment, old))
+            .collect()
     }
 }
 
@@ -139,7 +169,10 @@ fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
     match strategy.text("type") {
         "Recreate" => {
             if !rolling.is_null() {
-                errors.forbidden(&rolling_path, "may not be specified when strategy `type` is 'Recreate'");
+                errors.forbidden(
+                    &rolling_path,
+                    "may not be specified when strategy `type` is 'Recreate'",
+                );
             }
         }
         "RollingUpdate" if rolling.is_null() => {
@@ -175,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_deployment_rolls_by_quarters_by_default() {
-        let mut deployment = json!({"spec": {"template": {"spec": {"containers": [{"name": "a", "image": "b"}]}}}});
+        let mut deployment =
+            json!({"spec": {"template": {"spec": {"containers": [{"name": "a", "image": "b"}]}}}});
         DeploymentStrategy.default(&mut deployment);
         let spec = deployment.sub("spec");
         assert_eq!(
@@ -183,27 +217,41 @@ mod tests {
             &json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "25%", "maxSurge": "25%"}})
         );
         assert_eq!(spec.int("replicas"), Some(1));
-        assert_eq!(spec.at(&["template", "spec"]).text("restartPolicy"), "Always");
+        assert_eq!(
+            spec.at(&["template", "spec"]).text("restartPolicy"),
+            "Always"
+        );
         let mut recreate = json!({"spec": {"strategy": {"type": "Recreate"}}});
         DeploymentStrategy.default(&mut recreate);
-        assert_eq!(recreate.at(&["spec", "strategy"]), &json!({"type": "Recreate"}));
+        assert_eq!(
+            recreate.at(&["spec", "strategy"]),
+            &json!({"type": "Recreate"})
+        );
     }
 
     #[test]
     fn strategies_are_validated() {
         assert_eq!(
-            strategy_errors(json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": "0%"}})),
-            ["spec.strategy.rollingUpdate.maxUnavailable: Invalid value: 0: may not be 0 when `maxSurge` is 0"]
+            strategy_errors(
+                json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": "0%"}})
+            ),
+            [
+                "spec.strategy.rollingUpdate.maxUnavailable: Invalid value: 0: may not be 0 when `maxSurge` is 0"
+            ]
         );
         assert_eq!(
             strategy_errors(json!({"type": "Recreate", "rollingUpdate": {}})),
-            ["spec.strategy.rollingUpdate: Forbidden: may not be specified when strategy `type` is 'Recreate'"]
+            [
+                "spec.strategy.rollingUpdate: Forbidden: may not be specified when strategy `type` is 'Recreate'"
+            ]
         );
         assert_eq!(
             strategy_errors(
                 json!({"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "101%", "maxSurge": 1}})
             ),
-            ["spec.strategy.rollingUpdate.maxUnavailable: Invalid value: \"101%\": must not be greater than 100%"]
+            [
+                "spec.strategy.rollingUpdate.maxUnavailable: Invalid value: \"101%\": must not be greater than 100%"
+            ]
         );
     }
 }

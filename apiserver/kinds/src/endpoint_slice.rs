@@ -60,14 +60,21 @@ fn port_list(slice: &Value) -> String {
     let ports: Vec<String> = slice
         .items("ports")
         .iter()
-        .map(|port| port.int("port").map_or_else(|| "*".to_owned(), |number| number.to_string()))
+        .map(|port| {
+            port.int("port")
+                .map_or_else(|| "*".to_owned(), |number| number.to_string())
+        })
         .collect();
     shorten(&ports)
 }
 
 fn address_list(slice: &Value) -> String {
-    let addresses: Vec<String> =
-        slice.items("endpoints").iter().flat_map(|endpoint| endpoint.strings("addresses")).map(str::to_owned).collect();
+    let addresses: Vec<String> = slice
+        .items("endpoints")
+        .iter()
+        .flat_map(|endpoint| endpoint.strings("addresses"))
+        .map(str::to_owned)
+        .collect();
     shorten(&addresses)
 }
 
@@ -92,7 +99,10 @@ impl Strategy for EndpointSliceStrategy {
         }
         // The labels say whose endpoints they are.
         if has_other_endpoints || !meta::unchanged(slice, old, "labels") {
-            keelson_objects::meta::set_generation(slice, keelson_objects::meta::generation(old) + 1);
+            keelson_objects::meta::set_generation(
+                slice,
+                keelson_objects::meta::generation(old) + 1,
+            );
         }
     }
 
@@ -100,21 +110,38 @@ impl Strategy for EndpointSliceStrategy {
         let mut errors = Errors::new();
         let kind = slice.text("addressType");
         errors.one_of(&Path::root("addressType"), kind, &["IPv4", "IPv6", "FQDN"]);
-        validate_endpoints(slice.items("endpoints"), kind, &Path::root("endpoints"), &mut errors);
+        validate_endpoints(
+            slice.items("endpoints"),
+            kind,
+            &Path::root("endpoints"),
+            &mut errors,
+        );
         validate_ports(slice.items("ports"), &Path::root("ports"), &mut errors);
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, slice: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        slice: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| {
-            errors.immutable(&Path::root("addressType"), slice.sub("addressType"), old.sub("addressType"))
+            errors.immutable(
+                &Path::root("addressType"),
+                slice.sub("addressType"),
+                old.sub("addressType"),
+            )
         })
     }
 }
 
 /// Only v1beta1 could write it.
 fn drop_topology(slice: &mut Value) {
-    slice.items_mut("endpoints").iter_mut().for_each(|endpoint| drop(endpoint.remove_field("deprecatedTopology")));
+    slice
+        .items_mut("endpoints")
+        .iter_mut()
+        .for_each(|endpoint| drop(endpoint.remove_field("deprecatedTopology")));
 }
 
 fn validate_endpoints(endpoints: &[Value], kind: &str, path: &Path, errors: &mut Errors) {
@@ -145,7 +172,11 @@ fn validate_endpoints(endpoints: &[Value], kind: &str, path: &Path, errors: &mut
         }
         if endpoint.present("hostname") {
             let hostname = endpoint.text("hostname");
-            errors.messages(&path.child("hostname"), hostname, names::dns1123_label(hostname));
+            errors.messages(
+                &path.child("hostname"),
+                hostname,
+                names::dns1123_label(hostname),
+            );
         }
         validate_hints(endpoint.sub("hints"), &path.child("hints"), errors);
     }
@@ -183,14 +214,20 @@ fn domain(name: &str, path: &Path, errors: &mut Errors) {
     if !broken.is_empty() {
         errors.invalid(path, name, broken.join(","));
     } else if !name.contains('.') {
-        errors.invalid(path, name, "should be a domain with at least two segments separated by dots");
+        errors.invalid(
+            path,
+            name,
+            "should be a domain with at least two segments separated by dots",
+        );
     }
 }
 
 fn validate_hints(hints: &Value, path: &Path, errors: &mut Errors) {
     type Rule = fn(&str) -> Vec<String>;
-    let lists: [(&str, Rule); 2] =
-        [("forZones", |zone| names::label_value(zone)), ("forNodes", |node| names::subdomain(node, false))];
+    let lists: [(&str, Rule); 2] = [
+        ("forZones", |zone| names::label_value(zone)),
+        ("forNodes", |node| names::subdomain(node, false)),
+    ];
     for (list, rule) in lists {
         let (entries, path) = (hints.items(list), path.child(list));
         if entries.len() > HINTS {
@@ -227,10 +264,18 @@ fn validate_ports(all: &[Value], path: &Path, errors: &mut Errors) {
         if let Some(number) = port.int("port") {
             ports::port_number(number, &path.child("port"), errors);
         }
-        errors.one_of(&path.child("protocol"), port.text("protocol"), ports::PROTOCOLS);
+        errors.one_of(
+            &path.child("protocol"),
+            port.text("protocol"),
+            ports::PROTOCOLS,
+        );
         if port.present("appProtocol") {
             let protocol = port.text("appProtocol");
-            errors.messages(&path.child("appProtocol"), protocol, names::qualified_name(protocol));
+            errors.messages(
+                &path.child("appProtocol"),
+                protocol,
+                names::qualified_name(protocol),
+            );
         }
     }
 }
@@ -252,8 +297,11 @@ mod tests {
     #[test]
     fn addresses_are_of_the_slices_type() {
         let mut errors = Errors::new();
-        let endpoints =
-            [json!({"addresses": ["10.0.0.1"]}), json!({"addresses": ["2001:db8::1"]}), json!({"addresses": []})];
+        let endpoints = [
+            json!({"addresses": ["10.0.0.1"]}),
+            json!({"addresses": ["2001:db8::1"]}),
+            json!({"addresses": []}),
+        ];
         validate_endpoints(&endpoints, "IPv4", &Path::root("endpoints"), &mut errors);
         let texts: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
         assert_eq!(

@@ -24,7 +24,9 @@ pub fn kind() -> Kind {
         ])
         .strategy(EndpointsStrategy);
     Kind {
-        deprecation: Some("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".into()),
+        deprecation: Some(
+            "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".into(),
+        ),
         ..kind
     }
 }
@@ -42,14 +44,23 @@ fn addresses(endpoints: &Value) -> String {
             }
             for port in ports {
                 let number = port.int("port").unwrap_or(0);
-                all.push(if ip.contains(':') { format!("[{ip}]:{number}") } else { format!("{ip}:{number}") });
+                all.push(if ip.contains(':') {
+                    format!("[{ip}]:{number}")
+                } else {
+                    format!("{ip}:{number}")
+                });
             }
         }
     }
     if all.is_empty() {
         return cells::NONE.to_owned();
     }
-    let shown = all.iter().take(SHOWN).map(String::as_str).collect::<Vec<_>>().join(",");
+    let shown = all
+        .iter()
+        .take(SHOWN)
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .join(",");
     match all.len().saturating_sub(SHOWN) {
         0 => shown,
         more => format!("{shown} + {more} more..."),
@@ -72,7 +83,8 @@ impl Strategy for EndpointsStrategy {
         let subsets = Path::root("subsets");
         for (index, subset) in endpoints.items("subsets").iter().enumerate() {
             let path = subsets.index(index);
-            if subset.items("addresses").is_empty() && subset.items("notReadyAddresses").is_empty() {
+            if subset.items("addresses").is_empty() && subset.items("notReadyAddresses").is_empty()
+            {
                 errors.required(&path, "must specify `addresses` or `notReadyAddresses`");
             }
             for list in ["addresses", "notReadyAddresses"] {
@@ -99,7 +111,11 @@ fn validate_address(address: &Value, path: &Path, errors: &mut Errors) {
     reachable_ip(address.text("ip"), &path.child("ip"), errors);
     let hostname = address.text("hostname");
     if !hostname.is_empty() {
-        errors.messages(&path.child("hostname"), hostname, names::dns1123_label(hostname));
+        errors.messages(
+            &path.child("hostname"),
+            hostname,
+            names::dns1123_label(hostname),
+        );
     }
     if address.present("nodeName") {
         let node = address.text("nodeName");
@@ -115,10 +131,18 @@ fn validate_port(port: &Value, named: bool, path: &Path, errors: &mut Errors) {
         errors.messages(&path.child("name"), name, names::dns1123_label(name));
     }
     ports::port_number(port.int("port").unwrap_or(0), &path.child("port"), errors);
-    errors.one_of(&path.child("protocol"), port.text("protocol"), ports::PROTOCOLS);
+    errors.one_of(
+        &path.child("protocol"),
+        port.text("protocol"),
+        ports::PROTOCOLS,
+    );
     if port.present("appProtocol") {
         let protocol = port.text("appProtocol");
-        errors.messages(&path.child("appProtocol"), protocol, names::qualified_name(protocol));
+        errors.messages(
+            &path.child("appProtocol"),
+            protocol,
+            names::qualified_name(protocol),
+        );
     }
 }
 
@@ -130,9 +154,14 @@ mod tests {
 
     #[test]
     fn three_addresses_are_shown_and_the_rest_counted() {
-        let ips: Vec<Value> = (1..=5).map(|last| json!({"ip": format!("10.0.0.{last}")})).collect();
+        let ips: Vec<Value> = (1..=5)
+            .map(|last| json!({"ip": format!("10.0.0.{last}")}))
+            .collect();
         let endpoints = json!({"subsets": [{"addresses": ips, "ports": [{"port": 80}]}]});
-        assert_eq!(addresses(&endpoints), "10.0.0.1:80,10.0.0.2:80,10.0.0.3:80 + 2 more...");
+        assert_eq!(
+            addresses(&endpoints),
+            "10.0.0.1:80,10.0.0.2:80,10.0.0.3:80 + 2 more..."
+        );
         assert_eq!(addresses(&json!({})), "<none>");
     }
 }

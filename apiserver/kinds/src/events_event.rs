@@ -1,4 +1,5 @@
-//! Event (events.k8s.io/v1): the events of the core group under newer names, and with stricter rules for new ones.
+//! Event (events.k8s.io/v1): the events of the core group under newer names, and with stricter
+//! rules for new ones.
 
 use apiserver_registry::{Context, Kind, Strategy, Translation};
 use apiserver_validation::fields::{Fields, FieldsMut};
@@ -29,7 +30,10 @@ const TRANSLATION: Translation = Translation {
         ("regarding.name", "involvedObject.name"),
         ("regarding.uid", "involvedObject.uid"),
         ("regarding.apiVersion", "involvedObject.apiVersion"),
-        ("regarding.resourceVersion", "involvedObject.resourceVersion"),
+        (
+            "regarding.resourceVersion",
+            "involvedObject.resourceVersion",
+        ),
         ("regarding.fieldPath", "involvedObject.fieldPath"),
         ("reportingController", "reportingComponent"),
     ],
@@ -91,26 +95,42 @@ impl Strategy for EventStrategy {
         }
         let kind = event.text("type");
         if !["Normal", "Warning"].contains(&kind) {
-            errors.invalid(&Path::root("type"), "", format!("has invalid value: {kind}"));
+            errors.invalid(
+                &Path::root("type"),
+                "",
+                format!("has invalid value: {kind}"),
+            );
         }
         let is_set = |field: &&(&str, &str)| match event.sub(field.0) {
             Value::Null => false,
             Value::Object(source) => source.values().any(|value| value != ""),
             value => *value != 0,
         };
-        for (_, stored) in NAMES.iter().filter(|(own, _)| own.starts_with("deprecated")).filter(is_set) {
+        for (_, stored) in NAMES
+            .iter()
+            .filter(|(own, _)| own.starts_with("deprecated"))
+            .filter(is_set)
+        {
             errors.invalid(&Path::root(stored), "", "needs to be unset");
         }
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, event: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        event: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         if event.sub("series") != old.sub("series") {
             validate_series(event, &mut errors);
         }
         for field in FIXED {
-            let stored = NAMES.iter().find(|(own, _)| own == field).map_or(*field, |(_, stored)| stored);
+            let stored = NAMES
+                .iter()
+                .find(|(own, _)| own == field)
+                .map_or(*field, |(_, stored)| stored);
             errors.immutable(&Path::root(stored), event.sub(field), old.sub(field));
         }
         errors.into_vec()

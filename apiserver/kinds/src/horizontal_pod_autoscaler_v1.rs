@@ -1,7 +1,8 @@
-//! HorizontalPodAutoscaler (autoscaling/v1): the same autoscalers, by the CPU time that their pods use.
+//! HorizontalPodAutoscaler (autoscaling/v1): the same autoscalers, by the CPU time that their pods
+//! use.
 //!
-//! What this version has no words for is in annotations, in upstream's form: who changes an autoscaler by this version
-//! leaves the rest of it as it is.
+//! What this version has no words for is in annotations, in upstream's form: who changes an
+//! autoscaler by this version leaves the rest of it as it is.
 
 use apiserver_registry::{Kind, Translation};
 use apiserver_validation::fields::{Fields, FieldsMut};
@@ -16,19 +17,28 @@ const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
 
 pub fn kind() -> Kind {
-    of_version("v1").translation(Translation { stored: ("autoscaling", "v2"), from_stored, to_stored, fields: &[] })
+    of_version("v1").translation(Translation {
+        stored: ("autoscaling", "v2"),
+        from_stored,
+        to_stored,
+        fields: &[],
+    })
 }
 
 /// Where the parts of a metric stand in this version, and in the stored one.
 type Paths = &'static [(&'static str, &'static [&'static str])];
 
-/// The field paths of each type of metric in `spec.metrics`, keyed by the member that holds the metric.
+/// The field paths of each type of metric in `spec.metrics`, keyed by the member that holds the
+/// metric.
 const WANTED: &[(&str, Paths)] = &[
     (
         "resource",
         &[
             ("name", &["name"]),
-            ("targetAverageUtilization", &["target", "averageUtilization"]),
+            (
+                "targetAverageUtilization",
+                &["target", "averageUtilization"],
+            ),
             ("targetAverageValue", &["target", "averageValue"]),
         ],
     ),
@@ -37,7 +47,10 @@ const WANTED: &[(&str, Paths)] = &[
         &[
             ("name", &["name"]),
             ("container", &["container"]),
-            ("targetAverageUtilization", &["target", "averageUtilization"]),
+            (
+                "targetAverageUtilization",
+                &["target", "averageUtilization"],
+            ),
             ("targetAverageValue", &["target", "averageValue"]),
         ],
     ),
@@ -75,7 +88,10 @@ const PRESENT: &[(&str, Paths)] = &[
         "resource",
         &[
             ("name", &["name"]),
-            ("currentAverageUtilization", &["current", "averageUtilization"]),
+            (
+                "currentAverageUtilization",
+                &["current", "averageUtilization"],
+            ),
             ("currentAverageValue", &["current", "averageValue"]),
         ],
     ),
@@ -84,7 +100,10 @@ const PRESENT: &[(&str, Paths)] = &[
         &[
             ("name", &["name"]),
             ("container", &["container"]),
-            ("currentAverageUtilization", &["current", "averageUtilization"]),
+            (
+                "currentAverageUtilization",
+                &["current", "averageUtilization"],
+            ),
             ("currentAverageValue", &["current", "averageValue"]),
         ],
     ),
@@ -122,7 +141,8 @@ fn flat(metric: &Value, paths: &[(&str, Paths)]) -> Value {
     let mut flat = json!({ "type": metric.text("type") });
     for (member, parts) in paths.iter().filter(|(member, _)| metric.present(member)) {
         for (own, stored) in *parts {
-            flat.object(member).put_if_absent(own, metric.sub(member).at(stored).clone());
+            flat.object(member)
+                .put_if_absent(own, metric.sub(member).at(stored).clone());
         }
     }
     flat
@@ -143,7 +163,10 @@ fn deep(metric: &Value, paths: &[(&str, Paths)]) -> Value {
         }
         if target.present("target") {
             let target = target.object("target");
-            let kind = match (target.present("value"), target.present("averageUtilization")) {
+            let kind = match (
+                target.present("value"),
+                target.present("averageUtilization"),
+            ) {
                 (true, _) => "Value",
                 (false, true) => "Utilization",
                 (false, false) => "AverageValue",
@@ -154,7 +177,11 @@ fn deep(metric: &Value, paths: &[(&str, Paths)]) -> Value {
     deep
 }
 
-fn all(metrics: &[Value], one: fn(&Value, &[(&str, Paths)]) -> Value, paths: &[(&str, Paths)]) -> Vec<Value> {
+fn all(
+    metrics: &[Value],
+    one: fn(&Value, &[(&str, Paths)]) -> Value,
+    paths: &[(&str, Paths)],
+) -> Vec<Value> {
     metrics.iter().map(|metric| one(metric, paths)).collect()
 }
 
@@ -168,12 +195,26 @@ fn capitalized(value: &Value, to_upper: bool) -> Value {
             };
             let renamed = |(name, value): (&String, &Value)| {
                 let mut letters = name.chars();
-                let name: String = letters.next().map(first).into_iter().chain(letters).collect();
+                let name: String = letters
+                    .next()
+                    .map(first)
+                    .into_iter()
+                    .chain(letters)
+                    .collect();
                 (name, capitalized(value, to_upper))
             };
-            Value::Object(members.iter().map(renamed).filter(|(_, value)| !value.is_null()).collect::<Map<_, _>>())
+            Value::Object(
+                members
+                    .iter()
+                    .map(renamed)
+                    .filter(|(_, value)| !value.is_null())
+                    .collect::<Map<_, _>>(),
+            )
         }
-        Value::Array(items) => items.iter().map(|item| capitalized(item, to_upper)).collect(),
+        Value::Array(items) => items
+            .iter()
+            .map(|item| capitalized(item, to_upper))
+            .collect(),
         other => other.clone(),
     }
 }
@@ -186,7 +227,11 @@ fn is_cpu_utilization(metric: &Value) -> bool {
 
 fn from_stored(mut scaler: Value) -> Value {
     let (spec, status) = (scaler.sub("spec").clone(), scaler.sub("status").clone());
-    let (cpu, others): (Vec<Value>, Vec<Value>) = spec.items("metrics").iter().cloned().partition(is_cpu_utilization);
+    let (cpu, others): (Vec<Value>, Vec<Value>) = spec
+        .items("metrics")
+        .iter()
+        .cloned()
+        .partition(is_cpu_utilization);
     let current = status.items("currentMetrics");
     let kept = [
         (METRICS, all(&others, flat, WANTED).into()),
@@ -198,22 +243,37 @@ fn from_stored(mut scaler: Value) -> Value {
     for (name, value) in kept {
         let is_empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         if !is_empty {
-            scaler.object("metadata").object("annotations").put(name, value.to_string());
+            scaler
+                .object("metadata")
+                .object("annotations")
+                .put(name, value.to_string());
         }
     }
-    let target = cpu.first().map(|metric| metric.at(&["resource", "target", "averageUtilization"]).clone());
+    let target = cpu.first().map(|metric| {
+        metric
+            .at(&["resource", "target", "averageUtilization"])
+            .clone()
+    });
     let is_cpu = |metric: &&Value| metric.sub("resource").text("name") == "cpu";
-    let used = current.iter().find(is_cpu).map(|metric| metric.at(&["resource", "current", "averageUtilization"]));
+    let used = current
+        .iter()
+        .find(is_cpu)
+        .map(|metric| metric.at(&["resource", "current", "averageUtilization"]));
     for field in ["metrics", "behavior"] {
         scaler.object("spec").remove_field(field);
     }
-    scaler.object("spec").put("targetCPUUtilizationPercentage", target.unwrap_or_default());
+    scaler
+        .object("spec")
+        .put("targetCPUUtilizationPercentage", target.unwrap_or_default());
     if scaler.present("status") {
         let status = scaler.object("status");
         for field in ["currentMetrics", "conditions"] {
             status.remove_field(field);
         }
-        status.put("currentCPUUtilizationPercentage", used.cloned().unwrap_or_default());
+        status.put(
+            "currentCPUUtilizationPercentage",
+            used.cloned().unwrap_or_default(),
+        );
         status.put_if_absent("currentReplicas", 0);
     }
     scaler
@@ -224,27 +284,45 @@ fn to_stored(mut scaler: Value) -> Value {
         let text = scaler.at(&["metadata", "annotations", name]).as_str()?;
         serde_json::from_str::<Value>(text).ok()
     };
-    let list = |name: &str| kept(name).and_then(|value| value.as_array().cloned()).unwrap_or_default();
+    let list = |name: &str| {
+        kept(name)
+            .and_then(|value| value.as_array().cloned())
+            .unwrap_or_default()
+    };
     let mut metrics = all(&list(METRICS), deep, WANTED);
     let current = all(&list(CURRENT), deep, PRESENT);
     let (conditions, behavior) = (kept(CONDITIONS), kept(BEHAVIOR));
     drop_annotations(&mut scaler);
     let spec = scaler.object("spec");
-    let percent = spec.remove_field("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null());
-    // Upstream's conversion has the default too, so an apply that passes through this version never prunes the last metric.
-    metrics.extend(percent.or(metrics.is_empty().then(|| USUAL_PERCENT.into())).map(cpu_time));
+    let percent = spec
+        .remove_field("targetCPUUtilizationPercentage")
+        .filter(|percent| !percent.is_null());
+    // Upstream's conversion has the default too, so an apply that passes through this version never
+    // prunes the last metric.
+    metrics.extend(
+        percent
+            .or(metrics.is_empty().then(|| USUAL_PERCENT.into()))
+            .map(cpu_time),
+    );
     spec.put("metrics", metrics);
     if let Some(behavior) = behavior {
         spec.put("behavior", capitalized(&behavior, false));
     }
     if scaler.present("status") {
         let status = scaler.object("status");
-        let used = status.remove_field("currentCPUUtilizationPercentage").filter(|used| !used.is_null());
+        let used = status
+            .remove_field("currentCPUUtilizationPercentage")
+            .filter(|used| !used.is_null());
         let of_cpu = used.map(|used| {
-            let current = json!({ "averageUtilization": used, "averageValue": Quantity::ZERO.to_string() });
+            let current =
+                json!({ "averageUtilization": used, "averageValue": Quantity::ZERO.to_string() });
             json!([{ "type": "Resource", "resource": { "name": "cpu", "current": current } }])
         });
-        let current = if current.is_empty() { of_cpu.unwrap_or_default() } else { current.into() };
+        let current = if current.is_empty() {
+            of_cpu.unwrap_or_default()
+        } else {
+            current.into()
+        };
         status.put("currentMetrics", current);
         status.put("conditions", conditions.unwrap_or_default());
     }
@@ -270,11 +348,11 @@ mod tests {
 
     #[test]
     fn cpu_has_a_field_of_its_own() {
-        let own =
-            json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "targetCPUUtilizationPercentage": 70}});
+        let own = json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "targetCPUUtilizationPercentage": 70}});
         let target = json!({"type": "Utilization", "averageUtilization": 70});
         let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
-        let stored = json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "metrics": metrics}});
+        let stored =
+            json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5, "metrics": metrics}});
         assert_eq!(to_stored(own.clone()), stored);
         assert_eq!(from_stored(stored), own);
     }
@@ -282,7 +360,8 @@ mod tests {
     #[test]
     fn what_has_no_words_here_is_not_lost() {
         let target = |kind: &str, field: &str, value: Value| json!({"type": kind, field: value});
-        let metric = |kind: &str, member: &str, source: Value| json!({"type": kind, member: source});
+        let metric =
+            |kind: &str, member: &str, source: Value| json!({"type": kind, member: source});
         let metrics = json!([
             metric(
                 "Resource",
@@ -321,10 +400,18 @@ mod tests {
                 "currentMetrics": [metric("Resource", "resource", json!({"name": "cpu", "current": current}))]},
         });
         let own = from_stored(stored.clone());
-        assert_eq!(own["spec"], json!({"maxReplicas": 5, "targetCPUUtilizationPercentage": 50}));
+        assert_eq!(
+            own["spec"],
+            json!({"maxReplicas": 5, "targetCPUUtilizationPercentage": 50})
+        );
         assert_eq!(own["status"]["currentCPUUtilizationPercentage"], 7);
-        let behavior = own["metadata"]["annotations"][BEHAVIOR].as_str().expect("an annotation");
-        assert!(behavior.starts_with(r#"{"ScaleUp":{"SelectPolicy":"Max","Policies":[{"Type":"Pods","#), "{behavior}");
+        let behavior = own["metadata"]["annotations"][BEHAVIOR]
+            .as_str()
+            .expect("an annotation");
+        assert!(
+            behavior.starts_with(r#"{"ScaleUp":{"SelectPolicy":"Max","Policies":[{"Type":"Pods","#),
+            "{behavior}"
+        );
         assert_eq!(to_stored(own), stored);
     }
 }

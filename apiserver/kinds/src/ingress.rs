@@ -13,19 +13,32 @@ const CLASS: &str = "kubernetes.io/ingress.class";
 const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new("networking.k8s.io", "v1", "Ingress", "ingresses")
         .short_names(&["ing"])
         .with_generation()
         .columns(vec![
             cells::name_column(),
-            column("Class", "The name of the IngressClass whose controller serves it.", |ingress, _| {
-                cells::or_none(ingress.sub("spec").text("ingressClassName"))
+            column(
+                "Class",
+                "The name of the IngressClass whose controller serves it.",
+                |ingress, _| cells::or_none(ingress.sub("spec").text("ingressClassName")),
+            ),
+            column(
+                "Hosts",
+                "The hosts that its rules are for.",
+                |ingress, _| hosts(ingress.sub("spec")).into(),
+            ),
+            column("Address", "Where it is reached.", |ingress, _| {
+                addresses(ingress).into()
             }),
-            column("Hosts", "The hosts that its rules are for.", |ingress, _| hosts(ingress.sub("spec")).into()),
-            column("Address", "Where it is reached.", |ingress, _| addresses(ingress).into()),
             column("Ports", "The ports that it is reached at.", |ingress, _| {
-                if ingress.sub("spec").items("tls").is_empty() { "80".into() } else { "80, 443".into() }
+                if ingress.sub("spec").items("tls").is_empty() {
+                    "80".into()
+                } else {
+                    "80, 443".into()
+                }
             }),
             cells::age_column(),
         ])
@@ -36,11 +49,19 @@ pub fn kind() -> Kind {
 fn hosts(spec: &Value) -> String {
     const SHOWN: usize = 3;
     let rules = spec.items("rules");
-    let hosts: Vec<&str> = rules.iter().map(|rule| rule.text("host")).filter(|host| !host.is_empty()).collect();
+    let hosts: Vec<&str> = rules
+        .iter()
+        .map(|rule| rule.text("host"))
+        .filter(|host| !host.is_empty())
+        .collect();
     match hosts.len() {
         0 => "*".to_owned(),
         1..=SHOWN => hosts.join(","),
-        _ => format!("{} + {} more...", hosts[..SHOWN].join(","), rules.len() - SHOWN),
+        _ => format!(
+            "{} + {} more...",
+            hosts[..SHOWN].join(","),
+            rules.len() - SHOWN
+        ),
     }
 }
 
@@ -48,7 +69,13 @@ fn addresses(ingress: &Value) -> String {
     let points = ingress.at(&["status", "loadBalancer"]).items("ingress");
     let mut addresses: Vec<&str> = points
         .iter()
-        .map(|point| if point.text("ip").is_empty() { point.text("hostname") } else { point.text("ip") })
+        .map(|point| {
+            if point.text("ip").is_empty() {
+                point.text("hostname")
+            } else {
+                point.text("ip")
+            }
+        })
         .filter(|address| !address.is_empty())
         .collect();
     addresses.sort_unstable();
@@ -69,19 +96,32 @@ impl Strategy for IngressStrategy {
         validate_spec(spec, &Path::root("spec"), &mut errors);
         let annotation = metadata.sub("annotations").text(CLASS);
         let class = spec.text("ingressClassName");
-        if metadata.text("resourceVersion").is_empty() && ![annotation, class].contains(&"") && annotation != class {
+        if metadata.text("resourceVersion").is_empty()
+            && ![annotation, class].contains(&"")
+            && annotation != class
+        {
             let detail = "must match `ingressClassName` when both are specified";
             errors.invalid(&Path::root("annotations").child(CLASS), annotation, detail);
         }
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, ingress: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        ingress: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (status, path) = (ingress.sub("status"), Path::root("status"));
         let balancer = path.child("loadBalancer");
         let path = balancer.child("ingress");
-        for (index, point) in status.sub("loadBalancer").items("ingress").iter().enumerate() {
+        for (index, point) in status
+            .sub("loadBalancer")
+            .items("ingress")
+            .iter()
+            .enumerate()
+        {
             let path = path.index(index);
             let (address, host) = (point.text("ip"), point.text("hostname"));
             if !address.is_empty() {
@@ -96,11 +136,20 @@ impl Strategy for IngressStrategy {
         errors.into_vec()
     }
 
-    fn warnings(&self, _context: &Context<'_>, ingress: &Value, old: Option<&Value>) -> Vec<String> {
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        ingress: &Value,
+        old: Option<&Value>,
+    ) -> Vec<String> {
         let is_used = old.is_none()
             && !ingress.sub("spec").present("ingressClassName")
             && ingress.at(&["metadata", "annotations"]).present(CLASS);
-        let text = || format!("annotation {CLASS:?} is deprecated, please use 'spec.ingressClassName' instead");
+        let text = || {
+            format!(
+                "annotation {CLASS:?} is deprecated, please use 'spec.ingressClassName' instead"
+            )
+        };
         is_used.then(text).into_iter().collect()
     }
 }
@@ -112,17 +161,29 @@ fn no_address(host: &str, path: &Path, errors: &mut Errors) {
 }
 
 fn validate_host(host: &str, path: &Path, errors: &mut Errors) {
-    let rule = if host.contains('*') { names::wildcard_subdomain } else { names::dns1123_subdomain };
+    let rule = if host.contains('*') {
+        names::wildcard_subdomain
+    } else {
+        names::dns1123_subdomain
+    };
     errors.messages(path, host, rule(host));
 }
 
 fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     let rules = spec.items("rules");
     if rules.is_empty() && !spec.present("defaultBackend") {
-        errors.invalid(path, spec.sub("rules").clone(), "either `defaultBackend` or `rules` must be specified");
+        errors.invalid(
+            path,
+            spec.sub("rules").clone(),
+            "either `defaultBackend` or `rules` must be specified",
+        );
     }
     if spec.present("defaultBackend") {
-        validate_backend(spec.sub("defaultBackend"), &path.child("defaultBackend"), errors);
+        validate_backend(
+            spec.sub("defaultBackend"),
+            &path.child("defaultBackend"),
+            errors,
+        );
     }
     let rules_path = path.child("rules");
     for (index, rule) in rules.iter().enumerate() {
@@ -153,19 +214,31 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
         }
         let secret = tls.text("secretName");
         if !secret.is_empty() {
-            errors.messages(&path.child("secretName"), secret, names::dns1123_subdomain(secret));
+            errors.messages(
+                &path.child("secretName"),
+                secret,
+                names::dns1123_subdomain(secret),
+            );
         }
     }
     if spec.present("ingressClassName") {
         let class = spec.text("ingressClassName");
-        errors.messages(&path.child("ingressClassName"), class, names::dns1123_subdomain(class));
+        errors.messages(
+            &path.child("ingressClassName"),
+            class,
+            names::dns1123_subdomain(class),
+        );
     }
 }
 
 fn validate_path(entry: &Value, path: &Path, errors: &mut Errors) {
     const SEQUENCES: &[&str] = &["//", "/./", "/../", "%2f", "%2F"];
     const ENDS: &[&str] = &["/..", "/."];
-    let (kind, value, value_path) = (entry.text("pathType"), entry.text("path"), path.child("path"));
+    let (kind, value, value_path) = (
+        entry.text("pathType"),
+        entry.text("path"),
+        path.child("path"),
+    );
     if !entry.present("pathType") {
         errors.required(&path.child("pathType"), "pathType must be specified");
         return;
@@ -177,7 +250,10 @@ fn validate_path(entry: &Value, path: &Path, errors: &mut Errors) {
         errors.invalid(&value_path, value, "must be an absolute path");
     }
     if is_literal {
-        for sequence in SEQUENCES.iter().filter(|sequence| value.contains(**sequence)) {
+        for sequence in SEQUENCES
+            .iter()
+            .filter(|sequence| value.contains(**sequence))
+        {
             errors.invalid(&value_path, value, format!("must not contain '{sequence}'"));
         }
         for end in ENDS.iter().filter(|end| value.ends_with(**end)) {
@@ -195,16 +271,26 @@ fn validate_backend(backend: &Value, path: &Path, errors: &mut Errors) {
         (true, false) => references::local(resource, &path.child("resource"), errors),
         (false, true) => {
             let service_path = path.child("service");
-            let (name, port, port_path) = (service.text("name"), service.sub("port"), service_path.child("port"));
+            let (name, port, port_path) = (
+                service.text("name"),
+                service.sub("port"),
+                service_path.child("port"),
+            );
             if name.is_empty() {
                 errors.required(&service_path.child("name"), "");
             } else {
-                errors.messages(&service_path.child("name"), name, names::dns1123_label(name));
+                errors.messages(
+                    &service_path.child("name"),
+                    name,
+                    names::dns1123_label(name),
+                );
             }
             match (port.text("name"), port.int("number").unwrap_or(0)) {
                 ("", 0) => errors.required(path, "port name or number is required"),
                 ("", number) => ports::port_number(number, &port_path.child("number"), errors),
-                (name, 0) => errors.messages(&port_path.child("name"), name, names::port_name(name)),
+                (name, 0) => {
+                    errors.messages(&port_path.child("name"), name, names::port_name(name))
+                }
                 _ => errors.invalid(path, "", "cannot set both port name & port number"),
             }
         }
@@ -222,12 +308,27 @@ mod tests {
         let table = [
             (rule("a.example.com", "/"), ""),
             (rule("*.example.com", "/"), ""),
-            (json!({}), "either `defaultBackend` or `rules` must be specified"),
-            (rule("10.0.0.1", "/"), "must be a DNS name, not an IP address"),
-            (rule("a.*.com", "/"), "a wildcard DNS-1123 subdomain must start with '*.'"),
-            (rule("a", "x"), "spec.rules[0].http.paths[0].path: Invalid value: \"x\": must be an absolute path"),
+            (
+                json!({}),
+                "either `defaultBackend` or `rules` must be specified",
+            ),
+            (
+                rule("10.0.0.1", "/"),
+                "must be a DNS name, not an IP address",
+            ),
+            (
+                rule("a.*.com", "/"),
+                "a wildcard DNS-1123 subdomain must start with '*.'",
+            ),
+            (
+                rule("a", "x"),
+                "spec.rules[0].http.paths[0].path: Invalid value: \"x\": must be an absolute path",
+            ),
             (rule("a", "/a/../b"), "must not contain '/../'"),
-            (json!({"defaultBackend": {}}), "resource or service backend is required"),
+            (
+                json!({"defaultBackend": {}}),
+                "resource or service backend is required",
+            ),
             (
                 json!({"defaultBackend": {"service": {"name": "web"}}}),
                 "spec.defaultBackend: Required value: port name or number is required",
@@ -237,14 +338,16 @@ mod tests {
             let mut errors = Errors::new();
             validate_spec(&spec, &Path::root("spec"), &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-            assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+            assert!(
+                found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(),
+                "{found:?}"
+            );
         }
     }
 
     #[test]
     fn three_hosts_are_shown() {
-        let rules =
-            |count: usize| json!({"rules": (0..count).map(|n| json!({"host": format!("h{n}")})).collect::<Vec<_>>()});
+        let rules = |count: usize| json!({"rules": (0..count).map(|n| json!({"host": format!("h{n}")})).collect::<Vec<_>>()});
         assert_eq!(hosts(&rules(0)), "*");
         assert_eq!(hosts(&rules(3)), "h0,h1,h2");
         assert_eq!(hosts(&rules(5)), "h0,h1,h2 + 2 more...");

@@ -10,18 +10,23 @@ use serde_json::Value;
 const CONTROLLER: usize = 250;
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new("networking.k8s.io", "v1", "IngressClass", "ingressclasses")
         .cluster_scoped()
         .with_generation()
         .columns(vec![
             cells::name_column(),
-            column("Controller", "The controller that serves this class.", |class, _| {
-                class.sub("spec").text("controller").into()
-            }),
-            column("Parameters", "An object with more that the controller wants to know.", |class, _| {
-                parameters(class.at(&["spec", "parameters"])).into()
-            }),
+            column(
+                "Controller",
+                "The controller that serves this class.",
+                |class, _| class.sub("spec").text("controller").into(),
+            ),
+            column(
+                "Parameters",
+                "An object with more that the controller wants to know.",
+                |class, _| parameters(class.at(&["spec", "parameters"])).into(),
+            ),
             cells::age_column(),
         ])
         .strategy(ClassStrategy)
@@ -48,15 +53,28 @@ impl Strategy for ClassStrategy {
         }
         names::domain_prefixed_path(controller, &controller_path, &mut errors);
         if spec.present("parameters") {
-            validate_parameters(spec.sub("parameters"), &path.child("parameters"), &mut errors);
+            validate_parameters(
+                spec.sub("parameters"),
+                &path.child("parameters"),
+                &mut errors,
+            );
         }
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        class: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let controller = |class: &Value| class.at(&["spec", "controller"]).clone();
-        errors.immutable(&Path::root("spec").child("controller"), &controller(class), &controller(old));
+        errors.immutable(
+            &Path::root("spec").child("controller"),
+            &controller(class),
+            &controller(old),
+        );
         errors.into_vec()
     }
 }
@@ -74,7 +92,9 @@ fn validate_parameters(parameters: &Value, path: &Path, errors: &mut Errors) {
             let namespace = parameters.text("namespace");
             errors.messages(&namespace_path, namespace, names::dns1123_label(namespace));
         }
-        "Cluster" if has_namespace => errors.forbidden(&namespace_path, "`parameters.scope` is set to 'Cluster'"),
+        "Cluster" if has_namespace => {
+            errors.forbidden(&namespace_path, "`parameters.scope` is set to 'Cluster'")
+        }
         "Cluster" => {}
         scope => errors.not_supported(&path.child("scope"), scope, &["Cluster", "Namespace"]),
     }

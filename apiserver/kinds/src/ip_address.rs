@@ -1,4 +1,5 @@
-//! IPAddress (networking.k8s.io/v1): an address that somebody has. Those of Services are written with them.
+//! IPAddress (networking.k8s.io/v1): an address that somebody has. Those of Services are written
+//! with them.
 
 use apiserver_registry::tables::cells;
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy};
@@ -41,13 +42,25 @@ fn owner(parent: &Value) -> String {
         "" => parent.text("resource").to_owned(),
         group => format!("{}.{group}", parent.text("resource")),
     };
-    let parts = [resource.as_str(), parent.text("namespace"), parent.text("name")];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
+    let parts = [
+        resource.as_str(),
+        parent.text("namespace"),
+        parent.text("name"),
+    ];
+    parts
+        .into_iter()
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join("/")
 }
 
 /// The address of a Service.
 pub fn of_service(address: &str, namespace: &str, name: &str, now: &str) -> Value {
-    let family = if address.contains(':') { "IPv6" } else { "IPv4" };
+    let family = if address.contains(':') {
+        "IPv6"
+    } else {
+        "IPv4"
+    };
     json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "IPAddress",
@@ -89,17 +102,30 @@ impl Strategy for AddressStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, address: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        address: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let parent = |address: &Value| address.at(&["spec", "parentRef"]).clone();
-        errors.immutable(&Path::root("spec").child("parentRef"), &parent(address), &parent(old));
+        errors.immutable(
+            &Path::root("spec").child("parentRef"),
+            &parent(address),
+            &parent(old),
+        );
         errors.into_vec()
     }
 
     fn validate_name(&self, name: &str, _prefix: bool) -> Vec<String> {
         let mut errors = Errors::new();
         ips::canonical_ip(name, &Path::root("name"), &mut errors);
-        errors.into_vec().into_iter().map(|error| error.detail).collect()
+        errors
+            .into_vec()
+            .into_iter()
+            .map(|error| error.detail)
+            .collect()
     }
 }
 
@@ -110,11 +136,18 @@ mod tests {
     #[test]
     fn an_address_tells_whose_it_is() {
         let address = of_service("10.96.0.1", "default", "kubernetes", "2026-01-01T00:00:00Z");
-        assert_eq!(owner(address.at(&["spec", "parentRef"])), "services/default/kubernetes");
+        assert_eq!(
+            owner(address.at(&["spec", "parentRef"])),
+            "services/default/kubernetes"
+        );
         assert_eq!(address.at(&["metadata", "labels"]).text(FAMILY), "IPv4");
-        let gateway = json!({"group": "gateway.networking.k8s.io", "resource": "gateways", "name": "g"});
+        let gateway =
+            json!({"group": "gateway.networking.k8s.io", "resource": "gateways", "name": "g"});
         assert_eq!(owner(&gateway), "gateways.gateway.networking.k8s.io/g");
         assert_eq!(AddressStrategy.validate_name("10.96.0.1", false), [""; 0]);
-        assert_eq!(AddressStrategy.validate_name("10.096.0.1", false), ["must not have leading 0s"]);
+        assert_eq!(
+            AddressStrategy.validate_name("10.096.0.1", false),
+            ["must not have leading 0s"]
+        );
     }
 }

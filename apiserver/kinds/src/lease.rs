@@ -29,9 +29,13 @@ impl Strategy for LeaseStrategy {
         self.prepare_for_update(context, lease, &Value::Null);
     }
 
-    /// Coordinated leader election is off, as it is upstream by default. A Lease that has its fields keeps them.
+    /// Coordinated leader election is off, as it is upstream by default. A Lease that has its
+    /// fields keeps them.
     fn prepare_for_update(&self, _context: &Context<'_>, lease: &mut Value, old: &Value) {
-        for field in ["strategy", "preferredHolder"].into_iter().filter(|field| !old.sub("spec").present(field)) {
+        for field in ["strategy", "preferredHolder"]
+            .into_iter()
+            .filter(|field| !old.sub("spec").present(field))
+        {
             lease.object("spec").remove_field(field);
         }
     }
@@ -39,18 +43,42 @@ impl Strategy for LeaseStrategy {
     fn validate(&self, _context: &Context<'_>, lease: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (lease.sub("spec"), Path::root("spec"));
-        if let Some(seconds) = spec.int("leaseDurationSeconds").filter(|seconds| *seconds <= 0) {
-            errors.invalid(&path.child("leaseDurationSeconds"), seconds, "must be greater than 0");
+        if let Some(seconds) = spec
+            .int("leaseDurationSeconds")
+            .filter(|seconds| *seconds <= 0)
+        {
+            errors.invalid(
+                &path.child("leaseDurationSeconds"),
+                seconds,
+                "must be greater than 0",
+            );
         }
-        if let Some(transitions) = spec.int("leaseTransitions").filter(|transitions| *transitions < 0) {
-            errors.invalid(&path.child("leaseTransitions"), transitions, "must be greater than or equal to 0");
+        if let Some(transitions) = spec
+            .int("leaseTransitions")
+            .filter(|transitions| *transitions < 0)
+        {
+            errors.invalid(
+                &path.child("leaseTransitions"),
+                transitions,
+                "must be greater than or equal to 0",
+            );
         }
         let strategy = spec.text("strategy");
-        if spec.present("strategy") && strategy != "OldestEmulationVersion" && !strategy.contains('/') {
-            errors.not_supported(&path.child("strategy"), strategy, &["OldestEmulationVersion"]);
+        if spec.present("strategy")
+            && strategy != "OldestEmulationVersion"
+            && !strategy.contains('/')
+        {
+            errors.not_supported(
+                &path.child("strategy"),
+                strategy,
+                &["OldestEmulationVersion"],
+            );
         }
         if !spec.text("preferredHolder").is_empty() && strategy.is_empty() {
-            errors.forbidden(&path.child("preferredHolder"), "may only be specified when `strategy` is defined");
+            errors.forbidden(
+                &path.child("preferredHolder"),
+                "may only be specified when `strategy` is defined",
+            );
         }
         errors.into_vec()
     }

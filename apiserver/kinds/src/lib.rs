@@ -1,7 +1,8 @@
 //! The built-in kinds, one module each, as entries of the registry.
 //!
-//! A module says what is special about its kind: names as upstream's discovery shows them, columns, selectable fields,
-//! and a strategy with defaults, preparation and rules. Error texts are upstream's.
+//! A module says what is special about its kind: names as upstream's discovery shows them, columns,
+//! selectable fields, and a strategy with defaults, preparation and rules. Error texts are
+//! upstream's.
 
 #![forbid(unsafe_code)]
 
@@ -162,19 +163,34 @@ mod tests {
         let mut seen = HashSet::new();
         let mut keys = HashSet::new();
         for kind in &kinds {
-            let key = (kind.group.clone(), kind.version.clone(), kind.resource.clone());
+            let key = (
+                kind.group.clone(),
+                kind.version.clone(),
+                kind.resource.clone(),
+            );
             assert!(seen.insert(key), "{kind:?} is there twice");
             let is_stored = kind.has_own_storage();
-            assert!(!is_stored || keys.insert(kind.storage_prefix.clone()), "{kind:?} shares its place in the store");
-            assert!(kind.storage_prefix.starts_with("/registry/") && kind.storage_prefix.ends_with('/'));
+            assert!(
+                !is_stored || keys.insert(kind.storage_prefix.clone()),
+                "{kind:?} shares its place in the store"
+            );
+            assert!(
+                kind.storage_prefix.starts_with("/registry/") && kind.storage_prefix.ends_with('/')
+            );
         }
     }
 
     #[test]
     fn every_module_with_a_kind_is_there() {
-        let names: Vec<String> = super::all().iter().map(|kind| kind.kind.to_string()).collect();
+        let names: Vec<String> = super::all()
+            .iter()
+            .map(|kind| kind.kind.to_string())
+            .collect();
         for name in ["ConfigMap", "Pod", "Service", "Deployment"] {
-            assert!(names.iter().any(|known| known == name), "{name} is not among {names:?}");
+            assert!(
+                names.iter().any(|known| known == name),
+                "{name} is not among {names:?}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that say how objects are changed before they are
-//! stored.
+//! MutatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that say how objects are
+//! changed before they are stored.
 
 pub use apiserver_expressions::result_of;
 use apiserver_expressions::{Compiler, Names};
@@ -14,13 +14,25 @@ use super::{admission_checks, admission_policy, policy_checks};
 /// Nothing else has an object that could be changed.
 const OPERATIONS: &[&str] = &["CREATE", "UPDATE"];
 /// Each `patchType`, with the field that must hold the patch and the field of the other type.
-const PATCHES: &[(&str, &str, &str)] =
-    &[("ApplyConfiguration", "applyConfiguration", "jsonPatch"), ("JSONPatch", "jsonPatch", "applyConfiguration")];
+const PATCHES: &[(&str, &str, &str)] = &[
+    ("ApplyConfiguration", "applyConfiguration", "jsonPatch"),
+    ("JSONPatch", "jsonPatch", "applyConfiguration"),
+];
 
 pub fn kind() -> Kind {
     let count = Cell::Read(|policy, _| policy.sub("spec").items("mutations").len().into());
-    let mutations = Column::new("Mutations", "integer", "How many expressions change objects.", count);
-    admission_policy::of("MutatingAdmissionPolicy", "mutatingadmissionpolicies", mutations).strategy(PolicyStrategy)
+    let mutations = Column::new(
+        "Mutations",
+        "integer",
+        "How many expressions change objects.",
+        count,
+    );
+    admission_policy::of(
+        "MutatingAdmissionPolicy",
+        "mutatingadmissionpolicies",
+        mutations,
+    )
+    .strategy(PolicyStrategy)
 }
 
 struct PolicyStrategy;
@@ -37,9 +49,16 @@ impl Strategy for PolicyStrategy {
 
 fn validate(spec: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
-    let known = Names { patches: true, ..policy_checks::names_of(spec) };
+    let known = Names {
+        patches: true,
+        ..policy_checks::names_of(spec)
+    };
     let variables = policy_checks::policy(spec, known, &path, errors);
-    only_writes(spec.sub("matchConstraints"), &path.child("matchConstraints"), errors);
+    only_writes(
+        spec.sub("matchConstraints"),
+        &path.child("matchConstraints"),
+        errors,
+    );
     let compiler = variables.known_to(Compiler::new(known));
     let mutations = path.child("mutations");
     if spec.items("mutations").is_empty() {
@@ -49,13 +68,25 @@ fn validate(spec: &Value, errors: &mut Errors) {
         validate_mutation(mutation, &compiler, &mutations.index(index), errors);
     }
     let policy = spec.text("reinvocationPolicy");
-    errors.one_of(&path.child("reinvocationPolicy"), policy, admission_checks::REINVOCATION_POLICIES);
+    errors.one_of(
+        &path.child("reinvocationPolicy"),
+        policy,
+        admission_checks::REINVOCATION_POLICIES,
+    );
 }
 
 pub fn only_writes(criteria: &Value, path: &Path, errors: &mut Errors) {
-    for operation in criteria.items("resourceRules").iter().flat_map(|rule| rule.strings("operations")) {
+    for operation in criteria
+        .items("resourceRules")
+        .iter()
+        .flat_map(|rule| rule.strings("operations"))
+    {
         if !OPERATIONS.contains(&operation) {
-            errors.not_supported(&path.child("resourceRules").child("operations"), operation, OPERATIONS);
+            errors.not_supported(
+                &path.child("resourceRules").child("operations"),
+                operation,
+                OPERATIONS,
+            );
         }
     }
 }
@@ -70,11 +101,20 @@ fn validate_mutation(mutation: &Value, compiler: &Compiler, path: &Path, errors:
     let own_path = path.child(own);
     let expression_path = own_path.child("expression");
     if !mutation.present(own) {
-        errors.required(&own_path, format!("must be specified when patchType is {patch_type}"));
+        errors.required(
+            &own_path,
+            format!("must be specified when patchType is {patch_type}"),
+        );
     } else if expression.is_empty() {
         errors.required(&expression_path, "");
     } else {
-        admission_checks::expression_of(compiler, expression, &[result_of(patch_type)], &expression_path, errors);
+        admission_checks::expression_of(
+            compiler,
+            expression,
+            &[result_of(patch_type)],
+            &expression_path,
+            errors,
+        );
     }
     if mutation.present(other) {
         let detail = format!("must not be specified when patchType is {patch_type}");
@@ -99,7 +139,12 @@ mod tests {
         });
         let mut errors = Errors::new();
         validate(&spec, &mut errors);
-        errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        errors
+            .into_vec()
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     #[test]
@@ -109,7 +154,10 @@ mod tests {
         let labels = "Object{metadata: Object.metadata{labels: {'a': object.metadata.name}}}";
         let table = [
             (apply(labels), ""),
-            (patch("[JSONPatch{op: 'add', path: '/metadata/labels/a', value: 'b'}]"), ""),
+            (
+                patch("[JSONPatch{op: 'add', path: '/metadata/labels/a', value: 'b'}]"),
+                "",
+            ),
             (
                 apply("'tea'"),
                 r#"spec.mutations[0].applyConfiguration.expression: Invalid value: "'tea'": must evaluate to Object but got string"#,
@@ -126,7 +174,11 @@ mod tests {
             ),
         ];
         for (mutation, expected) in table {
-            assert_eq!(told(json!(["CREATE"]), mutation.clone()), expected, "{mutation}");
+            assert_eq!(
+                told(json!(["CREATE"]), mutation.clone()),
+                expected,
+                "{mutation}"
+            );
         }
         assert_eq!(
             told(json!(["DELETE"]), apply(labels)),

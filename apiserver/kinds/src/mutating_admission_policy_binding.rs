@@ -1,4 +1,5 @@
-//! MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy changes objects, with which parameters.
+//! MutatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy changes
+//! objects, with which parameters.
 
 use apiserver_registry::{Context, Kind, Strategy};
 use apiserver_validation::fields::Fields;
@@ -10,8 +11,11 @@ use super::mutating_admission_policy::only_writes;
 use super::{admission_policy, policy_checks};
 
 pub fn kind() -> Kind {
-    admission_policy::binding_of("MutatingAdmissionPolicyBinding", "mutatingadmissionpolicybindings")
-        .strategy(BindingStrategy)
+    admission_policy::binding_of(
+        "MutatingAdmissionPolicyBinding",
+        "mutatingadmissionpolicybindings",
+    )
+    .strategy(BindingStrategy)
 }
 
 struct BindingStrategy;
@@ -25,7 +29,11 @@ impl Strategy for BindingStrategy {
         let mut errors = Errors::new();
         let (spec, path) = (binding.sub("spec"), Path::root("spec"));
         policy_checks::binding(spec, &path, &mut errors);
-        only_writes(spec.sub("matchResources"), &path.child("matchResources"), &mut errors);
+        only_writes(
+            spec.sub("matchResources"),
+            &path.child("matchResources"),
+            &mut errors,
+        );
         errors.into_vec()
     }
 }

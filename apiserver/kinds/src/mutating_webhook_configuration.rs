@@ -1,9 +1,13 @@
-//! MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may change objects before they are stored.
+//! MutatingWebhookConfiguration (admissionregistration.k8s.io/v1): who may change objects before
+//! they are stored.
 
 use apiserver_registry::Kind;
 
 use super::webhook_configuration;
 
 pub fn kind() -> Kind {
-    webhook_configuration::of("MutatingWebhookConfiguration", "mutatingwebhookconfigurations")
+    webhook_configuration::of(
+        "MutatingWebhookConfiguration",
+        "mutatingwebhookconfigurations",
+    )
 }

@@ -25,7 +25,9 @@ pub fn kind() -> Kind {
             ),
             cells::age_column(),
         ])
-        .selectable_field("status.phase", |namespace| namespace.sub("status").text("phase").to_owned())
+        .selectable_field("status.phase", |namespace| {
+            namespace.sub("status").text("phase").to_owned()
+        })
         .subresource(Subresource::variant("finalize", Verb::UPDATE, Finalize))
         .subresource(Subresource::status())
         .strategy(NamespaceStrategy)
@@ -38,7 +40,10 @@ impl Strategy for NamespaceStrategy {
     fn default(&self, namespace: &mut Value) {
         let name = namespace.sub("metadata").text("name").to_owned();
         if !name.is_empty() {
-            namespace.object("metadata").object("labels").put(NAME_LABEL, name);
+            namespace
+                .object("metadata")
+                .object("labels")
+                .put(NAME_LABEL, name);
         }
     }
 
@@ -67,7 +72,12 @@ impl Strategy for NamespaceStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, namespace: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        namespace: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let path = Path::root("status");
         let phase = namespace.sub("status").text("phase");
@@ -99,7 +109,11 @@ fn validate_finalizer(finalizer: &str, path: &Path, errors: &mut Errors) {
     errors.messages(path, finalizer, names::qualified_name(finalizer));
     let standard = [FINALIZER, "orphan", "foregroundDeletion"];
     if !finalizer.contains('/') && !standard.contains(&finalizer) {
-        errors.invalid(path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
+        errors.invalid(
+            path,
+            finalizer,
+            "name is neither a standard finalizer name nor is it fully qualified",
+        );
     }
 }
 
@@ -134,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_deleted_namespace_waits_in_terminating() {
-        let mut namespace = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["kubernetes"]}});
+        let mut namespace =
+            json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["kubernetes"]}});
         NamespaceStrategy.default(&mut namespace);
         assert_eq!(namespace.at(&["metadata", "labels", NAME_LABEL]), "a");
         assert!(NamespaceStrategy.held_by_own_finalizers(&namespace));
@@ -147,7 +162,12 @@ mod tests {
     #[test]
     fn finalizers_are_standard_or_qualified() {
         let path = Path::root("spec");
-        for (finalizer, good) in [("kubernetes", true), ("example.com/x", true), ("mine", false), ("", false)] {
+        for (finalizer, good) in [
+            ("kubernetes", true),
+            ("example.com/x", true),
+            ("mine", false),
+            ("", false),
+        ] {
             let mut errors = Errors::new();
             validate_finalizer(finalizer, &path, &mut errors);
             assert_eq!(errors.is_empty(), good, "{finalizer}");

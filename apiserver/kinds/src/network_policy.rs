@@ -12,20 +12,25 @@ const TYPES: &[&str] = &["Ingress", "Egress"];
 const DIRECTIONS: &[(&str, &str)] = &[("ingress", "from"), ("egress", "to")];
 
 pub fn kind() -> Kind {
-    Kind::new("networking.k8s.io", "v1", "NetworkPolicy", "networkpolicies")
-        .short_names(&["netpol"])
-        .with_generation()
-        .columns(vec![
-            cells::name_column(),
-            Column::new(
-                "Pod-Selector",
-                "string",
-                "The pods that the policy is for.",
-                Cell::Read(|policy, _| cells::selector(policy.at(&["spec", "podSelector"])).into()),
-            ),
-            cells::age_column(),
-        ])
-        .strategy(NetworkPolicyStrategy)
+    Kind::new(
+        "networking.k8s.io",
+        "v1",
+        "NetworkPolicy",
+        "networkpolicies",
+    )
+    .short_names(&["netpol"])
+    .with_generation()
+    .columns(vec![
+        cells::name_column(),
+        Column::new(
+            "Pod-Selector",
+            "string",
+            "The pods that the policy is for.",
+            Cell::Read(|policy, _| cells::selector(policy.at(&["spec", "podSelector"])).into()),
+        ),
+        cells::age_column(),
+    ])
+    .strategy(NetworkPolicyStrategy)
 }
 
 struct NetworkPolicyStrategy;
@@ -35,14 +40,25 @@ impl Strategy for NetworkPolicyStrategy {
         let spec = policy.object("spec");
         if spec.items("policyTypes").is_empty() {
             let isolates_egress = !spec.items("egress").is_empty();
-            spec.put("policyTypes", if isolates_egress { json!(TYPES) } else { json!(["Ingress"]) });
+            spec.put(
+                "policyTypes",
+                if isolates_egress {
+                    json!(TYPES)
+                } else {
+                    json!(["Ingress"])
+                },
+            );
         }
     }
 
     fn validate(&self, _context: &Context<'_>, policy: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (spec, path) = (policy.sub("spec"), Path::root("spec"));
-        selectors::validate(spec.sub("podSelector"), &path.child("podSelector"), &mut errors);
+        selectors::validate(
+            spec.sub("podSelector"),
+            &path.child("podSelector"),
+            &mut errors,
+        );
         for (direction, peers) in DIRECTIONS {
             let path = path.child(direction);
             for (index, rule) in spec.items(direction).iter().enumerate() {
@@ -57,11 +73,20 @@ impl Strategy for NetworkPolicyStrategy {
                 }
             }
         }
-        validate_types(spec.sub("policyTypes"), &path.child("policyTypes"), &mut errors);
+        validate_types(
+            spec.sub("policyTypes"),
+            &path.child("policyTypes"),
+            &mut errors,
+        );
         errors.into_vec()
     }
 
-    fn warnings(&self, _context: &Context<'_>, policy: &Value, _old: Option<&Value>) -> Vec<String> {
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        policy: &Value,
+        _old: Option<&Value>,
+    ) -> Vec<String> {
         let mut warnings = Vec::new();
         let spec = Path::root("spec");
         for (direction, peers) in DIRECTIONS {
@@ -75,7 +100,11 @@ impl Strategy for NetworkPolicyStrategy {
                     warnings.extend(ips::cidr_warning(block.text("cidr"), &path.child("cidr")));
                     let path = path.child("except");
                     let excepted = block.strings("except").enumerate();
-                    warnings.extend(excepted.filter_map(|(index, cidr)| ips::cidr_warning(cidr, &path.index(index))));
+                    warnings.extend(
+                        excepted.filter_map(|(index, cidr)| {
+                            ips::cidr_warning(cidr, &path.index(index))
+                        }),
+                    );
                 }
             }
         }
@@ -86,7 +115,11 @@ impl Strategy for NetworkPolicyStrategy {
 fn validate_types(types: &Value, path: &Path, errors: &mut Errors) {
     let names = types.as_array().map_or(&[][..], Vec::as_slice);
     if names.len() > TYPES.len() {
-        errors.invalid(path, types.clone(), "may not specify more than two policyTypes");
+        errors.invalid(
+            path,
+            types.clone(),
+            "may not specify more than two policyTypes",
+        );
         return;
     }
     for (index, name) in names.iter().enumerate() {
@@ -106,10 +139,18 @@ fn validate_port(port: &Value, path: &Path, errors: &mut Errors) {
     let last_path = path.child("endPort");
     match (first, last) {
         (Value::Null, Some(last)) => {
-            errors.invalid(&last_path, last, "may not be specified when `port` is not specified");
+            errors.invalid(
+                &last_path,
+                last,
+                "may not be specified when `port` is not specified",
+            );
         }
         (Value::String(_), Some(last)) => {
-            errors.invalid(&last_path, last, "may not be specified when `port` is non-numeric");
+            errors.invalid(
+                &last_path,
+                last,
+                "may not be specified when `port` is non-numeric",
+            );
         }
         _ => {}
     }
@@ -147,11 +188,15 @@ fn validate_block(block: &Value, path: &Path, errors: &mut Errors) {
         errors.required(&path.child("cidr"), "");
         return;
     }
-    let Some(cidr) = ips::cidr(cidr, &path.child("cidr"), errors) else { return };
+    let Some(cidr) = ips::cidr(cidr, &path.child("cidr"), errors) else {
+        return;
+    };
     let path = path.child("except");
     for (index, text) in block.strings("except").enumerate() {
         let path = path.index(index);
-        let Some(except) = ips::cidr(text, &path, errors) else { continue };
+        let Some(except) = ips::cidr(text, &path, errors) else {
+            continue;
+        };
         if !cidr.contains(&except.network()) || cidr.prefix_len() >= except.prefix_len() {
             errors.invalid(&path, text, "must be a strict subset of `cidr`");
         }
@@ -168,7 +213,10 @@ mod tests {
             (json!({}), json!(["Ingress"])),
             (json!({"ingress": [{}]}), json!(["Ingress"])),
             (json!({"egress": [{}]}), json!(["Ingress", "Egress"])),
-            (json!({"egress": [{}], "policyTypes": ["Egress"]}), json!(["Egress"])),
+            (
+                json!({"egress": [{}], "policyTypes": ["Egress"]}),
+                json!(["Egress"]),
+            ),
         ];
         for (spec, expected) in table {
             let mut policy = json!({ "spec": spec });
@@ -186,12 +234,18 @@ mod tests {
                 json!({"port": 90, "endPort": 80}),
                 "p.endPort: Invalid value: 80: must be greater than or equal to `port`",
             ),
-            (json!({"endPort": 80}), "p.endPort: Invalid value: 80: may not be specified when `port` is not specified"),
+            (
+                json!({"endPort": 80}),
+                "p.endPort: Invalid value: 80: may not be specified when `port` is not specified",
+            ),
             (
                 json!({"port": "web", "endPort": 80}),
                 "p.endPort: Invalid value: 80: may not be specified when `port` is non-numeric",
             ),
-            (json!({"port": 0}), "p.port: Invalid value: 0: must be between 1 and 65535, inclusive"),
+            (
+                json!({"port": 0}),
+                "p.port: Invalid value: 0: must be between 1 and 65535, inclusive",
+            ),
             (
                 json!({"protocol": "ICMP"}),
                 "p.protocol: Unsupported value: \"ICMP\": supported values: \"TCP\", \"UDP\", \"SCTP\"",
@@ -209,7 +263,10 @@ mod tests {
     fn peers_are_selected_or_addressed() {
         let table = [
             (json!({"podSelector": {}, "namespaceSelector": {}}), ""),
-            (json!({"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16"]}}), ""),
+            (
+                json!({"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.1.0.0/16"]}}),
+                "",
+            ),
             (json!({}), "p: Required value: must specify a peer"),
             (json!({"ipBlock": {}}), "p.ipBlock.cidr: Required value"),
             (

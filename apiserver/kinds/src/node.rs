@@ -23,9 +23,16 @@ pub fn kind() -> Kind {
         .storage_prefix("/registry/minions/")
         .columns(columns())
         .selectable_field("spec.unschedulable", |node| {
-            node.sub("spec").flag("unschedulable").unwrap_or(false).to_string()
+            node.sub("spec")
+                .flag("unschedulable")
+                .unwrap_or(false)
+                .to_string()
         })
-        .subresource(Subresource::connect("proxy", Some(("", "v1", "NodeProxyOptions")), Verb::PROXY))
+        .subresource(Subresource::connect(
+            "proxy",
+            Some(("", "v1", "NodeProxyOptions")),
+            Verb::PROXY,
+        ))
         .subresource(Subresource::status())
         .strategy(NodeStrategy)
 }
@@ -33,18 +40,50 @@ pub fn kind() -> Kind {
 fn columns() -> Vec<Column> {
     vec![
         cells::name_column(),
-        Column::new("Status", "string", "The status of the node", Cell::Read(|node, _| status(node).into())),
-        Column::new("Roles", "string", "The roles of the node", Cell::Read(|node, _| roles(node).into())),
+        Column::new(
+            "Status",
+            "string",
+            "The status of the node",
+            Cell::Read(|node, _| status(node).into()),
+        ),
+        Column::new(
+            "Roles",
+            "string",
+            "The roles of the node",
+            Cell::Read(|node, _| roles(node).into()),
+        ),
         cells::age_column(),
         column("Version", "The version of the node's agent.", |node, _| {
-            node.at(&["status", "nodeInfo"]).text("kubeletVersion").into()
+            node.at(&["status", "nodeInfo"])
+                .text("kubeletVersion")
+                .into()
         }),
-        column("Internal-IP", "The node's address inside the cluster.", |node, _| address(node, "InternalIP")).wide(),
-        column("External-IP", "The node's address to the outside.", |node, _| address(node, "ExternalIP")).wide(),
-        column("OS-Image", "The node's operating system.", |node, _| info(node, "osImage")).wide(),
-        column("Kernel-Version", "The node's kernel.", |node, _| info(node, "kernelVersion")).wide(),
-        column("Container-Runtime", "The node's container runtime.", |node, _| info(node, "containerRuntimeVersion"))
-            .wide(),
+        column(
+            "Internal-IP",
+            "The node's address inside the cluster.",
+            |node, _| address(node, "InternalIP"),
+        )
+        .wide(),
+        column(
+            "External-IP",
+            "The node's address to the outside.",
+            |node, _| address(node, "ExternalIP"),
+        )
+        .wide(),
+        column("OS-Image", "The node's operating system.", |node, _| {
+            info(node, "osImage")
+        })
+        .wide(),
+        column("Kernel-Version", "The node's kernel.", |node, _| {
+            info(node, "kernelVersion")
+        })
+        .wide(),
+        column(
+            "Container-Runtime",
+            "The node's container runtime.",
+            |node, _| info(node, "containerRuntimeVersion"),
+        )
+        .wide(),
     ]
 }
 
@@ -54,7 +93,9 @@ fn column(name: &'static str, description: &'static str, read: fn(&Value, i64) -
 
 fn status(node: &Value) -> String {
     let conditions = node.sub("status").items("conditions");
-    let ready = conditions.iter().find(|condition| condition.text("type") == "Ready");
+    let ready = conditions
+        .iter()
+        .find(|condition| condition.text("type") == "Ready");
     let mut status = match ready.map(|condition| condition.text("status")) {
         Some("True") => "Ready",
         Some(_) => "NotReady",
@@ -78,16 +119,26 @@ fn roles(node: &Value) -> String {
         .collect();
     roles.sort_unstable();
     roles.dedup();
-    if roles.is_empty() { cells::NONE.to_owned() } else { roles.join(",") }
+    if roles.is_empty() {
+        cells::NONE.to_owned()
+    } else {
+        roles.join(",")
+    }
 }
 
 pub(crate) fn ip_addresses(node: &Value) -> Vec<IpAddr> {
-    node.sub("status").items("addresses").iter().filter_map(|address| address.text("address").parse().ok()).collect()
+    node.sub("status")
+        .items("addresses")
+        .iter()
+        .filter_map(|address| address.text("address").parse().ok())
+        .collect()
 }
 
 fn address(node: &Value, kind: &str) -> Value {
     let addresses = node.sub("status").items("addresses");
-    let found = addresses.iter().find(|address| address.text("type") == kind);
+    let found = addresses
+        .iter()
+        .find(|address| address.text("type") == kind);
     cells::or_none(found.map_or("", |address| address.text("address")))
 }
 
@@ -104,10 +155,15 @@ impl Strategy for NodeStrategy {
     /// The pod range and the first of the list are one fact in two fields.
     fn default(&self, node: &mut Value) {
         let spec = node.object("spec");
-        let (single, first) = (spec.text("podCIDR").to_owned(), spec.strings("podCIDRs").next().map(str::to_owned));
+        let (single, first) = (
+            spec.text("podCIDR").to_owned(),
+            spec.strings("podCIDRs").next().map(str::to_owned),
+        );
         match first {
             // A client that knows only the older field has the last word.
-            _ if !single.is_empty() && first.as_ref() != Some(&single) => spec.put("podCIDRs", json!([single])),
+            _ if !single.is_empty() && first.as_ref() != Some(&single) => {
+                spec.put("podCIDRs", json!([single]))
+            }
             Some(first) if single.is_empty() => spec.put("podCIDR", first),
             _ => {}
         }
@@ -125,7 +181,11 @@ impl Strategy for NodeStrategy {
     fn validate(&self, _context: &Context<'_>, node: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let metadata = Path::root("metadata");
-        placement::validate_taints(node.sub("spec").items("taints"), &metadata.child("taints"), &mut errors);
+        placement::validate_taints(
+            node.sub("spec").items("taints"),
+            &metadata.child("taints"),
+            &mut errors,
+        );
         validate_amounts(node, &mut errors);
         validate_pod_ranges(node.sub("spec"), &mut errors);
         errors.into_vec()
@@ -136,8 +196,10 @@ impl Strategy for NodeStrategy {
         let path = Path::root("spec");
         let (spec, before) = (node.sub("spec"), old.sub("spec"));
         let ranges = before.items("podCIDRs");
-        // Unlike upstream: when a cluster becomes dual-stack, its nodes gain a range of the other family.
-        let is_extended = spec.items("podCIDRs").starts_with(ranges) && context.cluster.service_cidrs().len() == 2;
+        // Unlike upstream: when a cluster becomes dual-stack, its nodes gain a range of the other
+        // family.
+        let is_extended = spec.items("podCIDRs").starts_with(ranges)
+            && context.cluster.service_cidrs().len() == 2;
         if !ranges.is_empty() && ranges != spec.items("podCIDRs") && !is_extended {
             let detail = "node updates may not change podCIDR except from \"\" to valid";
             errors.forbidden(&path.child("podCIDRs"), detail);
@@ -153,7 +215,12 @@ impl Strategy for NodeStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, node: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        node: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate_amounts(node, &mut errors);
         let status = Path::root("status");
@@ -192,7 +259,11 @@ fn validate_pod_ranges(spec: &Value, errors: &mut Errors) {
         }
     }
     if families.iter().any(|count| *count > 1) {
-        errors.invalid(&path, spec.sub("podCIDRs").clone(), "may specify no more than one CIDR for each IP family");
+        errors.invalid(
+            &path,
+            spec.sub("podCIDRs").clone(),
+            "may specify no more than one CIDR for each IP family",
+        );
     }
 }
 
@@ -222,7 +293,10 @@ mod tests {
         NodeStrategy.default(&mut node);
         assert_eq!(node.at(&["spec", "podCIDRs"]), &json!(["10.244.0.0/24"]));
         let mut errors = Errors::new();
-        validate_pod_ranges(&json!({"podCIDRs": ["10.0.0.0/24", "10.0.1.0/24", "x"]}), &mut errors);
+        validate_pod_ranges(
+            &json!({"podCIDRs": ["10.0.0.0/24", "10.0.1.0/24", "x"]}),
+            &mut errors,
+        );
         assert_eq!(errors.len(), 2);
     }
 }

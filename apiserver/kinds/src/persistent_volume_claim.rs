@@ -13,31 +13,52 @@ use serde_json::{Value, json};
 pub(super) const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
         .short_names(&["pvc"])
         .columns(vec![
             cells::name_column(),
-            column("Status", "Whether the claim has its volume.", |claim, _| storage::phase(claim).into()),
-            column("Volume", "The volume that the claim has.", |claim, _| claim.sub("spec").text("volumeName").into()),
-            column("Capacity", "The volume's size.", |claim, _| match claim.sub("spec").text("volumeName") {
-                "" => "".into(),
-                _ => claim.at(&["status", "capacity", "storage"]).as_str().unwrap_or("0").into(),
+            column("Status", "Whether the claim has its volume.", |claim, _| {
+                storage::phase(claim).into()
             }),
-            column("Access Modes", "How the volume can be mounted.", |claim, _| {
+            column("Volume", "The volume that the claim has.", |claim, _| {
+                claim.sub("spec").text("volumeName").into()
+            }),
+            column("Capacity", "The volume's size.", |claim, _| {
                 match claim.sub("spec").text("volumeName") {
                     "" => "".into(),
-                    _ => storage::short_modes(claim.sub("status")).into(),
+                    _ => claim
+                        .at(&["status", "capacity", "storage"])
+                        .as_str()
+                        .unwrap_or("0")
+                        .into(),
                 }
             }),
-            column("StorageClass", "StorageClass of the pvc", |claim, _| storage::class(claim).into()),
-            column("VolumeAttributesClass", "VolumeAttributesClass of the pvc", |claim, _| {
-                storage::or_unset(claim.sub("spec").text("volumeAttributesClassName")).into()
+            column(
+                "Access Modes",
+                "How the volume can be mounted.",
+                |claim, _| match claim.sub("spec").text("volumeName") {
+                    "" => "".into(),
+                    _ => storage::short_modes(claim.sub("status")).into(),
+                },
+            ),
+            column("StorageClass", "StorageClass of the pvc", |claim, _| {
+                storage::class(claim).into()
             }),
+            column(
+                "VolumeAttributesClass",
+                "VolumeAttributesClass of the pvc",
+                |claim, _| {
+                    storage::or_unset(claim.sub("spec").text("volumeAttributesClassName")).into()
+                },
+            ),
             cells::age_column(),
-            column("VolumeMode", "Whether the volume has a file system.", |claim, _| {
-                storage::or_unset(claim.sub("spec").text("volumeMode")).into()
-            })
+            column(
+                "VolumeMode",
+                "Whether the volume has a file system.",
+                |claim, _| storage::or_unset(claim.sub("spec").text("volumeMode")).into(),
+            )
             .wide(),
         ])
         .subresource(Subresource::status())
@@ -62,20 +83,31 @@ impl Strategy for ClaimStrategy {
         Errors::of(|errors| claims::validate_spec(claim.sub("spec"), &Path::root("spec"), errors))
     }
 
-    fn validate_update(&self, context: &Context<'_>, claim: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        context: &Context<'_>,
+        claim: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let converted = as_converted(&context.user.name, claim, old);
         Errors::of(|errors| validate_change(claim, converted.as_ref().unwrap_or(old), errors))
     }
 
     fn warnings(&self, _context: &Context<'_>, claim: &Value, _old: Option<&Value>) -> Vec<String> {
-        storage::class_warning(claim).into_iter().chain(warnings_of_spec(claim.sub("spec"), "")).collect()
+        storage::class_warning(claim)
+            .into_iter()
+            .chain(warnings_of_spec(claim.sub("spec"), ""))
+            .collect()
     }
 }
 
 /// One fact in two fields, of which people write either.
 fn mirror_source(spec: &mut Value) {
     let has_namespace = !spec.sub("dataSourceRef").text("namespace").is_empty();
-    for (from, to) in [("dataSource", "dataSourceRef"), ("dataSourceRef", "dataSource")] {
+    for (from, to) in [
+        ("dataSource", "dataSourceRef"),
+        ("dataSourceRef", "dataSource"),
+    ] {
         if spec.present(from) && !has_namespace {
             let mut source = spec.sub(from).clone();
             source.remove_field("namespace");
@@ -88,7 +120,9 @@ fn mirror_source(spec: &mut Value) {
 pub fn default_template(claim: &mut Value) {
     claim.put("apiVersion", "v1");
     claim.put("kind", "PersistentVolumeClaim");
-    claim.object("spec").put_if_absent("volumeMode", "Filesystem");
+    claim
+        .object("spec")
+        .put_if_absent("volumeMode", "Filesystem");
     claim.object("status").put_if_absent("phase", "Pending");
 }
 
@@ -105,7 +139,8 @@ pub fn warnings_of_spec(spec: &Value, prefix: &str) -> Vec<String> {
     fractions.collect()
 }
 
-/// Returns the old claim with the new class, if the controllers hand a bound claim over to the provisioner of images.
+/// Returns the old claim with the new class, if the controllers hand a bound claim over to the
+/// provisioner of images.
 fn as_converted(user: &str, claim: &Value, old: &Value) -> Option<Value> {
     let is_sized = meta::annotation(claim, PROVISIONER) == Some(sized::PROVISIONER);
     (is_sized && user == CONTROLLER_MANAGER && old.sub("status").text("phase") == "Bound").then(|| {
@@ -117,18 +152,22 @@ fn as_converted(user: &str, claim: &Value, old: &Value) -> Option<Value> {
     })
 }
 
-/// A claim gets its volume and its class once; a bound one may ask for more room and another class of attributes.
+/// A claim gets its volume and its class once; a bound one may ask for more room and another class
+/// of attributes.
 fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
     const SIZE: &[&str] = &["resources", "requests", "storage"];
     let (mut now, mut before) = (claim.sub("spec").clone(), old.sub("spec").clone());
     let sizes = (quantity_of(now.at(SIZE)), quantity_of(before.at(SIZE)));
     let [class, old_class] = [claim, old].map(|claim| meta::annotation(claim, BETA_CLASS));
     // The class may move from the annotation to its field.
-    let has_moved =
-        class.is_none() && !before.present("storageClassName") && now.sub("storageClassName").as_str() == old_class;
+    let has_moved = class.is_none()
+        && !before.present("storageClassName")
+        && now.sub("storageClassName").as_str() == old_class;
     if class.unwrap_or_default() != old_class.unwrap_or_default() && !has_moved {
         errors.invalid(
-            &Path::root("metadata").child("annotations").child(BETA_CLASS),
+            &Path::root("metadata")
+                .child("annotations")
+                .child(BETA_CLASS),
             class.unwrap_or_default(),
             "field is immutable",
         );
@@ -136,24 +175,33 @@ fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
     let is_free = |field: &str| match field {
         "volumeName" => before.text("volumeName").is_empty(),
         "storageClassName" => {
-            !before.present(field) && old_class.is_none_or(|class| !now.present(field) || now.text(field) == class)
+            !before.present(field)
+                && old_class.is_none_or(|class| !now.present(field) || now.text(field) == class)
         }
         _ => old.sub("status").text("phase") == "Bound",
     };
-    let free = ["volumeName", "storageClassName", "volumeAttributesClassName", "resources"];
+    let free = [
+        "volumeName",
+        "storageClassName",
+        "volumeAttributesClassName",
+        "resources",
+    ];
     let free: Vec<&str> = free.into_iter().filter(|field| is_free(field)).collect();
     for spec in [&mut now, &mut before] {
         for field in &free {
             match *field {
-                "resources" => drop(spec.object("resources").object("requests").remove_field("storage")),
+                "resources" => drop(
+                    spec.object("resources")
+                        .object("requests")
+                        .remove_field("storage"),
+                ),
                 field => drop(spec.remove_field(field)),
             }
         }
     }
     let path = Path::root("spec");
     if !same(&now, &before) {
-        let detail =
-            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+        let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         errors.forbidden(&path, detail);
     }
     let capacity = quantity_of(old.at(&["status", "capacity", "storage"]));
@@ -161,24 +209,39 @@ fn validate_change(claim: &Value, old: &Value, errors: &mut Errors) {
         && now < before
         && capacity.is_none_or(|capacity| now <= capacity)
     {
-        let (resources, detail) = (path.child("resources"), "field can not be less than status.capacity");
+        let (resources, detail) = (
+            path.child("resources"),
+            "field can not be less than status.capacity",
+        );
         errors.forbidden(&resources.child("requests").child("storage"), detail);
     }
     let attributes = claim.at(&["spec", "volumeAttributesClassName"]);
-    let is_applied = old.sub("status").present("currentVolumeAttributesClassName");
+    let is_applied = old
+        .sub("status")
+        .present("currentVolumeAttributesClassName");
     if is_applied
         && attributes != old.at(&["spec", "volumeAttributesClassName"])
         && attributes.as_str().is_none_or(str::is_empty)
     {
-        let to = if attributes.is_null() { "nil" } else { "empty string" };
-        let detail = format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil");
+        let to = if attributes.is_null() {
+            "nil"
+        } else {
+            "empty string"
+        };
+        let detail = format!(
+            "update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil"
+        );
         errors.forbidden(&path.child("volumeAttributesClassName"), detail);
     }
-    errors.immutable(&Path::root("volumeMode"), claim.at(&["spec", "volumeMode"]), old.at(&["spec", "volumeMode"]));
+    errors.immutable(
+        &Path::root("volumeMode"),
+        claim.at(&["spec", "volumeMode"]),
+        old.at(&["spec", "volumeMode"]),
+    );
 }
 
-/// As upstream, a source in another namespace is dropped, and so is a `dataSource` that is neither a claim nor a snapshot. A claim that
-/// has one keeps it.
+/// As upstream, a source in another namespace is dropped, and so is a `dataSource` that is neither
+/// a claim nor a snapshot. A claim that has one keeps it.
 fn drop_unknown_source(spec: &mut Value, old: &Value) {
     if !old.present("dataSourceRef") && !spec.sub("dataSourceRef").text("namespace").is_empty() {
         spec.remove_field("dataSourceRef");
@@ -188,7 +251,11 @@ fn drop_unknown_source(spec: &mut Value, old: &Value) {
         (source.text("apiGroup"), source.text("kind")),
         ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
     );
-    if !is_known && !spec.present("dataSourceRef") && !old.present("dataSource") && !old.present("dataSourceRef") {
+    if !is_known
+        && !spec.present("dataSourceRef")
+        && !old.present("dataSource")
+        && !old.present("dataSourceRef")
+    {
         spec.remove_field("dataSource");
     }
 }
@@ -206,16 +273,35 @@ mod tests {
     fn a_bound_claim_grows_and_nothing_else() {
         let table = [
             (claim("Bound", "2Gi", "v"), claim("Bound", "1Gi", "v"), ""),
-            (claim("Pending", "1Gi", "v"), claim("Pending", "1Gi", ""), ""),
-            (claim("Pending", "2Gi", ""), claim("Pending", "1Gi", ""), "spec is immutable"),
-            (claim("Bound", "1Gi", "w"), claim("Bound", "1Gi", "v"), "spec is immutable"),
-            (claim("Bound", "1Gi", "v"), claim("Bound", "2Gi", "v"), "field can not be less than status.capacity"),
+            (
+                claim("Pending", "1Gi", "v"),
+                claim("Pending", "1Gi", ""),
+                "",
+            ),
+            (
+                claim("Pending", "2Gi", ""),
+                claim("Pending", "1Gi", ""),
+                "spec is immutable",
+            ),
+            (
+                claim("Bound", "1Gi", "w"),
+                claim("Bound", "1Gi", "v"),
+                "spec is immutable",
+            ),
+            (
+                claim("Bound", "1Gi", "v"),
+                claim("Bound", "2Gi", "v"),
+                "field can not be less than status.capacity",
+            ),
         ];
         for (new, old, expected) in table {
             let mut errors = Errors::new();
             validate_change(&new, &old, &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-            assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+            assert!(
+                found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(),
+                "{found:?}"
+            );
         }
     }
 
@@ -233,7 +319,11 @@ mod tests {
             new["metadata"] = json!({"annotations": {PROVISIONER: provisioner}});
             let old = as_converted(user, &new, &old).unwrap_or(old);
             let errors = Errors::of(|errors| validate_change(&new, &old, errors));
-            assert_eq!(errors.is_empty(), is_allowed, "{user} {phase} {provisioner}");
+            assert_eq!(
+                errors.is_empty(),
+                is_allowed,
+                "{user} {phase} {provisioner}"
+            );
         }
     }
 
@@ -252,7 +342,9 @@ mod tests {
         let spec = json!({"resources": {"requests": {"storage": "1500m"}}});
         assert_eq!(
             warnings_of_spec(&spec, ""),
-            ["spec.resources.requests[storage]: fractional byte value \"1500m\" is invalid, must be an integer"]
+            [
+                "spec.resources.requests[storage]: fractional byte value \"1500m\" is invalid, must be an integer"
+            ]
         );
     }
 }

@@ -1,4 +1,5 @@
-//! PodDisruptionBudget (policy/v1): how many pods of an application have to stay when some are evicted.
+//! PodDisruptionBudget (policy/v1): how many pods of an application have to stay when some are
+//! evicted.
 
 use apiserver_registry::tables::cells;
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
@@ -7,31 +8,46 @@ use apiserver_validation::{Errors, Path, percent, selectors};
 use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
-const COUNTS: &[&str] = &["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"];
+const COUNTS: &[&str] = &[
+    "disruptionsAllowed",
+    "currentHealthy",
+    "desiredHealthy",
+    "expectedPods",
+];
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
-    Kind::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets")
-        .short_names(&["pdb"])
-        .with_generation()
-        .columns(vec![
-            cells::name_column(),
-            column("Min Available", "The minimum number of pods that must be available.", |budget, _| {
-                amount(budget.at(&["spec", "minAvailable"])).into()
-            }),
-            column("Max Unavailable", "The maximum number of pods that may be unavailable.", |budget, _| {
-                amount(budget.at(&["spec", "maxUnavailable"])).into()
-            }),
-            Column::new(
-                "Allowed Disruptions",
-                "integer",
-                "Calculated number of pods that may be disrupted at this time.",
-                Cell::Read(|budget, _| cells::count(budget, &["status", "disruptionsAllowed"])),
-            ),
-            cells::age_column(),
-        ])
-        .subresource(Subresource::status())
-        .strategy(BudgetStrategy)
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    Kind::new(
+        "policy",
+        "v1",
+        "PodDisruptionBudget",
+        "poddisruptionbudgets",
+    )
+    .short_names(&["pdb"])
+    .with_generation()
+    .columns(vec![
+        cells::name_column(),
+        column(
+            "Min Available",
+            "The minimum number of pods that must be available.",
+            |budget, _| amount(budget.at(&["spec", "minAvailable"])).into(),
+        ),
+        column(
+            "Max Unavailable",
+            "The maximum number of pods that may be unavailable.",
+            |budget, _| amount(budget.at(&["spec", "maxUnavailable"])).into(),
+        ),
+        Column::new(
+            "Allowed Disruptions",
+            "integer",
+            "Calculated number of pods that may be disrupted at this time.",
+            Cell::Read(|budget, _| cells::count(budget, &["status", "disruptionsAllowed"])),
+        ),
+        cells::age_column(),
+    ])
+    .subresource(Subresource::status())
+    .strategy(BudgetStrategy)
 }
 
 fn amount(amount: &Value) -> String {
@@ -60,9 +76,16 @@ impl Strategy for BudgetStrategy {
         let mut errors = Errors::new();
         let (spec, path) = (budget.sub("spec"), Path::root("spec"));
         if spec.present("minAvailable") && spec.present("maxUnavailable") {
-            errors.invalid(&path, spec.clone(), "minAvailable and maxUnavailable cannot be both set");
+            errors.invalid(
+                &path,
+                spec.clone(),
+                "minAvailable and maxUnavailable cannot be both set",
+            );
         }
-        for field in ["minAvailable", "maxUnavailable"].into_iter().filter(|field| spec.present(field)) {
+        for field in ["minAvailable", "maxUnavailable"]
+            .into_iter()
+            .filter(|field| spec.present(field))
+        {
             percent::int_or_percent(spec.sub(field), &path.child(field), &mut errors);
             percent::at_most_all(spec.sub(field), &path.child(field), &mut errors);
         }
@@ -80,7 +103,12 @@ impl Strategy for BudgetStrategy {
         apiserver_validation::names::path_segment(name)
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, budget: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        budget: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let path = Path::root("status");
         for field in COUNTS {

@@ -14,13 +14,17 @@ pub fn kind() -> Kind {
         .with_generation()
         .columns(vec![
             cells::name_column(),
-            cells::containers_column(|object, _| cells::containers(object.sub("template")).0.into()),
+            cells::containers_column(|object, _| {
+                cells::containers(object.sub("template")).0.into()
+            }),
             cells::images_column(|object, _| cells::containers(object.sub("template")).1.into()),
             Column::new(
                 "Pod Labels",
                 "string",
                 "The labels for the pod template.",
-                Cell::Read(|object, _| cells::labels(object.at(&["template", "metadata", "labels"])).into()),
+                Cell::Read(|object, _| {
+                    cells::labels(object.at(&["template", "metadata", "labels"])).into()
+                }),
             ),
         ])
         .strategy(TemplateStrategy)
@@ -34,7 +38,9 @@ impl Strategy for TemplateStrategy {
     }
 
     fn validate(&self, _context: &Context<'_>, object: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| template::validate(object.sub("template"), &Path::root("template"), errors))
+        Errors::of(|errors| {
+            template::validate(object.sub("template"), &Path::root("template"), errors)
+        })
     }
 
     fn warnings(&self, _context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<String> {

@@ -14,27 +14,48 @@ const NOT_FOUND_ACTIONS: &[&str] = &["Allow", "Deny"];
 
 /// What a policy's expressions can name beside its variables.
 pub fn names_of(spec: &Value) -> Names {
-    Names { params: spec.present("paramKind"), authorizer: true, patches: false }
+    Names {
+        params: spec.present("paramKind"),
+        authorizer: true,
+        patches: false,
+    }
 }
 
-/// Everything in a policy but what it is there for. Returns the variables, for the expressions of that.
+/// Everything in a policy but what it is there for. Returns the variables, for the expressions of
+/// that.
 pub fn policy(spec: &Value, names: Names, path: &Path, errors: &mut Errors) -> Variables {
-    errors.one_of(&path.child("failurePolicy"), spec.text("failurePolicy"), admission_checks::FAILURE_POLICIES);
+    errors.one_of(
+        &path.child("failurePolicy"),
+        spec.text("failurePolicy"),
+        admission_checks::FAILURE_POLICIES,
+    );
     if spec.present("paramKind") {
         parameter_kind(spec.sub("paramKind"), &path.child("paramKind"), errors);
     }
     let constraints = path.child("matchConstraints");
     if spec.present("matchConstraints") {
         resources(spec.sub("matchConstraints"), &constraints, errors);
-        if spec.sub("matchConstraints").items("resourceRules").is_empty() {
+        if spec
+            .sub("matchConstraints")
+            .items("resourceRules")
+            .is_empty()
+        {
             errors.required(&constraints.child("resourceRules"), "");
         }
     } else {
         errors.required(&constraints, "");
     }
     // They are asked first, and know no variables.
-    let known = Names { patches: false, ..names };
-    admission_checks::match_conditions(spec.items("matchConditions"), known, &path.child("matchConditions"), errors);
+    let known = Names {
+        patches: false,
+        ..names
+    };
+    admission_checks::match_conditions(
+        spec.items("matchConditions"),
+        known,
+        &path.child("matchConditions"),
+        errors,
+    );
     let variables = Variables::compile(Compiler::new(names), spec.items("variables"));
     let path = path.child("variables");
     for (index, (name, expression)) in variables.iter().enumerate() {
@@ -66,13 +87,21 @@ pub fn binding(spec: &Value, path: &Path, errors: &mut Errors) {
         parameter_reference(spec.sub("paramRef"), &path.child("paramRef"), errors);
     }
     if spec.present("matchResources") {
-        resources(spec.sub("matchResources"), &path.child("matchResources"), errors);
+        resources(
+            spec.sub("matchResources"),
+            &path.child("matchResources"),
+            errors,
+        );
     }
 }
 
 /// MatchResources.
 fn resources(criteria: &Value, path: &Path, errors: &mut Errors) {
-    errors.one_of(&path.child("matchPolicy"), criteria.text("matchPolicy"), admission_checks::MATCH_POLICIES);
+    errors.one_of(
+        &path.child("matchPolicy"),
+        criteria.text("matchPolicy"),
+        admission_checks::MATCH_POLICIES,
+    );
     for field in ["namespaceSelector", "objectSelector"] {
         if criteria.present(field) {
             selectors::validate(criteria.sub(field), &path.child(field), errors);
@@ -103,9 +132,17 @@ fn parameter_kind(kind: &Value, path: &Path, errors: &mut Errors) {
     if api_version.is_empty() {
         errors.required(&version_path, "");
     } else if version.contains('/') {
-        errors.invalid(&version_path, api_version, format!("unexpected GroupVersion string: {api_version}"));
+        errors.invalid(
+            &version_path,
+            api_version,
+            format!("unexpected GroupVersion string: {api_version}"),
+        );
     } else {
-        let wrong = if group.is_empty() { Vec::new() } else { names::dns1123_subdomain(group) };
+        let wrong = if group.is_empty() {
+            Vec::new()
+        } else {
+            names::dns1123_subdomain(group)
+        };
         if !wrong.is_empty() {
             errors.invalid(&version_path, group, wrong.join(","));
         }
@@ -121,7 +158,10 @@ fn parameter_kind(kind: &Value, path: &Path, errors: &mut Errors) {
     if name.is_empty() {
         errors.required(&name_path, "");
     } else if !wrong.is_empty() {
-        let detail = format!("may have mixed case, but should otherwise match: {}", wrong.join(","));
+        let detail = format!(
+            "may have mixed case, but should otherwise match: {}",
+            wrong.join(",")
+        );
         errors.invalid(&name_path, name, detail);
     }
 }
@@ -132,7 +172,10 @@ fn parameter_reference(reference: &Value, path: &Path, errors: &mut Errors) {
         (true, false) => errors.required(path, "one of name or selector must be specified"),
         (false, true) => {
             for field in ["name", "selector"] {
-                errors.forbidden(&path.child(field), "name and selector are mutually exclusive");
+                errors.forbidden(
+                    &path.child(field),
+                    "name and selector are mutually exclusive",
+                );
             }
         }
         _ => {}
@@ -140,5 +183,9 @@ fn parameter_reference(reference: &Value, path: &Path, errors: &mut Errors) {
     errors.messages(&path.child("name"), name, names::path_segment(name));
     selectors::validate(reference.sub("selector"), &path.child("selector"), errors);
     let action = reference.text("parameterNotFoundAction");
-    errors.one_of(&path.child("parameterNotFoundAction"), action, NOT_FOUND_ACTIONS);
+    errors.one_of(
+        &path.child("parameterNotFoundAction"),
+        action,
+        NOT_FOUND_ACTIONS,
+    );
 }

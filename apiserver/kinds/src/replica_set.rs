@@ -40,7 +40,9 @@ pub fn kind() -> Kind {
         .traced()
         .with_generation()
         .columns(columns)
-        .selectable_field("status.replicas", |set| set.sub("status").int("replicas").unwrap_or(0).to_string())
+        .selectable_field("status.replicas", |set| {
+            set.sub("status").int("replicas").unwrap_or(0).to_string()
+        })
         .subresource(replicas::scale())
         .subresource(Subresource::status())
         .strategy(ReplicaSetStrategy)
@@ -67,7 +69,12 @@ impl Strategy for ReplicaSetStrategy {
         replicas::keeps_selector(set, old)
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, set: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        set: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         replicas::validate_status(
             set.sub("status"),
@@ -87,6 +94,9 @@ impl Strategy for ReplicaSetStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, set: &Value, old: Option<&Value>) -> Vec<String> {
-        template::name_warning(set, old).into_iter().chain(template::warnings(set, old)).collect()
+        template::name_warning(set, old)
+            .into_iter()
+            .chain(template::warnings(set, old))
+            .collect()
     }
 }

@@ -26,7 +26,11 @@ pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     } else {
         selectors::validate(selector, &selector_path, errors);
         if selectors::is_empty(selector) {
-            errors.invalid(&selector_path, selector.clone(), "empty selector is invalid for deployment");
+            errors.invalid(
+                &selector_path,
+                selector.clone(),
+                "empty selector is invalid for deployment",
+            );
         }
     }
     if !selectors::is_parsable(selector) {
@@ -46,7 +50,11 @@ pub fn validate_status(status: &Value, counts: &[&str], parts: &[&str], errors: 
     let count = |field: &str| status.int(field).unwrap_or(0);
     for field in parts {
         if count(field) > count("replicas") {
-            errors.invalid(&path.child(field), count(field), "cannot be greater than status.replicas");
+            errors.invalid(
+                &path.child(field),
+                count(field),
+                "cannot be greater than status.replicas",
+            );
         }
     }
 }
@@ -57,20 +65,35 @@ pub fn available_are_ready(status: &Value, limit: &str, errors: &mut Errors) {
     let available = count("availableReplicas");
     if available > count("readyReplicas") {
         let path = Path::root("status");
-        errors.invalid(&path.child("availableReplicas"), available, format!("cannot be greater than {limit}"));
+        errors.invalid(
+            &path.child("availableReplicas"),
+            available,
+            format!("cannot be greater than {limit}"),
+        );
     }
 }
 
-/// A controller remembers in `collisionCount` how many hashes were taken already, and never forgets one.
+/// A controller remembers in `collisionCount` how many hashes were taken already, and never forgets
+/// one.
 pub fn collisions_grow(status: &Value, old: &Value, errors: &mut Errors) {
     let now = status.int("collisionCount");
-    if old.int("collisionCount").is_some_and(|before| now.is_none_or(|now| now < before)) {
+    if old
+        .int("collisionCount")
+        .is_some_and(|before| now.is_none_or(|now| now < before))
+    {
         let path = Path::root("status");
-        errors.invalid(&path.child("collisionCount"), now.unwrap_or(0), "cannot be decremented");
+        errors.invalid(
+            &path.child("collisionCount"),
+            now.unwrap_or(0),
+            "cannot be decremented",
+        );
     }
 }
 
 pub(crate) fn keeps_selector(object: &Value, old: &Value) -> Vec<FieldError> {
-    let (new, old) = (object.at(&["spec", "selector"]), old.at(&["spec", "selector"]));
+    let (new, old) = (
+        object.at(&["spec", "selector"]),
+        old.at(&["spec", "selector"]),
+    );
     Errors::of(|errors| errors.immutable(&Path::root("spec").child("selector"), new, old))
 }

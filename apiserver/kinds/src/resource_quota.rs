@@ -44,15 +44,22 @@ const SCOPES: &[(&str, bool)] = &[
 ];
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     Kind::new("", "v1", "ResourceQuota", "resourcequotas")
         .short_names(&["quota"])
         .columns(vec![
             cells::name_column(),
-            column("Request", "What may be requested, and how much of it is.", |quota, _| usage(quota, false).into()),
-            column("Limit", "What limits may come to, and how much of it they do.", |quota, _| {
-                usage(quota, true).into()
-            }),
+            column(
+                "Request",
+                "What may be requested, and how much of it is.",
+                |quota, _| usage(quota, false).into(),
+            ),
+            column(
+                "Limit",
+                "What limits may come to, and how much of it they do.",
+                |quota, _| usage(quota, true).into(),
+            ),
             cells::age_column(),
         ])
         .subresource(Subresource::status())
@@ -66,7 +73,10 @@ fn usage(quota: &Value, limits: bool) -> String {
     hard.retain(|(name, _)| name.starts_with("limits.") == limits);
     hard.sort_unstable();
     let used = |name: &str| status.sub("used").sub(name).as_str().unwrap_or("0");
-    hard.iter().map(|(name, hard)| format!("{name}: {}/{hard}", used(name))).collect::<Vec<_>>().join(", ")
+    hard.iter()
+        .map(|(name, hard)| format!("{name}: {}/{hard}", used(name)))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 struct QuotaStrategy;
@@ -85,9 +95,15 @@ impl Strategy for QuotaStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, quota: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        quota: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
-        let [now, before] = [quota, old].map(|quota| quota.sub("spec").strings("scopes").collect::<HashSet<_>>());
+        let [now, before] =
+            [quota, old].map(|quota| quota.sub("spec").strings("scopes").collect::<HashSet<_>>());
         if now != before {
             errors.invalid(
                 &Path::root("spec").child("scopes"),
@@ -98,10 +114,20 @@ impl Strategy for QuotaStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, quota: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        quota: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for list in ["hard", "used"] {
-            validate_amounts(quota.sub("status"), list, &Path::root("status"), &mut errors);
+            validate_amounts(
+                quota.sub("status"),
+                list,
+                &Path::root("status"),
+                &mut errors,
+            );
         }
         errors.into_vec()
     }
@@ -111,12 +137,18 @@ impl Strategy for QuotaStrategy {
 pub(super) fn resource_name(name: &str, path: &Path, errors: &mut Errors) {
     errors.messages(path, name, names::qualified_name(name));
     if name != "storage" && !is_known(name) {
-        errors.invalid(path, name, "must be a standard resource type or fully qualified");
+        errors.invalid(
+            path,
+            name,
+            "must be a standard resource type or fully qualified",
+        );
     }
 }
 
 fn is_known(name: &str) -> bool {
-    let is_huge_pages = ["hugepages-", "requests.hugepages-"].iter().any(|start| name.starts_with(start));
+    let is_huge_pages = ["hugepages-", "requests.hugepages-"]
+        .iter()
+        .any(|start| name.starts_with(start));
     name.contains('/') || COMPUTE.contains(&name) || OBJECTS.contains(&name) || is_huge_pages
 }
 
@@ -126,7 +158,11 @@ fn validate_amounts(holder: &Value, list: &str, path: &Path, errors: &mut Errors
         let path = path.key(name);
         errors.messages(&path, name, names::qualified_name(name));
         if !is_known(name) {
-            errors.invalid(&path, name.as_str(), "must be a standard resource for quota");
+            errors.invalid(
+                &path,
+                name.as_str(),
+                "must be a standard resource for quota",
+            );
         }
         if let Some(amount) = quantity_of(amount) {
             resource_quantity(name, &amount, &path, errors);
@@ -137,15 +173,21 @@ fn validate_amounts(holder: &Value, list: &str, path: &Path, errors: &mut Errors
 /// None: no such scope.
 fn fits(scope: &str, resource: &str) -> Option<bool> {
     let (_, has_amounts) = SCOPES.iter().find(|(known, _)| *known == scope)?;
-    let is_pod = resource == "pods" || (*has_amounts && COMPUTE.contains(&resource) && resource != "requests.storage");
+    let is_pod = resource == "pods"
+        || (*has_amounts && COMPUTE.contains(&resource) && resource != "requests.storage");
     let is_standard = COMPUTE.contains(&resource) || OBJECTS.contains(&resource);
     Some(match scope {
-        "VolumeAttributesClass" => !is_standard || matches!(resource, "persistentvolumeclaims" | "requests.storage"),
+        "VolumeAttributesClass" => {
+            !is_standard || matches!(resource, "persistentvolumeclaims" | "requests.storage")
+        }
         _ => !is_standard || is_pod,
     })
 }
 
-const CONFLICTS: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
+const CONFLICTS: [[&str; 2]; 2] = [
+    ["BestEffort", "NotBestEffort"],
+    ["Terminating", "NotTerminating"],
+];
 
 fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
     let path = path.child("scopes");
@@ -161,7 +203,10 @@ fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
             }
         }
     }
-    if CONFLICTS.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
+    if CONFLICTS
+        .iter()
+        .any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
+    {
         errors.invalid(&path, shown(), "conflicting scopes");
     }
 }
@@ -169,8 +214,14 @@ fn validate_scopes(spec: &Value, path: &Path, errors: &mut Errors) {
 fn validate_selector(spec: &Value, path: &Path, errors: &mut Errors) {
     let selector = path.child("scopeSelector");
     let path = selector.child("matchExpressions");
-    let scopes = apiserver_validation::lists::texts(spec.sub("scopeSelector").items("matchExpressions"), "scopeName");
-    if CONFLICTS.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope))) {
+    let scopes = apiserver_validation::lists::texts(
+        spec.sub("scopeSelector").items("matchExpressions"),
+        "scopeName",
+    );
+    if CONFLICTS
+        .iter()
+        .any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
+    {
         errors.invalid(&path, spec.sub("scopes").clone(), "conflicting scopes");
     }
     for requirement in spec.sub("scopeSelector").items("matchExpressions") {
@@ -180,7 +231,11 @@ fn validate_selector(spec: &Value, path: &Path, errors: &mut Errors) {
         }
         for (resource, _) in spec.map("hard").into_iter().flatten() {
             if fits(scope, resource) == Some(false) {
-                errors.invalid(&path, spec.sub("scopeSelector").clone(), "unsupported scope applied to resource");
+                errors.invalid(
+                    &path,
+                    spec.sub("scopeSelector").clone(),
+                    "unsupported scope applied to resource",
+                );
             }
         }
         if !matches!(scope, "PriorityClass" | "VolumeAttributesClass")
@@ -201,7 +256,11 @@ fn validate_selector(spec: &Value, path: &Path, errors: &mut Errors) {
                 errors.invalid(&values_path, values.to_vec(), detail);
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
-            other => errors.invalid(&path.child("operator"), other, "not a valid selector operator"),
+            other => errors.invalid(
+                &path.child("operator"),
+                other,
+                "not a valid selector operator",
+            ),
         }
     }
 }
@@ -212,7 +271,8 @@ mod tests {
 
     #[test]
     fn quotas_are_shown_in_two_columns() {
-        let status = json!({"hard": {"pods": "10", "cpu": "4", "limits.cpu": "8"}, "used": {"pods": "2"}});
+        let status =
+            json!({"hard": {"pods": "10", "cpu": "4", "limits.cpu": "8"}, "used": {"pods": "2"}});
         let quota = json!({ "status": status });
         assert_eq!(usage(&quota, false), "cpu: 0/4, pods: 2/10");
         assert_eq!(usage(&quota, true), "limits.cpu: 0/8");
@@ -221,15 +281,27 @@ mod tests {
     #[test]
     fn quotas_are_validated() {
         let table = [
-            (json!({"hard": {"pods": "10", "requests.cpu": "1", "count/jobs.batch": "3"}}), ""),
+            (
+                json!({"hard": {"pods": "10", "requests.cpu": "1", "count/jobs.batch": "3"}}),
+                "",
+            ),
             (
                 json!({"hard": {"stars": "1"}}),
                 "spec.hard[stars]: Invalid value: \"stars\": must be a standard resource for quota",
             ),
-            (json!({"hard": {"pods": "1500m"}}), "spec.hard[pods]: Invalid value: \"1500m\": must be an integer"),
+            (
+                json!({"hard": {"pods": "1500m"}}),
+                "spec.hard[pods]: Invalid value: \"1500m\": must be an integer",
+            ),
             (json!({"scopes": ["Sometimes"]}), "unsupported scope"),
-            (json!({"hard": {"cpu": "1"}, "scopes": ["BestEffort"]}), "unsupported scope applied to resource"),
-            (json!({"scopes": ["Terminating", "NotTerminating"]}), "conflicting scopes"),
+            (
+                json!({"hard": {"cpu": "1"}, "scopes": ["BestEffort"]}),
+                "unsupported scope applied to resource",
+            ),
+            (
+                json!({"scopes": ["Terminating", "NotTerminating"]}),
+                "conflicting scopes",
+            ),
             (
                 json!({"scopeSelector": {"matchExpressions": [{"scopeName": "PriorityClass", "operator": "In"}]}}),
                 "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector",
@@ -242,7 +314,10 @@ mod tests {
             validate_scopes(&spec, &path, &mut errors);
             validate_selector(&spec, &path, &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-            assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+            assert!(
+                found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(),
+                "{found:?}"
+            );
         }
     }
 }

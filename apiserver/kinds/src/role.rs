@@ -11,12 +11,22 @@ use serde_json::Value;
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
 
 pub fn kind() -> Kind {
-    Kind::new(GROUP, "v1", "Role", "roles").columns(columns()).strategy(RoleStrategy)
+    Kind::new(GROUP, "v1", "Role", "roles")
+        .columns(columns())
+        .strategy(RoleStrategy)
 }
 
 pub(super) fn columns() -> Vec<Column> {
     let created = Cell::Path(&["metadata", "creationTimestamp"]);
-    vec![cells::name_column(), Column::new("Created At", "date", "When the object was created.", created)]
+    vec![
+        cells::name_column(),
+        Column::new(
+            "Created At",
+            "date",
+            "When the object was created.",
+            created,
+        ),
+    ]
 }
 
 pub(super) struct RoleStrategy;
@@ -30,11 +40,20 @@ impl Strategy for RoleStrategy {
         let mut errors = Errors::new();
         let path = Path::root("rules");
         for (index, rule) in role.items("rules").iter().enumerate() {
-            validate_rule(rule, context.kind.namespaced(), &path.index(index), &mut errors);
+            validate_rule(
+                rule,
+                context.kind.namespaced(),
+                &path.index(index),
+                &mut errors,
+            );
         }
         if role.present("aggregationRule") {
             let path = Path::root("aggregationRule");
-            validate_aggregation(role.sub("aggregationRule"), &path.child("clusterRoleSelectors"), &mut errors);
+            validate_aggregation(
+                role.sub("aggregationRule"),
+                &path.child("clusterRoleSelectors"),
+                &mut errors,
+            );
         }
         errors.into_vec()
     }
@@ -46,32 +65,51 @@ impl Strategy for RoleStrategy {
 
 fn validate_rule(rule: &Value, namespaced: bool, path: &Path, errors: &mut Errors) {
     if rule.items("verbs").is_empty() {
-        errors.required(&path.child("verbs"), "verbs must contain at least one value");
+        errors.required(
+            &path.child("verbs"),
+            "verbs must contain at least one value",
+        );
     }
     let urls = rule.sub("nonResourceURLs");
     if !rule.items("nonResourceURLs").is_empty() {
         let path = path.child("nonResourceURLs");
         if namespaced {
-            errors.invalid(&path, urls.clone(), "namespaced rules cannot apply to non-resource URLs");
+            errors.invalid(
+                &path,
+                urls.clone(),
+                "namespaced rules cannot apply to non-resource URLs",
+            );
         }
-        if ["apiGroups", "resources", "resourceNames"].iter().any(|field| !rule.items(field).is_empty()) {
+        if ["apiGroups", "resources", "resourceNames"]
+            .iter()
+            .any(|field| !rule.items(field).is_empty())
+        {
             let detail = "rules cannot apply to both regular resources and non-resource URLs";
             errors.invalid(&path, urls.clone(), detail);
         }
         return;
     }
     if rule.items("apiGroups").is_empty() {
-        errors.required(&path.child("apiGroups"), "resource rules must supply at least one api group");
+        errors.required(
+            &path.child("apiGroups"),
+            "resource rules must supply at least one api group",
+        );
     }
     if rule.items("resources").is_empty() {
-        errors.required(&path.child("resources"), "resource rules must supply at least one resource");
+        errors.required(
+            &path.child("resources"),
+            "resource rules must supply at least one resource",
+        );
     }
 }
 
 fn validate_aggregation(rule: &Value, path: &Path, errors: &mut Errors) {
     let list = rule.items("clusterRoleSelectors");
     if list.is_empty() {
-        errors.required(path, "at least one clusterRoleSelector required if aggregationRule is non-nil");
+        errors.required(
+            path,
+            "at least one clusterRoleSelector required if aggregationRule is non-nil",
+        );
     }
     for (index, selector) in list.iter().enumerate() {
         let path = path.index(index);
@@ -92,12 +130,29 @@ mod tests {
     fn rules_are_about_resources_or_paths() {
         let validate = |rule: Value, namespaced| {
             let mut errors = Errors::new();
-            validate_rule(&rule, namespaced, &Path::root("rules").index(0), &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            validate_rule(
+                &rule,
+                namespaced,
+                &Path::root("rules").index(0),
+                &mut errors,
+            );
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         let table = [
-            (json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}), true, vec![]),
-            (json!({"verbs": ["get"], "nonResourceURLs": ["/x"]}), false, vec![]),
+            (
+                json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}),
+                true,
+                vec![],
+            ),
+            (
+                json!({"verbs": ["get"], "nonResourceURLs": ["/x"]}),
+                false,
+                vec![],
+            ),
             (
                 json!({"apiGroups": [""], "resources": ["pods"]}),
                 true,

@@ -11,7 +11,9 @@ use serde_json::Value;
 use super::role::GROUP;
 
 pub fn kind() -> Kind {
-    Kind::new(GROUP, "v1", "RoleBinding", "rolebindings").columns(columns()).strategy(BindingStrategy)
+    Kind::new(GROUP, "v1", "RoleBinding", "rolebindings")
+        .columns(columns())
+        .strategy(BindingStrategy)
 }
 
 pub(super) fn columns() -> Vec<Column> {
@@ -21,11 +23,27 @@ pub(super) fn columns() -> Vec<Column> {
     };
     vec![
         cells::name_column(),
-        Column::new("Role", "string", "The role that is given.", Cell::Read(role)),
+        Column::new(
+            "Role",
+            "string",
+            "The role that is given.",
+            Cell::Read(role),
+        ),
         cells::age_column(),
-        Column::new("Users", "string", "Users who have it.", Cell::Read(|binding, _| subjects(binding, "User"))).wide(),
-        Column::new("Groups", "string", "Groups that have it.", Cell::Read(|binding, _| subjects(binding, "Group")))
-            .wide(),
+        Column::new(
+            "Users",
+            "string",
+            "Users who have it.",
+            Cell::Read(|binding, _| subjects(binding, "User")),
+        )
+        .wide(),
+        Column::new(
+            "Groups",
+            "string",
+            "Groups that have it.",
+            Cell::Read(|binding, _| subjects(binding, "Group")),
+        )
+        .wide(),
         Column::new(
             "ServiceAccounts",
             "string",
@@ -37,7 +55,10 @@ pub(super) fn columns() -> Vec<Column> {
 }
 
 fn subjects(binding: &Value, kind: &str) -> Value {
-    let subjects = binding.items("subjects").iter().filter(|subject| subject.text("kind") == kind);
+    let subjects = binding
+        .items("subjects")
+        .iter()
+        .filter(|subject| subject.text("kind") == kind);
     let shown = subjects.map(|subject| match kind {
         "ServiceAccount" => format!("{}/{}", subject.text("namespace"), subject.text("name")),
         _ => subject.text("name").to_owned(),
@@ -63,12 +84,22 @@ impl Strategy for BindingStrategy {
         errors.into_vec()
     }
 
-    /// Rejects a change of `roleRef`, so that a user who may grant one role cannot turn the binding into one for another.
-    fn validate_update(&self, _context: &Context<'_>, binding: &Value, old: &Value) -> Vec<FieldError> {
+    /// Rejects a change of `roleRef`, so that a user who may grant one role cannot turn the binding
+    /// into one for another.
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        binding: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let role = binding.sub("roleRef");
         if !same(role, old.sub("roleRef")) {
-            errors.invalid(&Path::root("roleRef"), role.clone(), "cannot change roleRef");
+            errors.invalid(
+                &Path::root("roleRef"),
+                role.clone(),
+                "cannot change roleRef",
+            );
         }
         errors.into_vec()
     }
@@ -83,7 +114,11 @@ fn validate_role(role: &Value, namespaced: bool, errors: &mut Errors) {
     if role.text("apiGroup") != GROUP {
         errors.not_supported(&path.child("apiGroup"), role.text("apiGroup"), &[GROUP]);
     }
-    let kinds: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
+    let kinds: &[&str] = if namespaced {
+        &["Role", "ClusterRole"]
+    } else {
+        &["ClusterRole"]
+    };
     if !kinds.contains(&role.text("kind")) {
         errors.not_supported_in_order(&path.child("kind"), role.text("kind"), kinds);
     }
@@ -115,7 +150,11 @@ fn validate_subject(subject: &Value, namespaced: bool, path: &Path, errors: &mut
                 errors.not_supported(&path.child("apiGroup"), group, &[GROUP]);
             }
         }
-        kind => errors.not_supported_in_order(&path.child("kind"), kind, &["ServiceAccount", "User", "Group"]),
+        kind => errors.not_supported_in_order(
+            &path.child("kind"),
+            kind,
+            &["ServiceAccount", "User", "Group"],
+        ),
     }
 }
 
@@ -129,13 +168,30 @@ mod tests {
     fn subjects_are_validated_by_their_kind() {
         let validate = |subject: &Value, namespaced| {
             let mut errors = Errors::new();
-            validate_subject(subject, namespaced, &Path::root("subjects").index(0), &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            validate_subject(
+                subject,
+                namespaced,
+                &Path::root("subjects").index(0),
+                &mut errors,
+            );
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         let table = [
-            (json!({"kind": "User", "apiGroup": GROUP, "name": "a@b"}), false, vec![]),
+            (
+                json!({"kind": "User", "apiGroup": GROUP, "name": "a@b"}),
+                false,
+                vec![],
+            ),
             (json!({"kind": "ServiceAccount", "name": "a"}), true, vec![]),
-            (json!({"kind": "ServiceAccount", "name": "a"}), false, vec!["subjects[0].namespace: Required value"]),
+            (
+                json!({"kind": "ServiceAccount", "name": "a"}),
+                false,
+                vec!["subjects[0].namespace: Required value"],
+            ),
             (
                 json!({"kind": "Robot", "name": "a"}),
                 true,

@@ -16,7 +16,12 @@ pub fn kind() -> Kind {
         .cluster_scoped()
         .columns(vec![
             cells::name_column(),
-            Column::new("Handler", "string", "What nodes call the runtime.", Cell::Path(&["handler"])),
+            Column::new(
+                "Handler",
+                "string",
+                "What nodes call the runtime.",
+                Cell::Path(&["handler"]),
+            ),
             cells::age_column(),
         ])
         .strategy(ClassStrategy)
@@ -34,21 +39,38 @@ impl Strategy for ClassStrategy {
     }
 
     fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
-        let old = class.sub("scheduling").entries("nodeSelector").filter_map(|(key, _)| warnings::node_label(key));
-        old.map(|advice| format!("scheduling.nodeSelector: {advice}")).collect()
+        let old = class
+            .sub("scheduling")
+            .entries("nodeSelector")
+            .filter_map(|(key, _)| warnings::node_label(key));
+        old.map(|advice| format!("scheduling.nodeSelector: {advice}"))
+            .collect()
     }
 
     fn validate(&self, _context: &Context<'_>, class: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let handler = class.text("handler");
-        errors.messages(&Path::root("handler"), handler, names::dns1123_label(handler));
+        errors.messages(
+            &Path::root("handler"),
+            handler,
+            names::dns1123_label(handler),
+        );
         let overhead = class.at(&["overhead", "podFixed"]);
         if !overhead.is_null() {
             let limits = json!({ "limits": overhead });
-            resources::validate(&limits, &HashSet::new(), &Path::root("overhead").child("podFixed"), &mut errors);
+            resources::validate(
+                &limits,
+                &HashSet::new(),
+                &Path::root("overhead").child("podFixed"),
+                &mut errors,
+            );
         }
         let (scheduling, path) = (class.sub("scheduling"), Path::root("scheduling"));
-        meta::labels(scheduling.sub("nodeSelector"), &path.child("nodeSelector"), &mut errors);
+        meta::labels(
+            scheduling.sub("nodeSelector"),
+            &path.child("nodeSelector"),
+            &mut errors,
+        );
         let (tolerations, path) = (scheduling.items("tolerations"), path.child("tolerations"));
         placement::validate_tolerations(tolerations, &path, &mut errors);
         for (index, toleration) in tolerations.iter().enumerate() {
@@ -59,7 +81,18 @@ impl Strategy for ClassStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| errors.immutable(&Path::root("handler"), class.sub("handler"), old.sub("handler")))
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        class: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        Errors::of(|errors| {
+            errors.immutable(
+                &Path::root("handler"),
+                class.sub("handler"),
+                old.sub("handler"),
+            )
+        })
     }
 }

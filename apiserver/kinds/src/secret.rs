@@ -73,7 +73,12 @@ impl Strategy for SecretStrategy {
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, secret: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        secret: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         errors.immutable(&Path::root("type"), secret.sub("type"), old.sub("type"));
         validate_immutable(secret, old, &["data"], &mut errors);
@@ -91,7 +96,11 @@ fn validate_type(secret: &Value, path: &Path, errors: &mut Errors) {
     };
     match secret.text("type") {
         "kubernetes.io/service-account-token"
-            if secret.sub("metadata").sub("annotations").text(SERVICE_ACCOUNT_NAME).is_empty() =>
+            if secret
+                .sub("metadata")
+                .sub("annotations")
+                .text(SERVICE_ACCOUNT_NAME)
+                .is_empty() =>
         {
             let metadata = Path::root("metadata");
             errors.required(&metadata.child("annotations").key(SERVICE_ACCOUNT_NAME), "");
@@ -134,7 +143,11 @@ fn json_problem(bytes: &[u8]) -> Option<String> {
         Ok(Value::Object(_) | Value::Null) => None,
         Ok(_) => Some("json: cannot unmarshal into an object".to_owned()),
         Err(error) if error.is_eof() => Some("unexpected end of JSON input".to_owned()),
-        Err(error) => Some(format!("invalid JSON at line {} column {}", error.line(), error.column())),
+        Err(error) => Some(format!(
+            "invalid JSON at line {} column {}",
+            error.line(),
+            error.column()
+        )),
     }
 }
 
@@ -154,7 +167,10 @@ mod tests {
     fn string_data_becomes_data() {
         let mut secret = json!({"stringData": {"a": "text"}, "data": {"a": "eA==", "b": "eQ=="}});
         SecretStrategy.default(&mut secret);
-        assert_eq!(secret, json!({"data": {"a": "dGV4dA==", "b": "eQ=="}, "type": "Opaque"}));
+        assert_eq!(
+            secret,
+            json!({"data": {"a": "dGV4dA==", "b": "eQ=="}, "type": "Opaque"})
+        );
     }
 
     #[test]
@@ -164,14 +180,23 @@ mod tests {
             ["data[tls.key]: Required value"]
         );
         assert_eq!(
-            type_errors(json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": "eA=="}})),
-            ["data[.dockerconfigjson]: Invalid value: \"<secret contents redacted>\": invalid JSON at line 1 column 1"]
+            type_errors(
+                json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": "eA=="}})
+            ),
+            [
+                "data[.dockerconfigjson]: Invalid value: \"<secret contents redacted>\": invalid JSON at line 1 column 1"
+            ]
         );
         assert_eq!(
-            type_errors(json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": "e30="}})),
+            type_errors(
+                json!({"type": "kubernetes.io/dockerconfigjson", "data": {".dockerconfigjson": "e30="}})
+            ),
             Vec::<String>::new()
         );
-        assert_eq!(type_errors(json!({"type": "kubernetes.io/basic-auth"})).len(), 2);
+        assert_eq!(
+            type_errors(json!({"type": "kubernetes.io/basic-auth"})).len(),
+            2
+        );
         assert_eq!(
             type_errors(json!({"type": "kubernetes.io/service-account-token"})),
             ["metadata.annotations[kubernetes.io/service-account.name]: Required value"]

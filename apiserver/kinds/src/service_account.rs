@@ -18,7 +18,11 @@ pub fn kind() -> Kind {
             ),
             cells::age_column(),
         ])
-        .subresource(Subresource::exchange("token", ("authentication.k8s.io", "v1", "TokenRequest"), Verb::CREATE))
+        .subresource(Subresource::exchange(
+            "token",
+            ("authentication.k8s.io", "v1", "TokenRequest"),
+            Verb::CREATE,
+        ))
         .strategy(ServiceAccountStrategy)
 }
 

@@ -25,7 +25,11 @@ const CHANGEABLE: &[&str] = &[
 ];
 
 pub fn kind() -> Kind {
-    let mut columns = vec![cells::name_column(), cells::ready_column(), cells::age_column()];
+    let mut columns = vec![
+        cells::name_column(),
+        cells::ready_column(),
+        cells::age_column(),
+    ];
     columns.extend(cells::template_columns());
     Kind::new("apps", "v1", "StatefulSet", "statefulsets")
         .short_names(&["sts"])
@@ -46,8 +50,12 @@ impl Strategy for StatefulSetStrategy {
         let strategy = spec.object("updateStrategy");
         if strategy.text("type").is_empty() {
             strategy.put("type", "RollingUpdate");
-            // The schema's defaults are set before these, so they reach only a struct that the client has sent.
-            strategy.put_if_absent("rollingUpdate", json!({ "partition": 0, "maxUnavailable": 1 }));
+            // The schema's defaults are set before these, so they reach only a struct that the
+            // client has sent.
+            strategy.put_if_absent(
+                "rollingUpdate",
+                json!({ "partition": 0, "maxUnavailable": 1 }),
+            );
         }
         for claim in spec.items_mut("volumeClaimTemplates") {
             claims::default_template(claim);
@@ -66,12 +74,17 @@ impl Strategy for StatefulSetStrategy {
     fn validate_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {
         let fixed = |set: &Value| {
             let mut spec = set.sub("spec").clone();
-            CHANGEABLE.iter().for_each(|field| drop(spec.remove_field(field)));
+            CHANGEABLE
+                .iter()
+                .for_each(|field| drop(spec.remove_field(field)));
             spec
         };
         let mut errors = Errors::new();
         if !same(&fixed(set), &fixed(old)) {
-            let (last, first) = (CHANGEABLE[CHANGEABLE.len() - 1], &CHANGEABLE[..CHANGEABLE.len() - 1]);
+            let (last, first) = (
+                CHANGEABLE[CHANGEABLE.len() - 1],
+                &CHANGEABLE[..CHANGEABLE.len() - 1],
+            );
             let first: Vec<String> = first.iter().map(|field| format!("'{field}'")).collect();
             let detail = format!(
                 "updates to statefulset spec for fields other than {} and '{last}' are forbidden",
@@ -82,8 +95,18 @@ impl Strategy for StatefulSetStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, set: &Value, old: &Value) -> Vec<FieldError> {
-        const PARTS: &[&str] = &["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        set: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        const PARTS: &[&str] = &[
+            "readyReplicas",
+            "currentReplicas",
+            "updatedReplicas",
+            "availableReplicas",
+        ];
         const COUNTS: &[&str] = &[
             "replicas",
             "readyReplicas",
@@ -111,10 +134,17 @@ impl Strategy for StatefulSetStrategy {
         let (spec, path) = (set.sub("spec"), Path::root("spec"));
         let templates = path.child("volumeClaimTemplates");
         for (index, claim) in spec.items("volumeClaimTemplates").iter().enumerate() {
-            warnings.extend(claims::warnings_of_spec(claim.sub("spec"), &format!("{}.", templates.index(index))));
+            warnings.extend(claims::warnings_of_spec(
+                claim.sub("spec"),
+                &format!("{}.", templates.index(index)),
+            ));
         }
-        if spec.int("revisionHistoryLimit").is_some_and(|limit| limit < 0) {
-            let detail = "a negative value retains all historical revisions; a value >= 0 is recommended";
+        if spec
+            .int("revisionHistoryLimit")
+            .is_some_and(|limit| limit < 0)
+        {
+            let detail =
+                "a negative value retains all historical revisions; a value >= 0 is recommended";
             warnings.push(format!("{}: {detail}", path.child("revisionHistoryLimit")));
         }
         warnings
@@ -124,26 +154,53 @@ impl Strategy for StatefulSetStrategy {
 fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     let policy = spec.text("podManagementPolicy");
     if !["OrderedReady", "Parallel"].contains(&policy) {
-        errors.invalid(&path.child("podManagementPolicy"), policy, "must be 'OrderedReady' or 'Parallel'");
+        errors.invalid(
+            &path.child("podManagementPolicy"),
+            policy,
+            "must be 'OrderedReady' or 'Parallel'",
+        );
     }
-    validate_strategy(spec.sub("updateStrategy"), &path.child("updateStrategy"), errors);
-    let (retention, retention_path) =
-        (spec.sub("persistentVolumeClaimRetentionPolicy"), path.child("persistentVolumeClaimRetentionPolicy"));
-    for field in ["whenDeleted", "whenScaled"].into_iter().filter(|_| !retention.is_null()) {
+    validate_strategy(
+        spec.sub("updateStrategy"),
+        &path.child("updateStrategy"),
+        errors,
+    );
+    let (retention, retention_path) = (
+        spec.sub("persistentVolumeClaimRetentionPolicy"),
+        path.child("persistentVolumeClaimRetentionPolicy"),
+    );
+    for field in ["whenDeleted", "whenScaled"]
+        .into_iter()
+        .filter(|_| !retention.is_null())
+    {
         let policy = retention.text(field);
         if !["Retain", "Delete"].contains(&policy) {
-            errors.not_supported_in_order(&retention_path.child(field), policy, &["Retain", "Delete"]);
+            errors.not_supported_in_order(
+                &retention_path.child(field),
+                policy,
+                &["Retain", "Delete"],
+            );
         }
     }
     for (index, claim) in spec.items("volumeClaimTemplates").iter().enumerate() {
-        validate_claim(claim.sub("spec"), &path.child("volumeClaimTemplates").index(index).child("spec"), errors);
+        validate_claim(
+            claim.sub("spec"),
+            &path
+                .child("volumeClaimTemplates")
+                .index(index)
+                .child("spec"),
+            errors,
+        );
     }
     if !spec.text("serviceName").is_empty() {
         names::required(spec, "serviceName", names::dns1123_label, path, errors);
     }
     errors.non_negative(&path.child("replicas"), spec.int("replicas"));
     errors.non_negative(&path.child("minReadySeconds"), spec.int("minReadySeconds"));
-    errors.non_negative(&path.child("ordinals.start"), spec.sub("ordinals").int("start"));
+    errors.non_negative(
+        &path.child("ordinals.start"),
+        spec.sub("ordinals").int("start"),
+    );
 
     let (selector, selector_path) = (spec.sub("selector"), path.child("selector"));
     if selector.is_null() {
@@ -151,7 +208,11 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     } else {
         selectors::validate(selector, &selector_path, errors);
         if selectors::is_empty(selector) {
-            errors.invalid(&selector_path, selector.clone(), "empty selector is invalid for statefulset");
+            errors.invalid(
+                &selector_path,
+                selector.clone(),
+                "empty selector is invalid for statefulset",
+            );
         }
     }
     let (template, template_path) = (spec.sub("template"), path.child("template"));
@@ -166,19 +227,36 @@ fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     template::validate_lasting(template, "StatefulSet", &template_path, errors);
 }
 
-/// The template as its pods will be: with a volume for each claim, in the place of one of that name.
+/// The template as its pods will be: with a volume for each claim, in the place of one of that
+/// name.
 fn with_claims(spec: &Value) -> Value {
     let mut taken = HashSet::new();
-    let names = spec.items("volumeClaimTemplates").iter().map(|claim| claim.sub("metadata").text("name"));
+    let names = spec
+        .items("volumeClaimTemplates")
+        .iter()
+        .map(|claim| claim.sub("metadata").text("name"));
     let volume = |name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } });
-    let claimed: Vec<Value> = names.filter(|name| taken.insert(*name)).map(volume).collect();
-    let others = spec.at(&["template", "spec"]).items("volumes").iter().filter(|one| !taken.contains(one.text("name")));
+    let claimed: Vec<Value> = names
+        .filter(|name| taken.insert(*name))
+        .map(volume)
+        .collect();
+    let others = spec
+        .at(&["template", "spec"])
+        .items("volumes")
+        .iter()
+        .filter(|one| !taken.contains(one.text("name")));
     let mut template = spec.sub("template").clone();
     // The controller sets both for each pod.
     for field in ["hostname", "subdomain"] {
         template.object("spec").remove_field(field);
     }
-    template.object("spec").put("volumes", claimed.into_iter().chain(others.cloned()).collect::<Value>());
+    template.object("spec").put(
+        "volumes",
+        claimed
+            .into_iter()
+            .chain(others.cloned())
+            .collect::<Value>(),
+    );
     template
 }
 
@@ -186,12 +264,19 @@ fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
     let (rolling, rolling_path) = (strategy.sub("rollingUpdate"), path.child("rollingUpdate"));
     match strategy.text("type") {
         "OnDelete" if !rolling.is_null() => {
-            errors.invalid(&rolling_path, rolling.clone(), "only allowed for updateStrategy 'RollingUpdate'");
+            errors.invalid(
+                &rolling_path,
+                rolling.clone(),
+                "only allowed for updateStrategy 'RollingUpdate'",
+            );
         }
         "OnDelete" => {}
         "RollingUpdate" => {
             errors.non_negative(&rolling_path.child("partition"), rolling.int("partition"));
-            let (unavailable, path) = (rolling.sub("maxUnavailable"), rolling_path.child("maxUnavailable"));
+            let (unavailable, path) = (
+                rolling.sub("maxUnavailable"),
+                rolling_path.child("maxUnavailable"),
+            );
             if !unavailable.is_null() {
                 percent::int_or_percent(unavailable, &path, errors);
                 if percent::amount(unavailable) == 0 {
@@ -200,7 +285,11 @@ fn validate_strategy(strategy: &Value, path: &Path, errors: &mut Errors) {
                 percent::at_most_all(unavailable, &path, errors);
             }
         }
-        _ => errors.invalid(path, strategy.clone(), "must be 'RollingUpdate' or 'OnDelete'"),
+        _ => errors.invalid(
+            path,
+            strategy.clone(),
+            "must be 'RollingUpdate' or 'OnDelete'",
+        ),
     }
 }
 
@@ -215,7 +304,9 @@ mod tests {
             "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "a", "image": "b:1"}]}},
             "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}],
         }});
-        let schema = apiserver_schema::builtin().kind("apps", "v1", "StatefulSet").expect("a kind");
+        let schema = apiserver_schema::builtin()
+            .kind("apps", "v1", "StatefulSet")
+            .expect("a kind");
         apiserver_schema::default(&mut set, schema);
         StatefulSetStrategy.default(&mut set);
         set
@@ -229,12 +320,21 @@ mod tests {
             spec.sub("updateStrategy"),
             &json!({"type": "RollingUpdate", "rollingUpdate": {"partition": 0, "maxUnavailable": 1}})
         );
-        assert_eq!((spec.text("podManagementPolicy"), spec.int("replicas")), ("OrderedReady", Some(1)));
+        assert_eq!(
+            (spec.text("podManagementPolicy"), spec.int("replicas")),
+            ("OrderedReady", Some(1))
+        );
         let claim = &spec.items("volumeClaimTemplates")[0];
-        assert_eq!((claim.text("kind"), claim.sub("status").text("phase")), ("PersistentVolumeClaim", "Pending"));
+        assert_eq!(
+            (claim.text("kind"), claim.sub("status").text("phase")),
+            ("PersistentVolumeClaim", "Pending")
+        );
         let mut explicit = json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}});
         StatefulSetStrategy.default(&mut explicit);
-        assert_eq!(explicit.at(&["spec", "updateStrategy"]), &json!({"type": "RollingUpdate"}));
+        assert_eq!(
+            explicit.at(&["spec", "updateStrategy"]),
+            &json!({"type": "RollingUpdate"})
+        );
     }
 
     #[test]
@@ -244,7 +344,8 @@ mod tests {
             (|_| {}, &[]),
             (
                 |spec| {
-                    let mounts = ["data", "other"].map(|name| json!({"name": name, "mountPath": name}));
+                    let mounts =
+                        ["data", "other"].map(|name| json!({"name": name, "mountPath": name}));
                     spec["template"]["spec"]["containers"][0]["volumeMounts"] = json!(mounts);
                 },
                 &["spec.template.spec.containers[0].volumeMounts[1].name: Not found: \"other\""],
@@ -255,7 +356,9 @@ mod tests {
             ),
             (
                 |spec| spec["podManagementPolicy"] = json!("x"),
-                &["spec.podManagementPolicy: Invalid value: \"x\": must be 'OrderedReady' or 'Parallel'"],
+                &[
+                    "spec.podManagementPolicy: Invalid value: \"x\": must be 'OrderedReady' or 'Parallel'",
+                ],
             ),
             (
                 |spec| spec["selector"] = json!({"matchLabels": {"app": "other"}}),
@@ -271,7 +374,9 @@ mod tests {
             ),
             (
                 |spec| spec["template"]["spec"]["restartPolicy"] = json!("Never"),
-                &["spec.template.spec.restartPolicy: Unsupported value: \"Never\": supported values: \"Always\""],
+                &[
+                    "spec.template.spec.restartPolicy: Unsupported value: \"Never\": supported values: \"Always\"",
+                ],
             ),
         ];
         for (change, expected) in table {

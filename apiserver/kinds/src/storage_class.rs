@@ -15,10 +15,15 @@ const PARAMETERS: usize = 512;
 const PARAMETERS_BYTES: usize = 256 * 1024;
 
 pub fn kind() -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
     let mut name = cells::name_column();
     name.cell = Cell::Read(|class, _| {
-        let mark = if storage::is_default_class(class) { " (default)" } else { "" };
+        let mark = if storage::is_default_class(class) {
+            " (default)"
+        } else {
+            ""
+        };
         format!("{}{mark}", class.sub("metadata").text("name")).into()
     });
     Kind::new("storage.k8s.io", "v1", "StorageClass", "storageclasses")
@@ -26,13 +31,21 @@ pub fn kind() -> Kind {
         .short_names(&["sc"])
         .columns(vec![
             name,
-            column("Provisioner", "Who makes volumes of the class.", |class, _| class.text("provisioner").into()),
-            column("ReclaimPolicy", "What becomes of volumes whose claim is gone.", |class, _| {
-                class.text("reclaimPolicy").into()
-            }),
-            column("VolumeBindingMode", "When volumes are provisioned and bound.", |class, _| {
-                class.text("volumeBindingMode").into()
-            }),
+            column(
+                "Provisioner",
+                "Who makes volumes of the class.",
+                |class, _| class.text("provisioner").into(),
+            ),
+            column(
+                "ReclaimPolicy",
+                "What becomes of volumes whose claim is gone.",
+                |class, _| class.text("reclaimPolicy").into(),
+            ),
+            column(
+                "VolumeBindingMode",
+                "When volumes are provisioned and bound.",
+                |class, _| class.text("volumeBindingMode").into(),
+            ),
             Column::new(
                 "AllowVolumeExpansion",
                 "string",
@@ -50,9 +63,13 @@ impl Strategy for ClassStrategy {
     fn warnings(&self, _context: &Context<'_>, class: &Value, _old: Option<&Value>) -> Vec<String> {
         let mut all = Vec::new();
         for (index, topology) in class.items("allowedTopologies").iter().enumerate() {
-            for (position, expression) in topology.items("matchLabelExpressions").iter().enumerate() {
-                let told =
-                    |advice| format!("allowedTopologies[{index}].matchLabelExpressions[{position}].key: {advice}");
+            for (position, expression) in topology.items("matchLabelExpressions").iter().enumerate()
+            {
+                let told = |advice| {
+                    format!(
+                        "allowedTopologies[{index}].matchLabelExpressions[{position}].key: {advice}"
+                    )
+                };
                 all.extend(warnings::node_label(expression.text("key")).map(told));
             }
         }
@@ -63,7 +80,12 @@ impl Strategy for ClassStrategy {
         Errors::of(|errors| validate(class, errors))
     }
 
-    fn validate_update(&self, _context: &Context<'_>, class: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        class: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in ["parameters", "provisioner", "reclaimPolicy"] {
             errors.immutable(&Path::root(field), class.sub(field), old.sub(field));
@@ -75,21 +97,41 @@ impl Strategy for ClassStrategy {
 }
 
 fn validate(class: &Value, errors: &mut Errors) {
-    validate_provisioner(class.text("provisioner"), &Path::root("provisioner"), errors);
+    validate_provisioner(
+        class.text("provisioner"),
+        &Path::root("provisioner"),
+        errors,
+    );
     validate_parameters(class, &Path::root("parameters"), errors);
     if !class.text("reclaimPolicy").is_empty() {
-        errors.one_of(&Path::root("reclaimPolicy"), class.text("reclaimPolicy"), &["Delete", "Retain"]);
+        errors.one_of(
+            &Path::root("reclaimPolicy"),
+            class.text("reclaimPolicy"),
+            &["Delete", "Retain"],
+        );
     }
     let modes = &["Immediate", "WaitForFirstConsumer"];
-    errors.one_of(&Path::root("volumeBindingMode"), class.text("volumeBindingMode"), modes);
+    errors.one_of(
+        &Path::root("volumeBindingMode"),
+        class.text("volumeBindingMode"),
+        modes,
+    );
     let topologies = Path::root("allowedTopologies");
     // As upstream, a term without requirements counts as a duplicate.
     let mut seen = HashSet::from([Vec::new()]);
     for (index, term) in class.items("allowedTopologies").iter().enumerate() {
         validate_topology(term, &topologies.index(index), errors);
-        let required =
-            |requirement| (Value::text(requirement, "key"), BTreeSet::from_iter(Value::strings(requirement, "values")));
-        let mut requirements: Vec<_> = term.items("matchLabelExpressions").iter().map(required).collect();
+        let required = |requirement| {
+            (
+                Value::text(requirement, "key"),
+                BTreeSet::from_iter(Value::strings(requirement, "values")),
+            )
+        };
+        let mut requirements: Vec<_> = term
+            .items("matchLabelExpressions")
+            .iter()
+            .map(required)
+            .collect();
         requirements.sort();
         if !seen.insert(requirements) {
             errors.duplicate(&topologies.index(index).child("matchLabelExpressions"), "");
@@ -100,7 +142,11 @@ fn validate(class: &Value, errors: &mut Errors) {
 pub(super) fn validate_provisioner(provisioner: &str, path: &Path, errors: &mut Errors) {
     match provisioner {
         "" => errors.required(path, ""),
-        _ => errors.messages(path, provisioner, names::qualified_name(&provisioner.to_lowercase())),
+        _ => errors.messages(
+            path,
+            provisioner,
+            names::qualified_name(&provisioner.to_lowercase()),
+        ),
     }
 }
 

@@ -1,4 +1,5 @@
-//! StorageVersionMigration (storagemigration.k8s.io/v1): asks for all objects of a resource to be stored again.
+//! StorageVersionMigration (storagemigration.k8s.io/v1): asks for all objects of a resource to be
+//! stored again.
 
 use apiserver_registry::{Cell, Column, Context, Kind, Strategy, Subresource};
 use apiserver_validation::fields::Fields;
@@ -11,16 +12,35 @@ use serde_json::Value;
 pub fn kind() -> Kind {
     let resource = Cell::Read(|migration, _| resource(migration).to_string().into());
     let status = Cell::Read(|migration, _| {
-        ["Succeeded", "Failed", "Running"].into_iter().find(|name| holds(migration, name)).unwrap_or("Unknown").into()
+        ["Succeeded", "Failed", "Running"]
+            .into_iter()
+            .find(|name| holds(migration, name))
+            .unwrap_or("Unknown")
+            .into()
     });
-    Kind::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
-        .cluster_scoped()
-        .columns(vec![
-            Column::new("Resource", "string", "The resource whose objects are stored again.", resource),
-            Column::new("Status", "string", "How far the migration has come.", status),
-        ])
-        .subresource(Subresource::status())
-        .strategy(MigrationStrategy)
+    Kind::new(
+        "storagemigration.k8s.io",
+        "v1",
+        "StorageVersionMigration",
+        "storageversionmigrations",
+    )
+    .cluster_scoped()
+    .columns(vec![
+        Column::new(
+            "Resource",
+            "string",
+            "The resource whose objects are stored again.",
+            resource,
+        ),
+        Column::new(
+            "Status",
+            "string",
+            "How far the migration has come.",
+            status,
+        ),
+    ])
+    .subresource(Subresource::status())
+    .strategy(MigrationStrategy)
 }
 
 fn resource(migration: &Value) -> GroupResource<'_> {
@@ -36,34 +56,71 @@ struct MigrationStrategy;
 
 impl Strategy for MigrationStrategy {
     fn validate(&self, _context: &Context<'_>, migration: &Value) -> Vec<FieldError> {
-        let (path, group, mut errors) = (Path::root("spec.resource"), resource(migration).group, Errors::new());
-        names::required(migration.at(&["spec", "resource"]), "resource", dns1035_label, &path, &mut errors);
+        let (path, group, mut errors) = (
+            Path::root("spec.resource"),
+            resource(migration).group,
+            Errors::new(),
+        );
+        names::required(
+            migration.at(&["spec", "resource"]),
+            "resource",
+            dns1035_label,
+            &path,
+            &mut errors,
+        );
         if !group.is_empty() {
             errors.messages(&path.child("group"), group, names::dns1123_subdomain(group));
         }
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, migration: &Value, old: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| errors.immutable(&Path::root("spec"), migration.sub("spec"), old.sub("spec")))
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        migration: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        Errors::of(|errors| {
+            errors.immutable(&Path::root("spec"), migration.sub("spec"), old.sub("spec"))
+        })
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, migration: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        migration: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let (path, mut errors) = (Path::root("status.resourceVersion"), Errors::new());
         match [migration, old].map(|migration| migration.sub("status").text("resourceVersion")) {
             [new, old] if new == old => {}
-            [new, ""] if new.bytes().all(|byte| byte.is_ascii_digit()) && !new.starts_with('0') => {}
-            [new, ""] => errors.invalid(&path, new, format!("resource version is not well formed: {new}")),
+            [new, ""] if new.bytes().all(|byte| byte.is_ascii_digit()) && !new.starts_with('0') => {
+            }
+            [new, ""] => errors.invalid(
+                &path,
+                new,
+                format!("resource version is not well formed: {new}"),
+            ),
             [new, _] => errors.invalid(&path, new, "field is immutable"),
         }
         let path = Path::root("status.conditions");
-        conditions::validate(migration.sub("status").items("conditions"), &path, &mut errors);
+        conditions::validate(
+            migration.sub("status").items("conditions"),
+            &path,
+            &mut errors,
+        );
         if holds(migration, "Succeeded") && holds(migration, "Failed") {
-            errors.invalid_whole(&path, "Both success and failed conditions cannot be true at the same time");
+            errors.invalid_whole(
+                &path,
+                "Both success and failed conditions cannot be true at the same time",
+            );
         }
         for (condition, name) in [("Succeeded", "Success"), ("Failed", "Failed")] {
             if holds(old, condition) && !holds(migration, condition) {
-                errors.invalid_whole(&path, format!("{name} condition cannot be set to false once it is true"));
+                errors.invalid_whole(
+                    &path,
+                    format!("{name} condition cannot be set to false once it is true"),
+                );
             }
         }
         errors.into_vec()

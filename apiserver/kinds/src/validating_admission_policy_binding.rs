@@ -1,5 +1,5 @@
-//! ValidatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy holds, with which parameters, and what
-//! becomes of what it finds.
+//! ValidatingAdmissionPolicyBinding (admissionregistration.k8s.io/v1): where a policy holds, with
+//! which parameters, and what becomes of what it finds.
 
 use std::collections::HashSet;
 
@@ -14,8 +14,11 @@ use super::{admission_policy, policy_checks};
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 
 pub fn kind() -> Kind {
-    admission_policy::binding_of("ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings")
-        .strategy(BindingStrategy)
+    admission_policy::binding_of(
+        "ValidatingAdmissionPolicyBinding",
+        "validatingadmissionpolicybindings",
+    )
+    .strategy(BindingStrategy)
 }
 
 struct BindingStrategy;
@@ -64,8 +67,17 @@ mod tests {
     fn a_binding_says_what_happens() {
         let told = |given: Value| {
             let mut errors = Errors::new();
-            actions(&json!({ "validationActions": given }), &Path::root("spec.validationActions"), &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+            actions(
+                &json!({ "validationActions": given }),
+                &Path::root("spec.validationActions"),
+                &mut errors,
+            );
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; ")
         };
         assert_eq!(told(json!(["Deny", "Audit"])), "");
         assert_eq!(

@@ -13,25 +13,54 @@ const METADATA_BYTES: usize = 256 * 1024;
 const MESSAGE_BYTES: usize = 1024;
 
 pub fn kind() -> Kind {
-    let column = |name, kind, description, path| Column::new(name, kind, description, Cell::Path(path));
-    Kind::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
-        .cluster_scoped()
-        .columns(vec![
-            cells::name_column(),
-            column("Attacher", "string", "The driver that attaches it.", &["spec", "attacher"]),
-            column("PV", "string", "The volume.", &["spec", "source", "persistentVolumeName"]),
-            column("Node", "string", "The node that it is for.", &["spec", "nodeName"]),
-            Column::new(
-                "Attached",
-                "boolean",
-                "Whether it is there.",
-                Cell::Read(|attachment, _| attachment.sub("status").flag("attached").unwrap_or(false).into()),
-            ),
-            cells::age_column(),
-        ])
-        .selectable_field("spec.nodeName", |attachment| attachment.sub("spec").text("nodeName").to_owned())
-        .subresource(Subresource::status())
-        .strategy(AttachmentStrategy)
+    let column =
+        |name, kind, description, path| Column::new(name, kind, description, Cell::Path(path));
+    Kind::new(
+        "storage.k8s.io",
+        "v1",
+        "VolumeAttachment",
+        "volumeattachments",
+    )
+    .cluster_scoped()
+    .columns(vec![
+        cells::name_column(),
+        column(
+            "Attacher",
+            "string",
+            "The driver that attaches it.",
+            &["spec", "attacher"],
+        ),
+        column(
+            "PV",
+            "string",
+            "The volume.",
+            &["spec", "source", "persistentVolumeName"],
+        ),
+        column(
+            "Node",
+            "string",
+            "The node that it is for.",
+            &["spec", "nodeName"],
+        ),
+        Column::new(
+            "Attached",
+            "boolean",
+            "Whether it is there.",
+            Cell::Read(|attachment, _| {
+                attachment
+                    .sub("status")
+                    .flag("attached")
+                    .unwrap_or(false)
+                    .into()
+            }),
+        ),
+        cells::age_column(),
+    ])
+    .selectable_field("spec.nodeName", |attachment| {
+        attachment.sub("spec").text("nodeName").to_owned()
+    })
+    .subresource(Subresource::status())
+    .strategy(AttachmentStrategy)
 }
 
 struct AttachmentStrategy;
@@ -51,11 +80,20 @@ impl Strategy for AttachmentStrategy {
         }
         validate_source(spec.sub("source"), &path.child("source"), &mut errors);
         let node = spec.text("nodeName");
-        errors.messages(&path.child("nodeName"), node, names::dns1123_subdomain(node));
+        errors.messages(
+            &path.child("nodeName"),
+            node,
+            names::dns1123_subdomain(node),
+        );
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, attachment: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        attachment: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (now, before) = (attachment.sub("spec"), old.sub("spec"));
         if !same(now, before) {
@@ -64,10 +102,18 @@ impl Strategy for AttachmentStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, attachment: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        attachment: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let (status, path) = (attachment.sub("status"), Path::root("status"));
-        let size: usize = status.entries("attachmentMetadata").map(|(key, value)| key.len() + value.len()).sum();
+        let size: usize = status
+            .entries("attachmentMetadata")
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
         if size > METADATA_BYTES {
             errors.too_long(&path.child("attachmentMetadata"), METADATA_BYTES);
         }
@@ -86,14 +132,24 @@ impl Strategy for AttachmentStrategy {
 
 fn validate_source(source: &Value, path: &Path, errors: &mut Errors) {
     const ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
-    match (source.present("inlineVolumeSpec"), source.present("persistentVolumeName")) {
+    match (
+        source.present("inlineVolumeSpec"),
+        source.present("persistentVolumeName"),
+    ) {
         (false, false) => errors.required(path, ONE),
         (true, true) => errors.forbidden(path, ONE),
         (true, false) => {
-            persistent_volume::validate_spec(source.sub("inlineVolumeSpec"), &path.child("inlineVolumeSpec"), errors);
+            persistent_volume::validate_spec(
+                source.sub("inlineVolumeSpec"),
+                &path.child("inlineVolumeSpec"),
+                errors,
+            );
         }
         (false, true) => {
-            let (name, path) = (source.text("persistentVolumeName"), path.child("persistentVolumeName"));
+            let (name, path) = (
+                source.text("persistentVolumeName"),
+                path.child("persistentVolumeName"),
+            );
             match name {
                 "" => errors.required(&path, "must specify non empty persistentVolumeName"),
                 _ => errors.messages(&path, name, names::dns1123_subdomain(name)),
@@ -112,18 +168,27 @@ mod tests {
     fn an_attachment_has_one_source() {
         let table = [
             (json!({"persistentVolumeName": "v"}), ""),
-            (json!({}), "source: Required value: must specify exactly one"),
+            (
+                json!({}),
+                "source: Required value: must specify exactly one",
+            ),
             (
                 json!({"persistentVolumeName": "v", "inlineVolumeSpec": {}}),
                 "source: Forbidden: must specify exactly one",
             ),
-            (json!({"persistentVolumeName": ""}), "must specify non empty persistentVolumeName"),
+            (
+                json!({"persistentVolumeName": ""}),
+                "must specify non empty persistentVolumeName",
+            ),
         ];
         for (source, expected) in table {
             let mut errors = Errors::new();
             validate_source(&source, &Path::root("source"), &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-            assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+            assert!(
+                found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(),
+                "{found:?}"
+            );
         }
     }
 }

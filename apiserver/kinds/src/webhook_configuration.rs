@@ -69,20 +69,46 @@ fn webhook(hook: &Value, path: &Path, errors: &mut Errors) {
     } else if !wrong.is_empty() {
         errors.invalid(&name_path, name, wrong.join(","));
     } else if name.split('.').count() < 3 {
-        errors.invalid(&name_path, name, "should be a domain with at least three segments separated by dots");
+        errors.invalid(
+            &name_path,
+            name,
+            "should be a domain with at least three segments separated by dots",
+        );
     }
     let rules = path.child("rules");
     for (index, rule) in hook.items("rules").iter().enumerate() {
         admission_checks::rule(rule, &rules.index(index), errors);
     }
-    admission_checks::one_of_if_present(hook, "failurePolicy", admission_checks::FAILURE_POLICIES, path, errors);
-    admission_checks::one_of_if_present(hook, "matchPolicy", admission_checks::MATCH_POLICIES, path, errors);
+    admission_checks::one_of_if_present(
+        hook,
+        "failurePolicy",
+        admission_checks::FAILURE_POLICIES,
+        path,
+        errors,
+    );
+    admission_checks::one_of_if_present(
+        hook,
+        "matchPolicy",
+        admission_checks::MATCH_POLICIES,
+        path,
+        errors,
+    );
     if !hook.present("sideEffects") {
-        errors.required(&path.child("sideEffects"), format!("must specify one of {}", SIDE_EFFECTS.join(", ")));
+        errors.required(
+            &path.child("sideEffects"),
+            format!("must specify one of {}", SIDE_EFFECTS.join(", ")),
+        );
     }
     admission_checks::one_of_if_present(hook, "sideEffects", SIDE_EFFECTS, path, errors);
-    if let Some(timeout) = hook.int("timeoutSeconds").filter(|timeout| !(1..=30).contains(timeout)) {
-        errors.invalid(&path.child("timeoutSeconds"), timeout, "the timeout value must be between 1 and 30 seconds");
+    if let Some(timeout) = hook
+        .int("timeoutSeconds")
+        .filter(|timeout| !(1..=30).contains(timeout))
+    {
+        errors.invalid(
+            &path.child("timeoutSeconds"),
+            timeout,
+            "the timeout value must be between 1 and 30 seconds",
+        );
     }
     for field in ["namespaceSelector", "objectSelector"] {
         selectors::validate(hook.sub(field), &path.child(field), errors);
@@ -94,9 +120,18 @@ fn webhook(hook: &Value, path: &Path, errors: &mut Errors) {
         path,
         errors,
     );
-    webhooks::client_config(hook.sub("clientConfig"), &path.child("clientConfig"), errors);
+    webhooks::client_config(
+        hook.sub("clientConfig"),
+        &path.child("clientConfig"),
+        errors,
+    );
     let conditions = hook.items("matchConditions");
-    admission_checks::match_conditions(conditions, Names::MATCH_CONDITIONS, &path.child("matchConditions"), errors);
+    admission_checks::match_conditions(
+        conditions,
+        Names::MATCH_CONDITIONS,
+        &path.child("matchConditions"),
+        errors,
+    );
 }
 
 fn review_versions(hook: &Value, path: &Path, errors: &mut Errors) {
@@ -112,7 +147,10 @@ fn review_versions(hook: &Value, path: &Path, errors: &mut Errors) {
             errors.messages(&path.index(index), version, names::dns1035_label(version));
         }
     }
-    if !versions.iter().any(|version| REVIEW_VERSIONS.contains(version)) {
+    if !versions
+        .iter()
+        .any(|version| REVIEW_VERSIONS.contains(version))
+    {
         let given = hook.sub("admissionReviewVersions").clone();
         errors.invalid(path, given, format!("must include at least one of {known}"));
     }
@@ -138,14 +176,22 @@ mod tests {
     fn told(hooks: Vec<Value>) -> String {
         let mut errors = Errors::new();
         validate(&json!({ "webhooks": hooks }), &mut errors);
-        errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        errors
+            .into_vec()
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     #[test]
     fn webhooks_are_validated_in_upstreams_words() {
         let good = || hook("a.example.com", json!({}));
         assert_eq!(told(vec![good(), hook("b.example.com", json!({}))]), "");
-        assert_eq!(told(vec![good(), good()]), r#"webhooks[1].name: Duplicate value: "a.example.com""#);
+        assert_eq!(
+            told(vec![good(), good()]),
+            r#"webhooks[1].name: Duplicate value: "a.example.com""#
+        );
         let table = [
             (
                 json!({"name": "short"}),
@@ -177,7 +223,11 @@ mod tests {
             ),
         ];
         for (change, expected) in table {
-            assert_eq!(told(vec![hook("a.example.com", change.clone())]), expected, "{change}");
+            assert_eq!(
+                told(vec![hook("a.example.com", change.clone())]),
+                expected,
+                "{change}"
+            );
         }
     }
 }

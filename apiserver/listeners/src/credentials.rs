@@ -1,6 +1,7 @@
 //! The credentials of a request on each of the two ports, and whose they are.
 //!
-//! A client certificate is read once for each connection, and the connection is closed when it is revoked or expires.
+//! A client certificate is read once for each connection, and the connection is closed when it is
+//! revoked or expires.
 
 use std::sync::Arc;
 
@@ -31,18 +32,28 @@ pub(super) fn certificate_of(session: &rustls::ServerConnection) -> Option<Arc<C
     ClientCertificate::parse(session.peer_certificates()?.first()?).map(Arc::new)
 }
 
-/// Takes the token out of a request's subprotocols before any handler sees it, so that no proxy can pass it on to a pod or
-/// an extension API server. It is empty if it cannot be decoded, or if there are several.
+/// Takes the token out of a request's subprotocols before any handler sees it, so that no proxy can
+/// pass it on to a pod or an extension API server. It is empty if it cannot be decoded, or if there
+/// are several.
 pub(super) fn take_protocol_token(headers: &mut HeaderMap) -> Option<String> {
-    let values = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
+    let values = headers
+        .get_all(header::SEC_WEBSOCKET_PROTOCOL)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
     let offers = values.flat_map(|value| value.split(',')).map(str::trim);
-    let (tokens, others): (Vec<&str>, Vec<&str>) = offers.partition(|offer| offer.starts_with(TOKEN_PROTOCOL));
+    let (tokens, others): (Vec<&str>, Vec<&str>) =
+        offers.partition(|offer| offer.starts_with(TOKEN_PROTOCOL));
     let token = match tokens[..] {
         [] => return None,
-        [offer] => URL_SAFE_NO_PAD.decode(&offer[TOKEN_PROTOCOL.len()..]).unwrap_or_default(),
+        [offer] => URL_SAFE_NO_PAD
+            .decode(&offer[TOKEN_PROTOCOL.len()..])
+            .unwrap_or_default(),
         _ => Vec::new(),
     };
-    match HeaderValue::from_str(&others.join(", ")).ok().filter(|others| !others.is_empty()) {
+    match HeaderValue::from_str(&others.join(", "))
+        .ok()
+        .filter(|others| !others.is_empty())
+    {
         Some(others) => headers.insert(header::SEC_WEBSOCKET_PROTOCOL, others),
         None => headers.remove(header::SEC_WEBSOCKET_PROTOCOL),
     };
@@ -57,7 +68,9 @@ pub(super) async fn of_request(
 ) -> Result<Arc<User>, StatusError> {
     let authorization = head.text(header::AUTHORIZATION).trim().split_once(' ');
     let of_scheme = |wanted: &str| {
-        authorization.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
+        authorization
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(wanted))
+            .map(|(_, value)| value.trim())
     };
     let presented = Presented {
         basic: of_scheme("Basic"),
@@ -66,24 +79,39 @@ pub(super) async fn of_request(
         protocol: protocol_token.filter(|_| head.wants_websocket()),
         path: head.path(),
     };
-    presented.certificate.iter().for_each(|certificate| certificate_was_used(certificate.expires_at));
+    presented
+        .certificate
+        .iter()
+        .for_each(|certificate| certificate_was_used(certificate.expires_at));
     let authenticator = &pipeline.authenticator;
-    authenticator.user_of(presented, pipeline.authentication_sources()).await.map_err(|failure| {
-        authenticator.failures.record(&failure, head.client.address);
-        failure.status()
-    })
+    authenticator
+        .user_of(presented, pipeline.authentication_sources())
+        .await
+        .map_err(|failure| {
+            authenticator.failures.record(&failure, head.client.address);
+            failure.status()
+        })
 }
 
 /// The sender of a call on the gRPC port.
 #[allow(clippy::result_large_err)]
-pub(super) fn of_call<T>(call: &tonic::Request<T>, pipeline: &Pipeline) -> Result<Arc<User>, tonic::Status> {
+pub(super) fn of_call<T>(
+    call: &tonic::Request<T>,
+    pipeline: &Pipeline,
+) -> Result<Arc<User>, tonic::Status> {
     let authenticator = &pipeline.authenticator;
-    let user = match call.extensions().get::<Peer>().and_then(|peer| peer.certificate.as_deref()) {
+    let user = match call
+        .extensions()
+        .get::<Peer>()
+        .and_then(|peer| peer.certificate.as_deref())
+    {
         Some(certificate) => {
             certificate_was_used(certificate.expires_at);
             authenticator.revocations.user_of(certificate)
         }
-        None => Err(Failure::new("a client certificate with a common name is required")),
+        None => Err(Failure::new(
+            "a client certificate with a common name is required",
+        )),
     };
     user.map_err(|failure| {
         authenticator.failures.record(&failure, call.remote_addr());

@@ -1,5 +1,6 @@
-//! What every request of both ports passes between authentication and its handler, in upstream's order: audit, the timeout,
-//! priority and fairness, and authorization. No body of the REST port is read before that.
+//! What every request of both ports passes between authentication and its handler, in upstream's
+//! order: audit, the timeout, priority and fairness, and authorization. No body of the REST port is
+//! read before that.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,21 +28,25 @@ use super::table::Budget;
 use crate::flow_control::{FlowControl, Held, Schema, Seats, Tenants};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-/// As upstream, a list takes a seat for each 100 kB that it handles. So does a body here, which is held while its request runs.
+/// As upstream, a list takes a seat for each 100 kB that it handles. So does a body here, which is
+/// held while its request runs.
 const BYTES_PER_SEAT: usize = 100_000;
 pub(super) const MAX_SEATS: usize = 10;
-/// As upstream, and as many as Go's client opens before it has heard of a limit. For more it opens another connection.
+/// As upstream, and as many as Go's client opens before it has heard of a limit. For more it opens
+/// another connection.
 const DEFAULT_STREAMS: u32 = 100;
 
 #[derive(Debug, Clone, clap::Args)]
 #[group(id = "requests")]
 #[command(next_help_heading = "Timeouts and fairness")]
 pub struct Flags {
-    /// Time after which a request fails with 504, unless it is long-running (watch, exec, attach, port-forward, log, proxy)
+    /// Time after which a request fails with 504, unless it is long-running (watch, exec, attach,
+    /// port-forward, log, proxy)
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = durations::parse)]
     request_timeout: Duration,
 
-    /// Share the server among FlowSchemas and PriorityLevelConfigurations. If false, only the two in-flight limits apply
+    /// Share the server among FlowSchemas and PriorityLevelConfigurations. If false, only the two
+    /// in-flight limits apply
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     enable_priority_and_fairness: bool,
 
@@ -79,7 +84,10 @@ impl Default for Config {
 impl Flags {
     pub fn load(&self) -> Result<Config, Error> {
         if self.request_timeout.is_zero() {
-            return Err(Error::in_flag("--request-timeout", "it must be longer than zero"));
+            return Err(Error::in_flag(
+                "--request-timeout",
+                "it must be longer than zero",
+            ));
         }
         let audit = Audit::open(&self.audit)?;
         Ok(Config {
@@ -110,7 +118,8 @@ pub struct Gate {
     request_timeout: Duration,
 }
 
-/// One request on its way through the gate. What is left in it at the end lasts as long as the response does.
+/// One request on its way through the gate. What is left in it at the end lasts as long as the
+/// response does.
 pub(super) struct Passage {
     began: Instant,
     pub record: Option<Record>,
@@ -135,24 +144,45 @@ pub(super) struct Load {
 
 impl Load {
     pub fn of(budget: Budget) -> Load {
-        Load { budget, is_public: false, body_bytes: 0, page: 0, timeout: None }
+        Load {
+            budget,
+            is_public: false,
+            body_bytes: 0,
+            page: 0,
+            timeout: None,
+        }
     }
 }
 
 impl Passage {
     pub fn begin() -> Passage {
-        Passage { began: Instant::now(), record: None, schema: None, stream: None, measurement: Measurement::default() }
+        Passage {
+            began: Instant::now(),
+            record: None,
+            schema: None,
+            stream: None,
+            measurement: Measurement::default(),
+        }
     }
 }
 
 impl Gate {
     pub fn new(pipeline: Arc<Pipeline>, config: Config) -> Arc<Gate> {
-        let Config { request_timeout, has_flow_control, streams_per_connection, audit, mut explain, history } = config;
+        let Config {
+            request_timeout,
+            has_flow_control,
+            streams_per_connection,
+            audit,
+            mut explain,
+            history,
+        } = config;
         explain.history = history.clone();
         let mut metrics = Registry::default();
-        audit.iter().for_each(|audit| audit.register_metrics(&mut metrics));
-        let flow_control =
-            has_flow_control.then(|| FlowControl::new(pipeline.cluster(), pipeline.limits.seats(), &mut metrics));
+        audit
+            .iter()
+            .for_each(|audit| audit.register_metrics(&mut metrics));
+        let flow_control = has_flow_control
+            .then(|| FlowControl::new(pipeline.cluster(), pipeline.limits.seats(), &mut metrics));
         let (tenants, flow_control) = (Arc::default(), flow_control.flatten());
         Arc::new(Gate {
             pipeline,
@@ -170,21 +200,29 @@ impl Gate {
 
     /// Without the parts that need [`keep`](Self::keep).
     pub fn plain(pipeline: Arc<Pipeline>) -> Arc<Gate> {
-        Gate::new(pipeline, Config { has_flow_control: false, ..Config::default() })
+        Gate::new(
+            pipeline,
+            Config {
+                has_flow_control: false,
+                ..Config::default()
+            },
+        )
     }
 
-    /// Runs for as long as the server serves. `ready` is called once the default objects of flow control have been seen to.
+    /// Runs for as long as the server serves. `ready` is called once the default objects of flow
+    /// control have been seen to.
     pub async fn keep(&self, ready: impl Fn()) {
         if self.flow_control.is_none() {
             ready();
         }
-        let audit = futures::future::OptionFuture::from(
-            self.audit
-                .as_ref()
-                .map(|audit| async move { keelson_process::supervised!("audit-webhook", audit.run()).await }),
-        );
+        let audit =
+            futures::future::OptionFuture::from(self.audit.as_ref().map(|audit| async move {
+                keelson_process::supervised!("audit-webhook", audit.run()).await
+            }));
         let flow_control = futures::future::OptionFuture::from(
-            self.flow_control.as_ref().map(|flow_control| flow_control.run(&ready)),
+            self.flow_control
+                .as_ref()
+                .map(|flow_control| flow_control.run(&ready)),
         );
         tokio::join!(audit, flow_control, std::future::pending::<()>());
     }
@@ -204,7 +242,10 @@ impl Gate {
         info: &RequestInfo<'_>,
         origin: impl FnOnce() -> Origin<'a>,
     ) -> Result<(), StatusError> {
-        passage.record = self.audit.as_ref().and_then(|audit| audit.begin(sender, info, origin));
+        passage.record = self
+            .audit
+            .as_ref()
+            .and_then(|audit| audit.begin(sender, info, origin));
         match &passage.record {
             Some(record) => record.received().await,
             None => Ok(()),
@@ -212,8 +253,17 @@ impl Gate {
     }
 
     /// Records a request whose credentials are nobody's.
-    pub(super) fn turn_away<'a>(&self, info: &RequestInfo<'_>, origin: impl FnOnce() -> Origin<'a>, why: String) {
-        if let Some(record) = self.audit.as_ref().and_then(|audit| audit.begin(&Arc::default(), info, origin)) {
+    pub(super) fn turn_away<'a>(
+        &self,
+        info: &RequestInfo<'_>,
+        origin: impl FnOnce() -> Origin<'a>,
+        why: String,
+    ) {
+        if let Some(record) = self
+            .audit
+            .as_ref()
+            .and_then(|audit| audit.begin(&Arc::default(), info, origin))
+        {
             record.unauthenticated(why);
         }
     }
@@ -226,8 +276,13 @@ impl Gate {
         load: Load,
         work: Pin<&mut impl Future<Output = Result<Output, StatusError>>>,
     ) -> Result<Output, StatusError> {
-        let timeout = load.timeout.map_or(self.request_timeout, |own| own.min(self.request_timeout));
-        passage.schema = self.flow_control.as_ref().and_then(|flow_control| flow_control.classify(user, info));
+        let timeout = load
+            .timeout
+            .map_or(self.request_timeout, |own| own.min(self.request_timeout));
+        passage.schema = self
+            .flow_control
+            .as_ref()
+            .and_then(|flow_control| flow_control.classify(user, info));
         if info.is_long_running() {
             passage.stream = Some(self.tenants.open_stream(user)?);
         }
@@ -246,7 +301,11 @@ impl Gate {
             if !load.is_public {
                 self.authorize(user, info).await?;
             }
-            let _turn = if load.budget.takes_turn { self.tenants.search(user).await } else { None };
+            let _turn = if load.budget.takes_turn {
+                self.tenants.search(user).await
+            } else {
+                None
+            };
             was_executed.store(true, Ordering::Relaxed);
             let _in_flight = requests::in_flight(info);
             crate::flow_control::paced(seats.as_ref().and_then(Seats::busy_tenant), work).await
@@ -259,8 +318,12 @@ impl Gate {
         let measurement = &mut passage.measurement;
         (measurement.timed_out, measurement.waited) = (finished.is_err(), waited);
         measurement.was_executed = was_executed.load(Ordering::Relaxed);
-        finished
-            .unwrap_or_else(|_| Err(StatusError::timeout("request did not complete within the allotted timeout", 0)))
+        finished.unwrap_or_else(|_| {
+            Err(StatusError::timeout(
+                "request did not complete within the allotted timeout",
+                0,
+            ))
+        })
     }
 
     /// The response's code is known.
@@ -270,10 +333,17 @@ impl Gate {
         }
         let taken = passage.began.elapsed();
         if let Some(verb) = Verb::named(info.verb).filter(|_| info.path.is_empty()) {
-            self.pipeline.metrics.answered(verb, code, taken.as_secs_f64());
+            self.pipeline
+                .metrics
+                .answered(verb, code, taken.as_secs_f64());
         }
-        let kind = self.pipeline.registry.served(info.group, info.version, info.resource);
-        passage.measurement.record(info, kind.as_deref(), code, taken);
+        let kind = self
+            .pipeline
+            .registry
+            .served(info.group, info.version, info.resource);
+        passage
+            .measurement
+            .record(info, kind.as_deref(), code, taken);
     }
 
     async fn take_seats(
@@ -283,13 +353,27 @@ impl Gate {
         load: Load,
         timeout: Duration,
     ) -> Result<Option<Seats>, StatusError> {
-        let (Some(flow_control), Some(schema)) = (&self.flow_control, schema) else { return Ok(None) };
+        let (Some(flow_control), Some(schema)) = (&self.flow_control, schema) else {
+            return Ok(None);
+        };
         if info.is_long_running() && info.verb != "watch" {
             return Ok(None);
         }
-        let seats = || (load.body_bytes + self.listed_bytes(info, load.page)).div_ceil(BYTES_PER_SEAT).min(MAX_SEATS);
+        let seats = || {
+            (load.body_bytes + self.listed_bytes(info, load.page))
+                .div_ceil(BYTES_PER_SEAT)
+                .min(MAX_SEATS)
+        };
         // As upstream, a request spends at most a quarter of its time in a queue.
-        flow_control.enter(schema, (user, info), || load.budget.seats.max(seats() as u32), timeout / 4).await.map(Some)
+        flow_control
+            .enter(
+                schema,
+                (user, info),
+                || load.budget.seats.max(seats() as u32),
+                timeout / 4,
+            )
+            .await
+            .map(Some)
     }
 
     /// The size of the objects that a list looks at, as far as it matters for its seats.
@@ -297,9 +381,18 @@ impl Gate {
         if !matches!(info.verb, "list" | "deletecollection") || !info.name.is_empty() {
             return 0;
         }
-        let Some(kind) = self.pipeline.registry.served_resource(info.group, info.resource) else { return 0 };
+        let Some(kind) = self
+            .pipeline
+            .registry
+            .served_resource(info.group, info.resource)
+        else {
+            return 0;
+        };
         let snapshot = self.pipeline.cache.snapshot(&kind);
-        let page = usize::try_from(page).ok().filter(|page| *page > 0).unwrap_or(usize::MAX);
+        let page = usize::try_from(page)
+            .ok()
+            .filter(|page| *page > 0)
+            .unwrap_or(usize::MAX);
         let mut bytes = 0;
         for entry in snapshot.in_namespace(info.namespace).take(page) {
             bytes += entry.json_length();
@@ -317,7 +410,9 @@ impl Gate {
             if decided.is_ok() { "allow" } else { "forbid" }.to_owned()
         });
         let reason = decided.as_ref().ok().and_then(Option::as_deref);
-        audit::annotate("authorization.k8s.io/reason", || reason.unwrap_or_default().to_owned());
+        audit::annotate("authorization.k8s.io/reason", || {
+            reason.unwrap_or_default().to_owned()
+        });
         decided.map(drop)
     }
 }

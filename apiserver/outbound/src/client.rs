@@ -27,7 +27,9 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, Failure>;
 
 pub fn body(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
+    Full::new(bytes.into())
+        .map_err(|never| match never {})
+        .boxed_unsync()
 }
 
 /// How a server is known.
@@ -39,7 +41,13 @@ pub struct Access {
 }
 
 impl Access {
-    pub const PLAIN: Access = Access { server_name: String::new(), trust: Trust { ca: Vec::new(), anybody: false } };
+    pub const PLAIN: Access = Access {
+        server_name: String::new(),
+        trust: Trust {
+            ca: Vec::new(),
+            anybody: false,
+        },
+    };
 }
 
 #[derive(Clone)]
@@ -56,7 +64,8 @@ impl Client {
         self.start(request).await
     }
 
-    /// Not inlined, or the whole client would be compiled again in each crate that awaits a response.
+    /// Not inlined, or the whole client would be compiled again in each crate that awaits a
+    /// response.
     #[inline(never)]
     fn start(&self, request: Request<Body>) -> legacy::ResponseFuture {
         self.0.request(request)
@@ -86,7 +95,9 @@ impl Clients {
     ) -> Result<Client, Error> {
         let mut clients = self.0.lock();
         let shown = own.map_or(&[][..], |own| &own.certificate);
-        let is_same = |kept: &Kept| kept.access == *access && kept.shown == shown && kept.peer.as_deref() == peer;
+        let is_same = |kept: &Kept| {
+            kept.access == *access && kept.shown == shown && kept.peer.as_deref() == peer
+        };
         let kept = match clients.iter().position(is_same) {
             Some(index) => clients.remove(index),
             None => Kept {
@@ -114,7 +125,10 @@ fn connecting(
     let tls = match access.server_name.as_str() {
         "" => None,
         name => {
-            let config = access.trust.client_config(own).map_err(Error::configuration)?;
+            let config = access
+                .trust
+                .client_config(own)
+                .map_err(Error::configuration)?;
             let name = ServerName::try_from(name.to_owned())
                 .map_err(|error| Error::configuration(format!("{name:?}: {error}")))?;
             Some((Arc::new(config), name))

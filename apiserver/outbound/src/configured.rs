@@ -1,4 +1,5 @@
-//! A webhook that a kubeconfig file describes, as the flags for authentication, authorization, audit and image policy name them.
+//! A webhook that a kubeconfig file describes, as the flags for authentication, authorization,
+//! audit and image policy name them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -30,13 +31,17 @@ pub struct ConfiguredWebhook {
 impl ConfiguredWebhook {
     /// Uses the current context. Files that it names are relative to its own directory.
     pub fn from_kubeconfig(path: &Path) -> Result<ConfiguredWebhook, config_file::Error> {
-        let context = Context::read_for_webhook(path).map_err(|error| config_file::Error::in_file(path, error))?;
+        let context = Context::read_for_webhook(path)
+            .map_err(|error| config_file::Error::in_file(path, error))?;
         Self::new(&context).map_err(|problem| config_file::Error::in_file(path, problem))
     }
 
     /// The pause after the first attempt that fails.
     pub fn with_first_pause(self, first_pause: Duration) -> ConfiguredWebhook {
-        ConfiguredWebhook { first_pause, ..self }
+        ConfiguredWebhook {
+            first_pause,
+            ..self
+        }
     }
 
     fn new(Context { cluster, user, .. }: &Context) -> Result<ConfiguredWebhook, BoxError> {
@@ -46,10 +51,14 @@ impl ConfiguredWebhook {
             );
         }
         let server = &cluster.server;
-        let url = Url::parse(server).map_err(|error| format!("the server {server:?} is not a URL: {error}"))?;
-        let ("http" | "https", Some(host), Some(port)) = (url.scheme(), url.host_str(), url.port_or_known_default())
+        let url = Url::parse(server)
+            .map_err(|error| format!("the server {server:?} is not a URL: {error}"))?;
+        let ("http" | "https", Some(host), Some(port)) =
+            (url.scheme(), url.host_str(), url.port_or_known_default())
         else {
-            return Err(format!("the server {server:?} must begin with https:// or http://").into());
+            return Err(
+                format!("the server {server:?} must begin with https:// or http://").into(),
+            );
         };
         let host = without_brackets(host).to_owned();
         let server_name = match (url.scheme(), cluster.tls_server_name.as_str()) {
@@ -57,14 +66,33 @@ impl ConfiguredWebhook {
             (_, "") => &host,
             (_, name) => name,
         };
-        let trust = Trust { ca: cluster.ca()?.unwrap_or_default(), anybody: cluster.insecure_skip_tls_verify };
-        let (certificate, key) = (user.certificate()?.unwrap_or_default(), user.key()?.unwrap_or_default());
-        let own = TlsMaterial { ca: Vec::new(), certificate, key };
+        let trust = Trust {
+            ca: cluster.ca()?.unwrap_or_default(),
+            anybody: cluster.insecure_skip_tls_verify,
+        };
+        let (certificate, key) = (
+            user.certificate()?.unwrap_or_default(),
+            user.key()?.unwrap_or_default(),
+        );
+        let own = TlsMaterial {
+            ca: Vec::new(),
+            certificate,
+            key,
+        };
         let bearer = user.bearer_token()?.map(|token| format!("Bearer {token}"));
-        let authorization = bearer.or_else(|| user.basic_authorization()).map(HeaderValue::try_from).transpose();
+        let authorization = bearer
+            .or_else(|| user.basic_authorization())
+            .map(HeaderValue::try_from)
+            .transpose();
         let own = Some(&own).filter(|own| !own.certificate.is_empty());
         Ok(ConfiguredWebhook {
-            client: Client::direct(&Access { server_name: server_name.to_owned(), trust }, own)?,
+            client: Client::direct(
+                &Access {
+                    server_name: server_name.to_owned(),
+                    trust,
+                },
+                own,
+            )?,
             authorization: authorization.map_err(|_| "the token cannot stand in an HTTP header")?,
             destination: Destination::Host { host, port },
             url,
@@ -72,7 +100,8 @@ impl ConfiguredWebhook {
         })
     }
 
-    /// Posts JSON and returns the body of the response. What may pass (no connection, 429, 5xx) is tried again within the timeout.
+    /// Posts JSON and returns the body of the response. What may pass (no connection, 429, 5xx) is
+    /// tried again within the timeout.
     #[keelson_process::boxed]
     pub async fn post(&self, json: Bytes, timeout: Duration) -> Result<Bytes, Error> {
         let deadline = tokio::time::Instant::now() + timeout;
@@ -83,7 +112,10 @@ impl ConfiguredWebhook {
                 Ok((200..=206, body)) => return Ok(body),
                 Ok((code @ (429 | 500..), body)) => Error::Status { code, body },
                 Ok((code, body)) => return Err(Error::Status { code, body }),
-                Err(cause) => Error::Post { url: self.url.to_string(), cause: cause.into() },
+                Err(cause) => Error::Post {
+                    url: self.url.to_string(),
+                    cause: cause.into(),
+                },
             };
             attempts += 1;
             if attempts == ATTEMPTS || tokio::time::Instant::now() + pause >= deadline {
@@ -95,9 +127,14 @@ impl ConfiguredWebhook {
     }
 
     async fn exchange(&self, json: Bytes) -> Result<(u16, Bytes), Error> {
-        let uri = self.destination.uri(&self.url[Position::BeforePath..Position::AfterQuery]);
+        let uri = self
+            .destination
+            .uri(&self.url[Position::BeforePath..Position::AfterQuery]);
         let mut request = Request::post(uri?)
-            .header(header::HOST, &self.url[Position::BeforeHost..Position::AfterPort])
+            .header(
+                header::HOST,
+                &self.url[Position::BeforeHost..Position::AfterPort],
+            )
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json, */*");
         if let Some(authorization) = &self.authorization {

@@ -47,7 +47,11 @@ impl Connector {
         tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
         peer: Option<&str>,
     ) -> Connector {
-        Connector { pods, tls, peer: peer.map(Arc::from) }
+        Connector {
+            pods,
+            tls,
+            peer: peer.map(Arc::from),
+        }
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<Stream>> {
@@ -56,10 +60,17 @@ impl Connector {
             Some((config, name)) => {
                 let stream = TlsConnector::from(config).connect(name, plain).await?;
                 if let Some(expected) = self.peer {
-                    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                    let identity = certificate.and_then(|certificate| Identity::of_certificate(certificate));
+                    let certificate = stream
+                        .get_ref()
+                        .1
+                        .peer_certificates()
+                        .and_then(<[_]>::first);
+                    let identity =
+                        certificate.and_then(|certificate| Identity::of_certificate(certificate));
                     if identity.is_none_or(|identity| identity.common_name != *expected) {
-                        return Err(io::Error::other(format!("the server's certificate is not that of {expected}")));
+                        return Err(io::Error::other(format!(
+                            "the server's certificate is not that of {expected}"
+                        )));
                     }
                 }
                 Stream(Box::new(stream))
@@ -69,27 +80,41 @@ impl Connector {
         Ok(TokioIo::new(stream))
     }
 
-    /// Returns false for the cluster's own processes and for the hosts of this server's configuration, which must not depend on the tunnel.
+    /// Returns false for the cluster's own processes and for the hosts of this server's
+    /// configuration, which must not depend on the tunnel.
     fn is_for_others(&self) -> bool {
         self.pods.is_some() && self.peer.is_none()
     }
 
     async fn dial(&self, uri: &Uri) -> io::Result<Stream> {
-        let destination = Destination::of_uri(uri).ok_or_else(|| io::Error::other(format!("{uri} leads nowhere")))?;
+        let destination = Destination::of_uri(uri)
+            .ok_or_else(|| io::Error::other(format!("{uri} leads nowhere")))?;
         match destination {
-            Destination::Pod { namespace, name, port } => {
-                let pods = self.pods.as_ref().ok_or_else(|| io::Error::other("this client reaches no pods"))?;
+            Destination::Pod {
+                namespace,
+                name,
+                port,
+            } => {
+                let pods = self
+                    .pods
+                    .as_ref()
+                    .ok_or_else(|| io::Error::other("this client reaches no pods"))?;
                 Ok(Stream(pods.connect(&namespace, &name, port).await?))
             }
-            // An endpoint or a node's port may be served in plain text. A name is reached only by TLS.
-            Destination::Host { host, port } if self.is_for_others() && host.parse::<IpAddr>().is_ok() => {
+            // An endpoint or a node's port may be served in plain text. A name is reached only by
+            // TLS.
+            Destination::Host { host, port }
+                if self.is_for_others() && host.parse::<IpAddr>().is_ok() =>
+            {
                 let stream = keelson_mesh::carried::connect((host, port)).await?;
                 stream.set_nodelay(true)?;
                 Ok(Stream(Box::new(stream)))
             }
             Destination::Host { .. } => {
                 let authority = uri.authority().map_or("", http::uri::Authority::as_str);
-                Ok(Stream(Box::new(keelson_process::dial(authority, TIMEOUT).await?)))
+                Ok(Stream(Box::new(
+                    keelson_process::dial(authority, TIMEOUT).await?,
+                )))
             }
         }
     }
@@ -107,7 +132,9 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connecting = self.clone().connect(uri);
         Box::pin(async move {
-            tokio::time::timeout(TIMEOUT, connecting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+            tokio::time::timeout(TIMEOUT, connecting)
+                .await
+                .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         })
     }
 }

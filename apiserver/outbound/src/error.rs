@@ -1,4 +1,5 @@
-//! Why a request got no usable response. The texts are those of upstream's client, which people search for.
+//! Why a request got no usable response. The texts are those of upstream's client, which people
+//! search for.
 
 use bytes::Bytes;
 use keelson_objects::status::StatusError;

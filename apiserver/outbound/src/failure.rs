@@ -17,13 +17,20 @@ pub fn in_words(error: &(dyn Error + 'static)) -> String {
 
 /// An I/O error keeps its cause where `source` does not look.
 fn source<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
-    let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-    inner.map(|inner| inner as &(dyn Error + 'static)).or_else(|| error.source())
+    let inner = error
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
+    inner
+        .map(|inner| inner as &(dyn Error + 'static))
+        .or_else(|| error.source())
 }
 
 fn known(error: &(dyn Error + 'static)) -> Option<String> {
     if let Some(rustls::Error::InvalidCertificate(wrong)) = error.downcast_ref::<rustls::Error>() {
-        return Some(format!("tls: failed to verify certificate: x509: {}", of_certificate(wrong)));
+        return Some(format!(
+            "tls: failed to verify certificate: x509: {}",
+            of_certificate(wrong)
+        ));
     }
     let words = match error.downcast_ref::<io::Error>()?.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused",
@@ -43,18 +50,35 @@ fn of_certificate(wrong: &CertificateError) -> String {
         CertificateError::Expired
         | CertificateError::ExpiredContext { .. }
         | CertificateError::NotValidYet
-        | CertificateError::NotValidYetContext { .. } => "certificate has expired or is not yet valid".to_owned(),
-        CertificateError::NotValidForNameContext { expected, presented } if presented.is_empty() => {
-            format!("certificate is not valid for any names, but wanted to match {}", expected.to_str())
+        | CertificateError::NotValidYetContext { .. } => {
+            "certificate has expired or is not yet valid".to_owned()
         }
-        CertificateError::NotValidForNameContext { expected, presented } => {
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } if presented.is_empty() => {
+            format!(
+                "certificate is not valid for any names, but wanted to match {}",
+                expected.to_str()
+            )
+        }
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
             // `DnsName("a.b")` and `IpAddress(1.2.3.4)`, as the library has them.
             let plain = |name: &String| {
-                let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);
+                let inner = name
+                    .split_once('(')
+                    .map_or(name.as_str(), |(_, inner)| inner);
                 inner.trim_end_matches(')').trim_matches('"').to_owned()
             };
             let names: Vec<String> = presented.iter().map(plain).collect();
-            format!("certificate is valid for {}, not {}", names.join(", "), expected.to_str())
+            format!(
+                "certificate is valid for {}, not {}",
+                names.join(", "),
+                expected.to_str()
+            )
         }
         other => format!("{other:?}"),
     }
@@ -72,8 +96,14 @@ mod tests {
                 io::Error::new(io::ErrorKind::InvalidData, certificate),
                 "tls: failed to verify certificate: x509: certificate signed by unknown authority",
             ),
-            (io::ErrorKind::ConnectionRefused.into(), "connect: connection refused"),
-            (io::Error::other(io::Error::from(io::ErrorKind::TimedOut)), "i/o timeout"),
+            (
+                io::ErrorKind::ConnectionRefused.into(),
+                "connect: connection refused",
+            ),
+            (
+                io::Error::other(io::Error::from(io::ErrorKind::TimedOut)),
+                "i/o timeout",
+            ),
             (io::Error::other("no such pod"), "no such pod"),
         ];
         for (error, expected) in table {

@@ -1,6 +1,8 @@
-//! The API server's HTTP client, for webhooks, OIDC providers, extension API servers and proxied requests.
+//! The API server's HTTP client, for webhooks, OIDC providers, extension API servers and proxied
+//! requests.
 //!
-//! Connections are kept and used again. There is one [`Client`] for each way in which a server is identified ([`Access`]).
+//! Connections are kept and used again. There is one [`Client`] for each way in which a server is
+//! identified ([`Access`]).
 
 #![forbid(unsafe_code)]
 

@@ -16,7 +16,10 @@ const SHOWN: usize = 1024;
 #[keelson_process::boxed]
 pub async fn receive(response: Response<Incoming>) -> Result<(u16, Bytes), Error> {
     let code = response.status().as_u16();
-    match Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await {
+    match Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+        .collect()
+        .await
+    {
         Ok(body) => Ok((code, body.to_bytes())),
         Err(error) if error.is::<LengthLimitError>() => Err(Error::TooLarge),
         Err(error) => Err(Error::Connection(error)),
@@ -33,9 +36,14 @@ pub fn complaint(code: u16, body: &[u8]) -> String {
         403 => told.to_owned(),
         404 => "the server could not find the requested resource".to_owned(),
         405 => "the server does not allow this method on the requested resource".to_owned(),
-        429 => "the server has received too many requests and has asked us to try again later".to_owned(),
+        429 => "the server has received too many requests and has asked us to try again later"
+            .to_owned(),
         503 => "the server is currently unable to handle the request".to_owned(),
-        500.. => format!("an error on the server ({told:?}) has prevented the request from succeeding"),
-        _ => format!("the server responded with the status code {code} but did not return more information"),
+        500.. => {
+            format!("an error on the server ({told:?}) has prevented the request from succeeding")
+        }
+        _ => format!(
+            "the server responded with the status code {code} but did not return more information"
+        ),
     }
 }

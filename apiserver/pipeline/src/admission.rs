@@ -1,8 +1,8 @@
 //! The admission surface: what a plugin sees, and the order in which plugins run.
 //!
-//! Plugins live in the crate `admission`. Mutating calls run in chain order, then the object is defaulted again and validated,
-//! then the validating calls run in the same order. A plugin that says through `handles` or `is_idle` that it has no
-//! interest costs nothing.
+//! Plugins live in the crate `admission`. Mutating calls run in chain order, then the object is
+//! defaulted again and validated, then the validating calls run in the same order. A plugin that
+//! says through `handles` or `is_idle` that it has no interest costs nothing.
 
 use std::sync::Arc;
 
@@ -49,7 +49,8 @@ pub struct Attributes<'a> {
     pub subresource: &'a str,
     /// Empty for cluster-scoped kinds.
     pub namespace: &'a str,
-    /// Empty on a create with generateName until the object is validated, for then the name is made.
+    /// Empty on a create with generateName until the object is validated, for then the name is
+    /// made.
     pub name: &'a str,
     /// The new object; null for Delete.
     pub object: &'a mut Value,
@@ -90,16 +91,31 @@ pub struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     pub fn created(name: &'a str, object: &'a mut Value) -> Subject<'a> {
-        Subject { operation: Operation::Create, name, object, old_object: None }
+        Subject {
+            operation: Operation::Create,
+            name,
+            object,
+            old_object: None,
+        }
     }
 
     pub fn updated(name: &'a str, object: &'a mut Value, old: &'a Value) -> Subject<'a> {
-        Subject { operation: Operation::Update, name, object, old_object: Some(old) }
+        Subject {
+            operation: Operation::Update,
+            name,
+            object,
+            old_object: Some(old),
+        }
     }
 
     /// `nothing` is null.
     pub fn deleted(name: &'a str, nothing: &'a mut Value, old: &'a Value) -> Subject<'a> {
-        Subject { operation: Operation::Delete, name, object: nothing, old_object: Some(old) }
+        Subject {
+            operation: Operation::Delete,
+            name,
+            object: nothing,
+            old_object: Some(old),
+        }
     }
 }
 
@@ -111,7 +127,12 @@ impl<'a> Attributes<'a> {
         warnings: &'a Warnings,
         now: &'a str,
     ) -> Attributes<'a> {
-        let Subject { operation, name, object, old_object } = subject;
+        let Subject {
+            operation,
+            name,
+            object,
+            old_object,
+        } = subject;
         Attributes {
             operation,
             kind: &request.kind,
@@ -133,7 +154,11 @@ impl<'a> Attributes<'a> {
     /// The namespace that it is about, for a namespace is in itself.
     pub fn home(&self) -> &str {
         let is_namespace = self.kind.group.is_empty() && self.kind.resource == "namespaces";
-        if is_namespace { self.name } else { self.namespace }
+        if is_namespace {
+            self.name
+        } else {
+            self.namespace
+        }
     }
 
     /// CreateOptions, UpdateOptions or DeleteOptions; null for a connection.
@@ -145,26 +170,49 @@ impl<'a> Attributes<'a> {
             Operation::Delete => {
                 set("kind", "DeleteOptions".into());
                 let given = delete_options(self.request).unwrap_or_default();
-                let preconditions = [("uid", given.uid), ("resourceVersion", given.resource_version)];
-                let preconditions = preconditions.into_iter().filter_map(|(name, value)| Some((name, value?)));
-                let preconditions: serde_json::Map<String, Value> =
-                    preconditions.map(|(name, value)| (name.to_owned(), value.into())).collect();
+                let preconditions = [
+                    ("uid", given.uid),
+                    ("resourceVersion", given.resource_version),
+                ];
+                let preconditions = preconditions
+                    .into_iter()
+                    .filter_map(|(name, value)| Some((name, value?)));
+                let preconditions: serde_json::Map<String, Value> = preconditions
+                    .map(|(name, value)| (name.to_owned(), value.into()))
+                    .collect();
                 if !preconditions.is_empty() {
                     set("preconditions", preconditions.into());
                 }
                 let given = [
-                    ("gracePeriodSeconds", given.grace_period_seconds.map(Value::from)),
+                    (
+                        "gracePeriodSeconds",
+                        given.grace_period_seconds.map(Value::from),
+                    ),
                     ("orphanDependents", given.orphan_dependents.map(Value::from)),
-                    ("propagationPolicy", given.propagation_policy.map(Value::from)),
+                    (
+                        "propagationPolicy",
+                        given.propagation_policy.map(Value::from),
+                    ),
                 ];
-                given.into_iter().for_each(|(field, value)| value.into_iter().for_each(|value| set(field, value)));
+                given.into_iter().for_each(|(field, value)| {
+                    value.into_iter().for_each(|value| set(field, value))
+                });
             }
             Operation::Create | Operation::Update => {
-                set("kind", if self.operation == Operation::Create { "CreateOptions" } else { "UpdateOptions" }.into());
+                set(
+                    "kind",
+                    if self.operation == Operation::Create {
+                        "CreateOptions"
+                    } else {
+                        "UpdateOptions"
+                    }
+                    .into(),
+                );
                 let asked = &self.request.options;
-                for (field, text) in
-                    [("fieldManager", &asked.field_manager), ("fieldValidation", &asked.field_validation)]
-                {
+                for (field, text) in [
+                    ("fieldManager", &asked.field_manager),
+                    ("fieldValidation", &asked.field_validation),
+                ] {
                     if !text.is_empty() {
                         set(field, text.as_str().into());
                     }
@@ -213,7 +261,8 @@ pub trait Plugin: Send + Sync + 'static {
         false
     }
 
-    /// Called when everybody has agreed, just before the object is stored; and again if others were faster.
+    /// Called when everybody has agreed, just before the object is stored; and again if others were
+    /// faster.
     async fn extras(&self, _attributes: &Attributes<'_>) -> Result<Extras, StatusError> {
         Ok(Extras::default())
     }
@@ -228,12 +277,19 @@ pub struct Chain {
 
 impl Chain {
     pub fn new(plugins: Vec<Arc<dyn Plugin>>) -> Chain {
-        Chain { plugins, keeps_defaults: false }
+        Chain {
+            plugins,
+            keeps_defaults: false,
+        }
     }
 
-    /// Builds the chain of this server's own plugins. Like upstream's, they add only complete values, and apply defaults to what a webhook or policy changed.
+    /// Builds the chain of this server's own plugins. Like upstream's, they add only complete
+    /// values, and apply defaults to what a webhook or policy changed.
     pub fn built_in(plugins: Vec<Arc<dyn Plugin>>) -> Chain {
-        Chain { plugins, keeps_defaults: true }
+        Chain {
+            plugins,
+            keeps_defaults: true,
+        }
     }
 
     /// True when the object must be defaulted again.
@@ -281,5 +337,9 @@ impl Chain {
 }
 
 fn is_concerned(plugin: &dyn Plugin, attributes: &Attributes<'_>) -> bool {
-    plugin.handles(attributes.operation, attributes.kind, attributes.subresource) && !plugin.is_idle(attributes.cluster)
+    plugin.handles(
+        attributes.operation,
+        attributes.kind,
+        attributes.subresource,
+    ) && !plugin.is_idle(attributes.cluster)
 }

@@ -1,4 +1,5 @@
-//! Server-side apply: the client sends the fields that it wants, and the server knows whose the others are.
+//! Server-side apply: the client sends the fields that it wants, and the server knows whose the
+//! others are.
 
 use std::sync::Arc;
 
@@ -20,7 +21,10 @@ use super::{Pipeline, codec, ownership};
 const ATTEMPTS: usize = 5;
 
 impl Pipeline {
-    pub(super) async fn apply(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
+    pub(super) async fn apply(
+        self: &Arc<Pipeline>,
+        request: &Request,
+    ) -> Result<Reply, StatusError> {
         let kind = request.kind.clone();
         let (config, warnings) = decode(request, &Spoken::of(&self.registry, request).kind)?;
         let now = time::now_seconds();
@@ -34,14 +38,21 @@ impl Pipeline {
             let is_known = attempts == 1 && self.cache.get(&kind, namespace, name).is_some();
             if request.subresource.is_empty()
                 && !is_known
-                && self.exact(&request.user, &kind, namespace, name).await?.is_none()
+                && self
+                    .exact(&request.user, &kind, namespace, name)
+                    .await?
+                    .is_none()
             {
                 let uid = meta::uid(&config);
                 if !uid.is_empty() {
                     let why = format!(
                         "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
                     );
-                    return Err(StatusError::conflict(&kind.as_group_resource(), &request.name, why));
+                    return Err(StatusError::conflict(
+                        &kind.as_group_resource(),
+                        &request.name,
+                        why,
+                    ));
                 }
                 if meta::name(&config).is_empty() {
                     return Err(StatusError::bad_request(format!(
@@ -58,11 +69,15 @@ impl Pipeline {
                 }
             }
             match self.rewrite(request, style, Change::Applied(&config)).await {
-                Err(error) if error.is_not_found() && request.subresource.is_empty() && !is_last => {}
+                Err(error)
+                    if error.is_not_found() && request.subresource.is_empty() && !is_last => {}
                 Err(error) => return Err(error),
                 Ok((json, more)) => {
                     let warnings = warnings.into_iter().chain(more).collect();
-                    return Ok(Reply { warnings, ..Reply::bytes(200, json) });
+                    return Ok(Reply {
+                        warnings,
+                        ..Reply::bytes(200, json)
+                    });
                 }
             }
         }
@@ -78,10 +93,20 @@ impl Pipeline {
     ) -> Result<Value, StatusError> {
         let spoken = Spoken::of(&self.registry, request);
         let mut live = spoken.shown(live).into_owned();
-        let entries = Entries::decode(&ownership::take(&mut live))
-            .map_err(|error| StatusError::internal(format!("failed to decode managed fields: {error}")))?;
+        let entries = Entries::decode(&ownership::take(&mut live)).map_err(|error| {
+            StatusError::internal(format!("failed to decode managed fields: {error}"))
+        })?;
         let who = ownership::identity(request, Operation::Apply);
-        let applied = managed_fields::apply(&spoken, &live, config, entries, &who, request.options.force, now).await;
+        let applied = managed_fields::apply(
+            &spoken,
+            &live,
+            config,
+            entries,
+            &who,
+            request.options.force,
+            now,
+        )
+        .await;
         let applied = applied.map_err(|rejection| match rejection {
             Rejection::Conflicts(conflicts) => conflict(&conflicts),
             Rejection::Malformed(malformed) => unusable(request, &spoken.kind, &malformed),
@@ -90,24 +115,38 @@ impl Pipeline {
         let mut object = applied.object;
         ownership::put(&mut object, applied.entries.encode());
         check_name(&object, &request.name)?;
-        codec::check(&mut object, Vec::new(), Expected::of(&spoken.kind), "Ignore")?;
+        codec::check(
+            &mut object,
+            Vec::new(),
+            Expected::of(&spoken.kind),
+            "Ignore",
+        )?;
         Ok(spoken.stored(object))
     }
 }
 
 /// The configuration, with warnings about it.
 pub(super) fn decode(request: &Request, kind: &Kind) -> Result<(Value, Vec<String>), StatusError> {
-    let limits = Limits { depth: DEPTH_LIMIT, bytes: BODY_LIMIT, ..Limits::default() };
+    let limits = Limits {
+        depth: DEPTH_LIMIT,
+        bytes: BODY_LIMIT,
+        ..Limits::default()
+    };
     // Nearly all clients send JSON, which is read many times faster as such.
     let as_json = keelson_formats::json::parse_json(&request.body.bytes, &limits)
         .ok()
         .filter(|parsed| parsed.duplicates.is_empty());
     let parsed = as_json
-        .map_or_else(|| keelson_formats::yaml::parse_yaml(&request.body.bytes, &limits), Ok)
+        .map_or_else(
+            || keelson_formats::yaml::parse_yaml(&request.body.bytes, &limits),
+            Ok,
+        )
         .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
     let mut config = parsed.value;
     if !config.is_object() {
-        return Err(StatusError::bad_request("error decoding YAML: the patch must be an object"));
+        return Err(StatusError::bad_request(
+            "error decoding YAML: the patch must be an object",
+        ));
     }
     let strict = request.options.field_validation == "Strict";
     if strict && !parsed.duplicates.is_empty() {
@@ -126,22 +165,30 @@ pub(super) fn decode(request: &Request, kind: &Kind) -> Result<(Value, Vec<Strin
     }
     if meta::kind(&config) != expected.kind {
         let (group, version, given) = (expected.group, expected.version, meta::kind(&config));
-        return Err(StatusError::bad_request(format!("invalid object type: {group}/{version}, Kind={given}")));
+        return Err(StatusError::bad_request(format!(
+            "invalid object type: {group}/{version}, Kind={given}"
+        )));
     }
     if !ownership::take(&mut config).is_null() {
-        return Err(StatusError::bad_request("metadata.managedFields must be nil"));
+        return Err(StatusError::bad_request(
+            "metadata.managedFields must be nil",
+        ));
     }
     // What this way to the object never changes is nobody's who comes by it.
     if let Some(members) = config.as_object_mut() {
         match request.subresource.as_str() {
             "" if kind.has_status() => drop(members.shift_remove("status")),
-            "status" => {
-                members.retain(|name, _| matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "status"))
-            }
+            "status" => members.retain(|name, _| {
+                matches!(name.as_str(), "apiVersion" | "kind" | "metadata" | "status")
+            }),
             _ => {}
         }
     }
-    let warnings = if request.options.field_validation == "Ignore" { Vec::new() } else { parsed.duplicates };
+    let warnings = if request.options.field_validation == "Ignore" {
+        Vec::new()
+    } else {
+        parsed.duplicates
+    };
     Ok((config, warnings))
 }
 
@@ -155,7 +202,10 @@ fn conflict(conflicts: &Conflicts) -> StatusError {
     status.code = 409;
     status.reason = Reason::Conflict;
     status.message = conflicts.to_string();
-    status.details = Some(Details { causes: conflicts.0.iter().map(cause).collect(), ..Details::default() });
+    status.details = Some(Details {
+        causes: conflicts.0.iter().map(cause).collect(),
+        ..Details::default()
+    });
     status.into()
 }
 

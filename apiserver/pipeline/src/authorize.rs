@@ -12,9 +12,11 @@ use keelson_objects::status::StatusError;
 use super::Pipeline;
 
 impl Pipeline {
-    /// The decision that every request of both ports passes. Returns why it is allowed, if the authorizer says so.
+    /// The decision that every request of both ports passes. Returns why it is allowed, if the
+    /// authorizer says so.
     ///
-    /// Before a request is refused, the cache catches up with the rights that were granted a moment ago.
+    /// Before a request is refused, the cache catches up with the rights that were granted a moment
+    /// ago.
     ///
     /// # Errors
     /// 403, or as upstream 500 where a webhook failed and no other authorizer allowed the request.
@@ -33,17 +35,21 @@ impl Pipeline {
         match &outcome.error {
             _ if outcome.is_allowed() => Ok(outcome.reason),
             Some(error) => Err(StatusError::internal(error)),
-            None => Err(authorization::forbidden(&info.attributes(user), outcome.reason())),
+            None => Err(authorization::forbidden(
+                &info.attributes(user),
+                outcome.reason(),
+            )),
         }
     }
 
-    /// May the user do this, by the rights that the cache knows? See [`permit`](Pipeline::permit) for webhooks.
+    /// May the user do this, by the rights that the cache knows? See [`permit`](Pipeline::permit)
+    /// for webhooks.
     pub fn authorize(&self, request: &Request) -> Result<(), StatusError> {
         self.permit(&request.info().attributes(&request.user))
     }
 
-    /// Asks the authorizer; a denial is a Status in upstream's words. This cannot wait, so a request that reaches an authorization
-    /// webhook is denied.
+    /// Asks the authorizer; a denial is a Status in upstream's words. This cannot wait, so a
+    /// request that reaches an authorization webhook is denied.
     pub fn permit(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         match self.authorizer.authorize(attributes) {
             Decision::Allowed | Decision::AllowedBy(_) => Ok(()),

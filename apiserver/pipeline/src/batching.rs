@@ -1,7 +1,8 @@
 //! Lets the heartbeats of many nodes go on together.
 //!
-//! 5,000 nodes renew 500 Leases a second. One by one, each wakes the store, waits for a sync of its own and wakes every watcher,
-//! which costs several times as much as the write. A heartbeat has ten seconds, so it can wait a moment for others.
+//! 5,000 nodes renew 500 Leases a second. One by one, each wakes the store, waits for a sync of its
+//! own and wakes every watcher, which costs several times as much as the write. A heartbeat has ten
+//! seconds, so it can wait a moment for others.
 
 use std::time::Duration;
 
@@ -30,7 +31,13 @@ impl Batches {
         let now = Instant::now();
         let start = {
             let mut latest = self.start.lock();
-            let next = latest.map_or(now, |latest| if latest > now { latest } else { now.max(latest + WINDOW) });
+            let next = latest.map_or(now, |latest| {
+                if latest > now {
+                    latest
+                } else {
+                    now.max(latest + WINDOW)
+                }
+            });
             *latest.insert(next)
         };
         if start > now {
@@ -51,6 +58,9 @@ mod tests {
             batches.join().await;
             begin.elapsed().as_millis()
         });
-        assert_eq!(futures::future::join_all(starts).await, [0, 25, 25, 50, 50, 1000]);
+        assert_eq!(
+            futures::future::join_all(starts).await,
+            [0, 25, 25, 50, 50, 1000]
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Rejects writes for which the machine has no memory, before they are stored.
 //!
-//! At the limit, no more objects are created. Those that exist can still change, and Events can tell why, until a reserve is used up too.
-//! The cluster's own work goes on even then, and so does every [essential](super::essential) write.
+//! At the limit, no more objects are created. Those that exist can still change, and Events can
+//! tell why, until a reserve is used up too. The cluster's own work goes on even then, and so does
+//! every [essential](super::essential) write.
 
 use apiserver_cache::Usage;
 use apiserver_cluster::request::Request;
@@ -22,8 +23,15 @@ pub(super) struct Lengths {
 
 /// # Errors
 /// 403, as from a ResourceQuota, so that controllers report the cause in an Event.
-pub(super) fn check(usage: Usage, request: &Request, name: &str, lengths: Lengths) -> Result<(), StatusError> {
-    if !usage.is_full() || is_allowed_when_full(usage, &request.user.name, &request.kind.resource, lengths) {
+pub(super) fn check(
+    usage: Usage,
+    request: &Request,
+    name: &str,
+    lengths: Lengths,
+) -> Result<(), StatusError> {
+    if !usage.is_full()
+        || is_allowed_when_full(usage, &request.user.name, &request.kind.resource, lengths)
+    {
         return Ok(());
     }
     let [used, limit, machine] = [usage.used, usage.limit, usage.machine].map(|bytes| bytes >> 20);
@@ -31,10 +39,19 @@ pub(super) fn check(usage: Usage, request: &Request, name: &str, lengths: Length
         "the cluster's objects take {used} MiB of memory, and the limit on this server is {limit} MiB of its {machine} MiB: \
          delete objects that are no longer needed, or give the servers more memory"
     );
-    Err(StatusError::forbidden(&request.kind.as_group_resource(), name, why))
+    Err(StatusError::forbidden(
+        &request.kind.as_group_resource(),
+        name,
+        why,
+    ))
 }
 
-fn is_allowed_when_full(usage: Usage, user: &str, resource: &str, Lengths { before, after }: Lengths) -> bool {
+fn is_allowed_when_full(
+    usage: Usage,
+    user: &str,
+    resource: &str,
+    Lengths { before, after }: Lengths,
+) -> bool {
     // The server is not ready before it has written its default objects.
     if user == User::API_SERVER {
         return true;
@@ -65,7 +82,14 @@ mod tests {
             (900, User::API_SERVER, "clusterroles", None, true),
         ];
         for (used, user, resource, before, expected) in table {
-            let (usage, lengths) = (Usage { used, limit: 800, machine: 2400 }, Lengths { before, after: 10 });
+            let (usage, lengths) = (
+                Usage {
+                    used,
+                    limit: 800,
+                    machine: 2400,
+                },
+                Lengths { before, after: 10 },
+            );
             assert_eq!(
                 is_allowed_when_full(usage, user, resource, lengths),
                 expected,

@@ -14,14 +14,22 @@ use super::delete_options::delete_options;
 const MAX_DELETES: usize = 32;
 const MAX_DELETED_BYTES: usize = 1 << 20;
 
-/// Returns how many of these objects may be deleted at once. Each delete holds its object parsed, at many times the size of its JSON.
+/// Returns how many of these objects may be deleted at once. Each delete holds its object parsed,
+/// at many times the size of its JSON.
 pub fn concurrent_deletes<'e>(entries: impl IntoIterator<Item = &'e Arc<Entry>>) -> usize {
-    let largest = entries.into_iter().map(|entry| entry.json_length()).max().unwrap_or_default();
+    let largest = entries
+        .into_iter()
+        .map(|entry| entry.json_length())
+        .max()
+        .unwrap_or_default();
     (MAX_DELETED_BYTES / largest.max(1)).clamp(1, MAX_DELETES)
 }
 
 impl Pipeline {
-    pub(super) async fn delete_collection(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
+    pub(super) async fn delete_collection(
+        self: &Arc<Pipeline>,
+        request: &Request,
+    ) -> Result<Reply, StatusError> {
         let delete = delete_options(request)?;
         let listing = self.listing(request).await?;
         let deletes = stream::iter(listing.entries.clone()).map(|entry| {
@@ -37,8 +45,15 @@ impl Pipeline {
                 }
             }
         });
-        let outcomes: Vec<_> = deletes.buffer_unordered(concurrent_deletes(&listing.entries)).collect().await;
+        let outcomes: Vec<_> = deletes
+            .buffer_unordered(concurrent_deletes(&listing.entries))
+            .collect()
+            .await;
         outcomes.into_iter().collect::<Result<(), StatusError>>()?;
-        Ok(Reply { code: 200, content: Content::List(listing), warnings: Vec::new() })
+        Ok(Reply {
+            code: 200,
+            content: Content::List(listing),
+            warnings: Vec::new(),
+        })
     }
 }

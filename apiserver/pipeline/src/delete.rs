@@ -47,7 +47,8 @@ enum Plan {
     Leave,
 }
 
-/// It holds for one revision of the object, so that a policy which protects the object sees what is really deleted.
+/// It holds for one revision of the object, so that a policy which protects the object sees what is
+/// really deleted.
 struct Admission<'a> {
     pipeline: &'a Arc<Pipeline>,
     revision: Option<i64>,
@@ -66,17 +67,44 @@ impl Admission<'_> {
             return Ok(());
         }
         current.require_whole(request)?;
-        let (pipeline, now, mut nothing, old) = (self.pipeline, time::now_seconds(), Value::Null, &current.value);
-        let (cluster, mut warnings) = (pipeline.cluster(), request.kind.strategy.warnings_of_delete(options));
-        pipeline.admit(request, Subject::deleted(name, &mut nothing, old), &cluster, &mut warnings, &now).await?;
-        pipeline.admit_final(request, Subject::deleted(name, &mut nothing, old), &cluster, &mut warnings, &now).await?;
+        let (pipeline, now, mut nothing, old) = (
+            self.pipeline,
+            time::now_seconds(),
+            Value::Null,
+            &current.value,
+        );
+        let (cluster, mut warnings) = (
+            pipeline.cluster(),
+            request.kind.strategy.warnings_of_delete(options),
+        );
+        pipeline
+            .admit(
+                request,
+                Subject::deleted(name, &mut nothing, old),
+                &cluster,
+                &mut warnings,
+                &now,
+            )
+            .await?;
+        pipeline
+            .admit_final(
+                request,
+                Subject::deleted(name, &mut nothing, old),
+                &cluster,
+                &mut warnings,
+                &now,
+            )
+            .await?;
         (self.revision, self.warnings) = (Some(current.revision), warnings);
         Ok(())
     }
 }
 
 impl Pipeline {
-    pub(super) async fn delete(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
+    pub(super) async fn delete(
+        self: &Arc<Pipeline>,
+        request: &Request,
+    ) -> Result<Reply, StatusError> {
         let options = delete_options(request)?;
         if ignores_read_errors(request) {
             return Box::pin(self.delete_unreadable(request, &options)).await;
@@ -95,9 +123,18 @@ impl Pipeline {
         if options.dry_run {
             request.to_mut().options.dry_run = true;
         }
-        let mut admission = Admission { pipeline: self, revision: None, warnings: Vec::new() };
-        let response = self.delete_if_admitted(&request, name, options, Some(&mut admission)).await?;
-        Ok(Reply { warnings: admission.warnings, ..response })
+        let mut admission = Admission {
+            pipeline: self,
+            revision: None,
+            warnings: Vec::new(),
+        };
+        let response = self
+            .delete_if_admitted(&request, name, options, Some(&mut admission))
+            .await?;
+        Ok(Reply {
+            warnings: admission.warnings,
+            ..response
+        })
     }
 
     /// Without `admission`, no plugin is asked.
@@ -115,8 +152,14 @@ impl Pipeline {
         let now = time::now_seconds();
         // No write would tell a dry run that the cache is behind.
         let mut current = match options.dry_run {
-            true => self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
-            false => self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?,
+            true => self
+                .exact(&request.user, kind, namespace, name)
+                .await?
+                .ok_or_else(missing)?,
+            false => self
+                .current(&request.user, kind, namespace, name)
+                .await?
+                .ok_or_else(missing)?,
         };
         let mut is_marked = false;
         for _ in 0..ATTEMPTS {
@@ -125,19 +168,30 @@ impl Pipeline {
             {
                 let rejected = current.revision;
                 if !current.exact {
-                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                    current = self
+                        .exact(&request.user, kind, namespace, name)
+                        .await?
+                        .ok_or_else(missing)?;
                 }
                 if current.revision == rejected {
                     return Err(error);
                 }
                 continue;
             }
-            let (uid, version) = (options.uid.as_deref(), options.resource_version.as_deref().filter(|_| !is_marked));
-            if let Err(error) = metadata::check_preconditions(&current.value, uid, version, &resource, name) {
+            let (uid, version) = (
+                options.uid.as_deref(),
+                options.resource_version.as_deref().filter(|_| !is_marked),
+            );
+            if let Err(error) =
+                metadata::check_preconditions(&current.value, uid, version, &resource, name)
+            {
                 if current.exact {
                     return Err(error);
                 }
-                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self
+                    .exact(&request.user, kind, namespace, name)
+                    .await?
+                    .ok_or_else(missing)?;
                 continue;
             }
             let planned = plan(kind, &current.value, options, &now);
@@ -151,8 +205,20 @@ impl Pipeline {
             if planned == Plan::Remove
                 && let Some(marked) = marked_first(kind, &current.value, options, &now)
             {
-                match self.commit(request, kind, (namespace, name), Some(&current), Some(&marked), Vec::new()).await? {
-                    Written::Done { json } => (current, is_marked) = (current.replaced_by(json)?, true),
+                match self
+                    .commit(
+                        request,
+                        kind,
+                        (namespace, name),
+                        Some(&current),
+                        Some(&marked),
+                        Vec::new(),
+                    )
+                    .await?
+                {
+                    Written::Done { json } => {
+                        (current, is_marked) = (current.replaced_by(json)?, true)
+                    }
                     Written::Changed(newer) => {
                         current = newer.ok_or_else(missing)?;
                         continue;
@@ -163,13 +229,29 @@ impl Pipeline {
             let (value, extra_operations) = match &planned {
                 Plan::Leave if current.exact => return Ok(Reply::bytes(200, current.json)),
                 Plan::Leave => {
-                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                    current = self
+                        .exact(&request.user, kind, namespace, name)
+                        .await?
+                        .ok_or_else(missing)?;
                     continue;
                 }
                 Plan::Mark(object) => (Some(object), Vec::new()),
-                Plan::Remove => (None, kind.strategy.extra_operations_of_delete(&current.value)),
+                Plan::Remove => (
+                    None,
+                    kind.strategy.extra_operations_of_delete(&current.value),
+                ),
             };
-            match self.commit(request, kind, (namespace, name), Some(&current), value, extra_operations).await? {
+            match self
+                .commit(
+                    request,
+                    kind,
+                    (namespace, name),
+                    Some(&current),
+                    value,
+                    extra_operations,
+                )
+                .await?
+            {
                 Written::Done { json } if value.is_some() => {
                     return Ok(Reply::bytes(200, json));
                 }
@@ -177,7 +259,9 @@ impl Pipeline {
                 // Somebody who saw the mark was faster, and the name may be another pod's by now.
                 Written::Changed(newer)
                     if is_marked
-                        && newer.as_ref().is_none_or(|newer| meta::uid(&newer.value) != meta::uid(&current.value)) =>
+                        && newer.as_ref().is_none_or(|newer| {
+                            meta::uid(&newer.value) != meta::uid(&current.value)
+                        }) =>
                 {
                     return Ok(removed(kind, name, &current));
                 }
@@ -191,7 +275,10 @@ impl Pipeline {
 
     /// What the server itself deletes, whatever admission plugins would say.
     pub(super) async fn remove(&self, request: &Request) -> Result<(), StatusError> {
-        match self.delete_if_admitted(request, &request.name, &delete_options(request)?, None).await {
+        match self
+            .delete_if_admitted(request, &request.name, &delete_options(request)?, None)
+            .await
+        {
             Err(error) if !error.is_not_found() => Err(error),
             _ => Ok(()),
         }
@@ -215,14 +302,20 @@ fn plan(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Plan
     if let Termination::Graceful { seconds } = kind.strategy.termination(object, options) {
         match (terminating, grace) {
             (Some(since), Some(left)) if left > 0 => {
-                let shorter = options.grace_period_seconds.map(|_| seconds).filter(|seconds| *seconds < left);
+                let shorter = options
+                    .grace_period_seconds
+                    .map(|_| seconds)
+                    .filter(|seconds| *seconds < left);
                 match shorter {
                     None => return Plan::Leave,
                     // Zero falls through to the removal.
                     Some(0) => {}
                     Some(shorter) => {
                         let metadata = meta::metadata_mut(&mut wanted);
-                        metadata.insert("deletionTimestamp".to_owned(), moved(since, shorter - left).into());
+                        metadata.insert(
+                            "deletionTimestamp".to_owned(),
+                            moved(since, shorter - left).into(),
+                        );
                         metadata.insert("deletionGracePeriodSeconds".to_owned(), json!(shorter));
                         return Plan::Mark(wanted);
                     }
@@ -236,10 +329,15 @@ fn plan(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Plan
             _ => {}
         }
     }
-    if let Some(finalizer) = kind.strategy.finalizer_of_delete().filter(|_| terminating.is_none()) {
+    if let Some(finalizer) = kind
+        .strategy
+        .finalizer_of_delete()
+        .filter(|_| terminating.is_none())
+    {
         meta::add_finalizer(&mut wanted, finalizer);
     }
-    let held = meta::finalizers(&wanted).next().is_some() || kind.strategy.held_by_own_finalizers(&wanted);
+    let held =
+        meta::finalizers(&wanted).next().is_some() || kind.strategy.held_by_own_finalizers(&wanted);
     if !held {
         return Plan::Remove;
     }
@@ -249,12 +347,20 @@ fn plan(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Plan
     } else if grace != Some(0) {
         meta::metadata_mut(&mut wanted).insert("deletionGracePeriodSeconds".to_owned(), json!(0));
     }
-    if wanted == *object { Plan::Leave } else { Plan::Mark(wanted) }
+    if wanted == *object {
+        Plan::Leave
+    } else {
+        Plan::Mark(wanted)
+    }
 }
 
-/// Upstream marks a pod also if it goes at once, and watchers such as Airflow's count on the timestamp in its last state.
+/// Upstream marks a pod also if it goes at once, and watchers such as Airflow's count on the
+/// timestamp in its last state.
 fn marked_first(kind: &Kind, object: &Value, options: &DeleteOptions, now: &str) -> Option<Value> {
-    let is_graceful = matches!(kind.strategy.termination(object, options), Termination::Graceful { .. });
+    let is_graceful = matches!(
+        kind.strategy.termination(object, options),
+        Termination::Graceful { .. }
+    );
     (is_graceful && meta::deletion_timestamp(object).is_none()).then(|| {
         let mut marked = object.clone();
         metadata::mark_deleting(&mut marked, now, 0);
@@ -270,18 +376,28 @@ fn moved(time: &str, seconds: i64) -> String {
     }
 }
 
-/// propagationPolicy becomes the finalizer that the garbage collector acts on. Without a policy, what the object has stays, or
-/// else what is usual for its kind.
+/// propagationPolicy becomes the finalizer that the garbage collector acts on. Without a policy,
+/// what the object has stays, or else what is usual for its kind.
 fn apply_propagation(object: &mut Value, options: &DeleteOptions, orphans: bool) {
     let decides = [meta::ORPHAN_DEPENDENTS, meta::FOREGROUND_DELETION];
-    let wanted = match (options.propagation_policy.as_deref(), options.orphan_dependents) {
+    let wanted = match (
+        options.propagation_policy.as_deref(),
+        options.orphan_dependents,
+    ) {
         (Some("Orphan"), _) | (None, Some(true)) => Some(meta::ORPHAN_DEPENDENTS),
         (Some("Foreground"), _) => Some(meta::FOREGROUND_DELETION),
         (Some(_), _) | (None, Some(false)) => None,
-        (None, None) if !orphans || meta::finalizers(object).any(|finalizer| decides.contains(&finalizer)) => return,
+        (None, None)
+            if !orphans
+                || meta::finalizers(object).any(|finalizer| decides.contains(&finalizer)) =>
+        {
+            return;
+        }
         (None, None) => Some(meta::ORPHAN_DEPENDENTS),
     };
-    let mut finalizers: Vec<&str> = meta::finalizers(object).filter(|finalizer| !decides.contains(finalizer)).collect();
+    let mut finalizers: Vec<&str> = meta::finalizers(object)
+        .filter(|finalizer| !decides.contains(finalizer))
+        .collect();
     finalizers.extend(wanted);
     let finalizers = json!(finalizers);
     let metadata = meta::metadata_mut(object);
@@ -301,7 +417,9 @@ mod tests {
     struct Graceful;
     impl Strategy for Graceful {
         fn termination(&self, _object: &Value, options: &DeleteOptions) -> Termination {
-            Termination::Graceful { seconds: options.grace_period_seconds.unwrap_or(30) }
+            Termination::Graceful {
+                seconds: options.grace_period_seconds.unwrap_or(30),
+            }
         }
     }
 
@@ -333,13 +451,38 @@ mod tests {
         };
         let table = [
             (&plain, &fresh, options(None, None), Plan::Remove),
-            (&plain, &fresh, options(None, Some("Foreground")), marked(json!(["foregroundDeletion"]), NOW, 0)),
-            (&plain, &fresh, options(None, Some("Orphan")), marked(json!(["orphan"]), NOW, 0)),
-            (&plain, &held, options(None, Some("Background")), marked(json!(["f"]), NOW, 0)),
-            (&graceful, &fresh, options(None, None), marked(json!([]), "2026-01-01T00:00:30Z", 30)),
+            (
+                &plain,
+                &fresh,
+                options(None, Some("Foreground")),
+                marked(json!(["foregroundDeletion"]), NOW, 0),
+            ),
+            (
+                &plain,
+                &fresh,
+                options(None, Some("Orphan")),
+                marked(json!(["orphan"]), NOW, 0),
+            ),
+            (
+                &plain,
+                &held,
+                options(None, Some("Background")),
+                marked(json!(["f"]), NOW, 0),
+            ),
+            (
+                &graceful,
+                &fresh,
+                options(None, None),
+                marked(json!([]), "2026-01-01T00:00:30Z", 30),
+            ),
             (&graceful, &fresh, options(Some(0), None), Plan::Remove),
             (&graceful, &going, options(None, None), Plan::Leave),
-            (&graceful, &going, options(Some(10), None), marked(json!([]), "2026-01-01T00:00:10Z", 10)),
+            (
+                &graceful,
+                &going,
+                options(Some(10), None),
+                marked(json!([]), "2026-01-01T00:00:10Z", 10),
+            ),
             (&graceful, &going, options(Some(0), None), Plan::Remove),
         ];
         for (index, (kind, object, options, expected)) in table.into_iter().enumerate() {

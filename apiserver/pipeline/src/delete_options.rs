@@ -10,20 +10,43 @@ use super::codec;
 use super::codec::Expected;
 
 pub(super) const IGNORE_READ_ERRORS: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
-const OPTIONS: Expected<'static> = Expected { group: "", version: "v1", kind: "DeleteOptions", form: None };
+const OPTIONS: Expected<'static> = Expected {
+    group: "",
+    version: "v1",
+    kind: "DeleteOptions",
+    form: None,
+};
 
-/// DeleteOptions from the body, with the request's options where the body has none. The REST listener passes one of the two.
+/// DeleteOptions from the body, with the request's options where the body has none. The REST
+/// listener passes one of the two.
 pub(super) fn delete_options(request: &Request) -> Result<DeleteOptions, StatusError> {
     let query = &request.options;
-    let body = if request.body.bytes.is_empty() { Value::Null } else { decode_body(request)? };
-    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let body = if request.body.bytes.is_empty() {
+        Value::Null
+    } else {
+        decode_body(request)?
+    };
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .filter(|text| !text.is_empty())
+            .map(str::to_owned)
+    };
     let options = DeleteOptions {
-        grace_period_seconds: body["gracePeriodSeconds"].as_i64().or(query.grace_period_seconds),
+        grace_period_seconds: body["gracePeriodSeconds"]
+            .as_i64()
+            .or(query.grace_period_seconds),
         uid: text(&body["preconditions"]["uid"]),
         resource_version: text(&body["preconditions"]["resourceVersion"]),
-        propagation_policy: text(&body["propagationPolicy"]).or_else(|| query.propagation_policy.clone()),
-        orphan_dependents: body["orphanDependents"].as_bool().or(query.orphan_dependents),
-        dry_run: query.dry_run || body["dryRun"].as_array().is_some_and(|values| !values.is_empty()),
+        propagation_policy: text(&body["propagationPolicy"])
+            .or_else(|| query.propagation_policy.clone()),
+        orphan_dependents: body["orphanDependents"]
+            .as_bool()
+            .or(query.orphan_dependents),
+        dry_run: query.dry_run
+            || body["dryRun"]
+                .as_array()
+                .is_some_and(|values| !values.is_empty()),
     };
     if let Some(policy) = &options.propagation_policy {
         let path = "propagationPolicy".into();
@@ -33,7 +56,11 @@ pub(super) fn delete_options(request: &Request) -> Result<DeleteOptions, StatusE
         }
         if !matches!(policy.as_str(), "Background" | "Foreground" | "Orphan") {
             let supported = ["Foreground", "Background", "Orphan", "nil"];
-            return Err(invalid(FieldError::not_supported(&path, policy.as_str(), &supported)));
+            return Err(invalid(FieldError::not_supported(
+                &path,
+                policy.as_str(),
+                &supported,
+            )));
         }
     }
     Ok(options)
@@ -52,7 +79,10 @@ pub(super) fn invalid(error: FieldError) -> StatusError {
 }
 
 fn decode_body(request: &Request) -> Result<Value, StatusError> {
-    let codec::ParsedBody { mut value, duplicates } = codec::parse_body(&request.body, OPTIONS.kind)?;
+    let codec::ParsedBody {
+        mut value,
+        duplicates,
+    } = codec::parse_body(&request.body, OPTIONS.kind)?;
     // DeleteOptions is known in every group version; which one a client names does not matter.
     if let Some(members) = value.as_object_mut() {
         members.insert("apiVersion".to_owned(), "v1".into());

@@ -7,10 +7,14 @@ use serde_json::Value;
 
 use super::Pipeline;
 
-const LEASES: GroupResource<'static> = GroupResource { group: "coordination.k8s.io", resource: "leases" };
+const LEASES: GroupResource<'static> = GroupResource {
+    group: "coordination.k8s.io",
+    resource: "leases",
+};
 
 impl Pipeline {
-    /// The store condition that stands for the guard. `fresh`: ask the store, because the cached Lease was not the newest.
+    /// The store condition that stands for the guard. `fresh`: ask the store, because the cached
+    /// Lease was not the newest.
     pub(super) async fn guard_condition(
         &self,
         guard: Option<&LeaderGuard>,
@@ -24,18 +28,25 @@ impl Pipeline {
         if !fresh && let Some(entry) = self.cache.get(&kind, &guard.namespace, &guard.name) {
             // A stale Lease only costs a second read.
             if is_held(&entry.to_json(), guard) {
-                return Ok(Some(Condition { key, revision: entry.revision() }));
+                return Ok(Some(Condition {
+                    key,
+                    revision: entry.revision(),
+                }));
             }
         }
         match self.store.get(&key).await?.0 {
-            Some(Stored { value, revision, .. }) if is_held(&value, guard) => Ok(Some(Condition { key, revision })),
+            Some(Stored {
+                value, revision, ..
+            }) if is_held(&value, guard) => Ok(Some(Condition { key, revision })),
             _ => Err(lost(guard)),
         }
     }
 }
 
 fn is_held(lease: &[u8], guard: &LeaderGuard) -> bool {
-    let Ok(lease) = serde_json::from_slice::<Value>(lease) else { return false };
+    let Ok(lease) = serde_json::from_slice::<Value>(lease) else {
+        return false;
+    };
     let spec = &lease["spec"];
     spec["holderIdentity"].as_str() == Some(&guard.holder)
         && spec["leaseTransitions"].as_i64().unwrap_or_default() == guard.transitions
@@ -45,7 +56,10 @@ fn lost(guard: &LeaderGuard) -> StatusError {
     StatusError::conflict(
         &LEASES,
         &guard.name,
-        format!("the lease is no longer held by {:?} in its term {}", guard.holder, guard.transitions),
+        format!(
+            "the lease is no longer held by {:?} in its term {}",
+            guard.holder, guard.transitions
+        ),
     )
     .with_cause("LeaderGuard", "the writer is no longer the leader", "")
 }

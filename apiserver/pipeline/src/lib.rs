@@ -1,7 +1,9 @@
-//! The one request pipeline: decode, admit, default, validate, store, respond. It is the same for REST and gRPC.
+//! The one request pipeline: decode, admit, default, validate, store, respond. It is the same for
+//! REST and gRPC.
 //!
-//! The listeners authenticate and authorize a request before they read its body (their `gate.rs`), and then call
-//! `Pipeline::serve`. Requests from within the server go through [`Pipeline::handle`], which authorizes them itself.
+//! The listeners authenticate and authorize a request before they read its body (their `gate.rs`),
+//! and then call `Pipeline::serve`. Requests from within the server go through
+//! [`Pipeline::handle`], which authorizes them itself.
 
 #![forbid(unsafe_code)]
 
@@ -85,13 +87,17 @@ impl Pipeline {
     pub async fn handle(self: &Arc<Pipeline>, request: Request) -> Result<Reply, StatusError> {
         let since = Instant::now();
         let response = self.try_handle(&request).await;
-        let code = response.as_ref().map_or_else(StatusError::code, |response| response.code);
-        self.metrics.answered(request.verb, code, since.elapsed().as_secs_f64());
+        let code = response
+            .as_ref()
+            .map_or_else(StatusError::code, |response| response.code);
+        self.metrics
+            .answered(request.verb, code, since.elapsed().as_secs_f64());
         response
     }
 
     async fn try_handle(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
-        self.authorize_request(&request.user, &request.info()).await?;
+        self.authorize_request(&request.user, &request.info())
+            .await?;
         let _slot = self.limits.enter(request.verb).await?;
         self.execute(request).await
     }
@@ -104,10 +110,13 @@ impl Pipeline {
         }
         let response = self.execute(request).await?;
         match &response.content {
-            Content::Object(json) => audit::response_object(|| json.len(), || serde_json::from_slice(json).ok()),
-            Content::List(listing) => {
-                audit::response_object(|| listing.json_length(), || serde_json::from_slice(&listing.json()).ok())
+            Content::Object(json) => {
+                audit::response_object(|| json.len(), || serde_json::from_slice(json).ok())
             }
+            Content::List(listing) => audit::response_object(
+                || listing.json_length(),
+                || serde_json::from_slice(&listing.json()).ok(),
+            ),
             Content::Watch(_) => {}
         }
         Ok(response)
@@ -121,14 +130,18 @@ impl Pipeline {
                 .inspect_err(|failure| trace::record_failure(&span, failure)),
             None => self.dispatch(request).await,
         }?;
-        if governs_requests(&request.kind) && !matches!(request.verb, Verb::Get | Verb::List | Verb::Watch) {
+        if governs_requests(&request.kind)
+            && !matches!(request.verb, Verb::Get | Verb::List | Verb::Watch)
+        {
             // The write has succeeded, whether or not the cache follows in time.
             let _ = self.cache.shows_own_writes(&request.kind).await;
         }
         if let Content::Object(json) = &mut response.content {
             codec::normalize_response(request, json);
         }
-        response.warnings.extend(request.kind.deprecation.as_deref().map(str::to_owned));
+        response
+            .warnings
+            .extend(request.kind.deprecation.as_deref().map(str::to_owned));
         Ok(response)
     }
 
@@ -145,7 +158,10 @@ impl Pipeline {
                 _ => Default::default(),
             };
             let response = self.exchange(request, object).await?;
-            return Ok(Reply { warnings, ..response });
+            return Ok(Reply {
+                warnings,
+                ..response
+            });
         }
         match request.verb {
             Verb::Get => self.get(request).await,
@@ -155,9 +171,13 @@ impl Pipeline {
         }
     }
 
-    /// All but plain reads. A future is as large as its largest branch, and is copied at every level on its way to the listener.
-    /// And what is not boxed here would be compiled once more in each crate that awaits it.
-    fn dispatch_boxed<'a>(self: &'a Arc<Pipeline>, request: &'a Request) -> BoxFuture<'a, Result<Reply, StatusError>> {
+    /// All but plain reads. A future is as large as its largest branch, and is copied at every
+    /// level on its way to the listener. And what is not boxed here would be compiled once more in
+    /// each crate that awaits it.
+    fn dispatch_boxed<'a>(
+        self: &'a Arc<Pipeline>,
+        request: &'a Request,
+    ) -> BoxFuture<'a, Result<Reply, StatusError>> {
         if let Some(translation) = &request.kind.translation {
             return Box::pin(self.translate(request, translation));
         }
@@ -170,29 +190,45 @@ impl Pipeline {
                     _ => self.patch(request).await,
                 }
             }),
-            Verb::Create | Verb::Update | Verb::Patch if is_checked_against_kinds(&request.kind) => Box::pin(async {
-                self.kinds_caught_up().await?;
-                match request.verb {
-                    Verb::Create => self.create(request).await,
-                    Verb::Update => self.update(request).await,
-                    _ => self.patch(request).await,
-                }
-            }),
+            Verb::Create | Verb::Update | Verb::Patch
+                if is_checked_against_kinds(&request.kind) =>
+            {
+                Box::pin(async {
+                    self.kinds_caught_up().await?;
+                    match request.verb {
+                        Verb::Create => self.create(request).await,
+                        Verb::Update => self.update(request).await,
+                        _ => self.patch(request).await,
+                    }
+                })
+            }
             Verb::Create => Box::pin(self.create(request)),
             Verb::Update => Box::pin(self.update(request)),
             Verb::Patch => Box::pin(self.patch(request)),
             Verb::Delete => Box::pin(self.delete(request)),
             Verb::DeleteCollection => Box::pin(self.delete_collection(request)),
-            Verb::Get | Verb::List | Verb::Watch => unreachable!("`dispatch` serves plain reads itself"),
+            Verb::Get | Verb::List | Verb::Watch => {
+                unreachable!("`dispatch` serves plain reads itself")
+            }
         }
     }
 
-    async fn exchange(self: &Arc<Pipeline>, request: &Request, body: serde_json::Value) -> Result<Reply, StatusError> {
+    async fn exchange(
+        self: &Arc<Pipeline>,
+        request: &Request,
+        body: serde_json::Value,
+    ) -> Result<Reply, StatusError> {
         let handler = self.handlers.exchange(&request.kind, &request.subresource);
-        handler.ok_or_else(StatusError::no_such_resource)?.exchange(&self.cluster(), request, body).await
+        handler
+            .ok_or_else(StatusError::no_such_resource)?
+            .exchange(&self.cluster(), request, body)
+            .await
     }
 
-    async fn dispatch_subresource(self: &Arc<Pipeline>, request: &Request) -> Result<Reply, StatusError> {
+    async fn dispatch_subresource(
+        self: &Arc<Pipeline>,
+        request: &Request,
+    ) -> Result<Reply, StatusError> {
         let kind = &request.kind;
         let Some(subresource) = kind.find_subresource(&request.subresource) else {
             return Err(StatusError::no_such_resource());
@@ -221,18 +257,26 @@ impl Pipeline {
     }
 }
 
-/// Admission and authorization read these kinds from the cache. A client that has changed one expects its next request to obey it.
+/// Admission and authorization read these kinds from the cache. A client that has changed one
+/// expects its next request to obey it.
 fn governs_requests(kind: &Kind) -> bool {
     match &*kind.group {
-        "" => matches!(&*kind.resource, "namespaces" | "limitranges" | "resourcequotas" | "serviceaccounts"),
-        "admissionregistration.k8s.io" | "rbac.authorization.k8s.io" | "scheduling.k8s.io" | "node.k8s.io" => true,
+        "" => matches!(
+            &*kind.resource,
+            "namespaces" | "limitranges" | "resourcequotas" | "serviceaccounts"
+        ),
+        "admissionregistration.k8s.io"
+        | "rbac.authorization.k8s.io"
+        | "scheduling.k8s.io"
+        | "node.k8s.io" => true,
         "storage.k8s.io" => kind.resource == "storageclasses",
         "networking.k8s.io" => kind.resource == "ingressclasses",
         _ => false,
     }
 }
 
-/// A policy's expressions are type-checked once, as it is written, so a kind that was defined a moment ago must be known.
+/// A policy's expressions are type-checked once, as it is written, so a kind that was defined a
+/// moment ago must be known.
 fn is_checked_against_kinds(kind: &Kind) -> bool {
     kind.group == "admissionregistration.k8s.io" && kind.resource == "validatingadmissionpolicies"
 }

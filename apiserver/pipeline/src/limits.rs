@@ -1,5 +1,5 @@
-//! The in-flight limits, for the server's own requests and where API Priority and Fairness is off. Requests beyond them wait in a
-//! bounded queue, and beyond that are rejected (429).
+//! The in-flight limits, for the server's own requests and where API Priority and Fairness is off.
+//! Requests beyond them wait in a bounded queue, and beyond that are rejected (429).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ struct Class {
     waiting: AtomicUsize,
 }
 
-/// `--max-requests-inflight` and `--max-mutating-requests-inflight`. Watches are long and cheap, and have a limit of their own.
+/// `--max-requests-inflight` and `--max-mutating-requests-inflight`. Watches are long and cheap,
+/// and have a limit of their own.
 pub struct Limits {
     reading: Class,
     mutating: Class,
@@ -28,10 +29,19 @@ pub struct Limits {
 
 impl Limits {
     pub fn new(reading: usize, mutating: usize) -> Limits {
-        let class =
-            |permits: usize| Class { permits: Arc::new(Semaphore::new(permits.max(1))), waiting: AtomicUsize::new(0) };
-        let seats = u32::try_from(reading.saturating_add(mutating)).unwrap_or(u32::MAX).clamp(1, 1 << 20);
-        Limits { reading: class(reading), mutating: class(mutating), seats, heartbeats: Batches::default() }
+        let class = |permits: usize| Class {
+            permits: Arc::new(Semaphore::new(permits.max(1))),
+            waiting: AtomicUsize::new(0),
+        };
+        let seats = u32::try_from(reading.saturating_add(mutating))
+            .unwrap_or(u32::MAX)
+            .clamp(1, 1 << 20);
+        Limits {
+            reading: class(reading),
+            mutating: class(mutating),
+            seats,
+            heartbeats: Batches::default(),
+        }
     }
 
     /// What API Priority and Fairness divides, where it takes the place of these limits.
@@ -39,7 +49,8 @@ impl Limits {
         self.seats
     }
 
-    /// A slot for the request, held until it is dropped. A watch takes none here: it lives on after its response began.
+    /// A slot for the request, held until it is dropped. A watch takes none here: it lives on after
+    /// its response began.
     pub async fn enter(&self, verb: Verb) -> Result<Option<OwnedSemaphorePermit>, StatusError> {
         let class = match verb {
             Verb::Watch => return Ok(None),
@@ -51,7 +62,10 @@ impl Limits {
         }
         if class.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING {
             class.waiting.fetch_sub(1, Ordering::Relaxed);
-            return Err(StatusError::too_many_requests("Too many requests, please try again later.", 1));
+            return Err(StatusError::too_many_requests(
+                "Too many requests, please try again later.",
+                1,
+            ));
         }
         let _leave = Leave(&class.waiting);
         let permit = class.permits.clone().acquire_owned().await;

@@ -20,15 +20,21 @@ const SERVER_FIELDS: &[&str] = &[
 /// Owners that one warning names.
 const NAMED_OWNERS: usize = 10;
 /// What survives an update from the stored object.
-const KEPT_FIELDS: &[&str] =
-    &["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
+const KEPT_FIELDS: &[&str] = &[
+    "uid",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "generation",
+];
 
 /// Takes away what a client does not say of a new object.
 pub(super) fn clear_new(object: &mut Value, request: &Request) -> Result<(), StatusError> {
     fill_namespace(object, request)?;
     let metadata = meta::metadata_mut(object);
     // A webhook may take the resourceVersion away. If none does, the create is refused.
-    metadata.retain(|field, _| field == "resourceVersion" || !SERVER_FIELDS.contains(&field.as_str()));
+    metadata
+        .retain(|field, _| field == "resourceVersion" || !SERVER_FIELDS.contains(&field.as_str()));
     Ok(())
 }
 
@@ -43,7 +49,8 @@ pub(super) fn fill_new(object: &mut Value, request: &Request, now: &str) {
     }
 }
 
-/// Sets or checks the namespace against the path's. An object of the cluster's scope loses the one that it names.
+/// Sets or checks the namespace against the path's. An object of the cluster's scope loses the one
+/// that it names.
 pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<(), StatusError> {
     if !request.kind.namespaced() {
         meta::metadata_mut(object).shift_remove("namespace");
@@ -51,7 +58,8 @@ pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<()
     }
     match meta::namespace(object) {
         "" => {
-            meta::metadata_mut(object).insert("namespace".to_owned(), request.namespace.as_str().into());
+            meta::metadata_mut(object)
+                .insert("namespace".to_owned(), request.namespace.as_str().into());
             Ok(())
         }
         given if given == request.namespace => Ok(()),
@@ -61,12 +69,17 @@ pub(super) fn fill_namespace(object: &mut Value, request: &Request) -> Result<()
     }
 }
 
-/// Takes out the trace context, which is the server's to set, and owner references that stand twice. Returns a warning of those.
+/// Takes out the trace context, which is the server's to set, and owner references that stand
+/// twice. Returns a warning of those.
 pub(super) fn tidy(object: &mut Value, request: &Request) -> Option<String> {
     if request.kind.traced {
         meta::remove_annotation(object, meta::TRACEPARENT);
     }
-    let owners = object.get_mut("metadata")?.get_mut("ownerReferences")?.as_array_mut().filter(|all| all.len() > 1)?;
+    let owners = object
+        .get_mut("metadata")?
+        .get_mut("ownerReferences")?
+        .as_array_mut()
+        .filter(|all| all.len() > 1)?;
     let (mut seen, mut twice) = (HashSet::new(), Vec::new());
     owners.retain(|owner| {
         let is_new = seen.insert(owner.clone());
@@ -116,8 +129,14 @@ pub(super) fn count_generation(object: &mut Value, old: &Value, has_status: bool
         "status" => !has_status,
         _ => true,
     };
-    let names = [&*object, old].into_iter().filter_map(Value::as_object).flat_map(|members| members.keys());
-    if names.filter(|name| counts(name)).all(|name| object[name] == old[name]) {
+    let names = [&*object, old]
+        .into_iter()
+        .filter_map(Value::as_object)
+        .flat_map(|members| members.keys());
+    if names
+        .filter(|name| counts(name))
+        .all(|name| object[name] == old[name])
+    {
         return;
     }
     meta::set_generation(object, meta::generation(old) + 1);
@@ -144,7 +163,8 @@ pub(super) fn check_preconditions(
 ) -> Result<(), StatusError> {
     let own = meta::uid(object);
     if let Some(uid) = uid.filter(|uid| *uid != own) {
-        let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
+        let why =
+            format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
         return Err(StatusError::conflict(resource, name, why));
     }
     let own = meta::resource_version(object);
@@ -163,12 +183,25 @@ mod tests {
 
     #[test]
     fn generation_counts_changes_of_what_is_wanted() {
-        let old = json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "status": {"a": 1}});
+        let old =
+            json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "status": {"a": 1}});
         let table = [
-            (json!({"metadata": {"generation": 3, "labels": {"a": "b"}}, "spec": {"replicas": 1}}), 3),
-            (json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "status": {"a": 2}}), 3),
-            (json!({"metadata": {"generation": 3}, "spec": {"replicas": 2}}), 4),
-            (json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "other": 1}), 4),
+            (
+                json!({"metadata": {"generation": 3, "labels": {"a": "b"}}, "spec": {"replicas": 1}}),
+                3,
+            ),
+            (
+                json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "status": {"a": 2}}),
+                3,
+            ),
+            (
+                json!({"metadata": {"generation": 3}, "spec": {"replicas": 2}}),
+                4,
+            ),
+            (
+                json!({"metadata": {"generation": 3}, "spec": {"replicas": 1}, "other": 1}),
+                4,
+            ),
         ];
         for (mut object, expected) in table {
             count_generation(&mut object, &old, true);
@@ -186,6 +219,11 @@ mod tests {
             error.to_string(),
             "Operation cannot be fulfilled on pods \"x\": Precondition failed: UID in precondition: b, UID in object meta: a"
         );
-        assert_eq!(check_preconditions(&object, None, Some("6"), &pods, "x").unwrap_err().code(), 409);
+        assert_eq!(
+            check_preconditions(&object, None, Some("6"), &pods, "x")
+                .unwrap_err()
+                .code(),
+            409
+        );
     }
 }

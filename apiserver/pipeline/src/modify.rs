@@ -1,4 +1,5 @@
-//! The short way for handlers that change one object by rule (a binding, an eviction): no admission, no validation.
+//! The short way for handlers that change one object by rule (a binding, an eviction): no
+//! admission, no validation.
 
 use std::sync::Arc;
 
@@ -25,17 +26,26 @@ impl Pipeline {
     ) -> Result<Bytes, StatusError> {
         let resource: GroupResource<'_> = kind.as_group_resource();
         let missing = || StatusError::not_found(&resource, name);
-        let mut current = self.current(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+        let mut current = self
+            .current(&request.user, kind, namespace, name)
+            .await?
+            .ok_or_else(missing)?;
         for _ in 0..ATTEMPTS {
-            // No rule reads who owns the fields, and that is half of a pod: it is moved, not copied.
+            // No rule reads who owns the fields, and that is half of a pod: it is moved, not
+            // copied.
             let keeps_owners = request.subresource != "status";
-            let owners = ownership::managed_fields(&mut current.value).filter(|_| keeps_owners).map(Value::take);
+            let owners = ownership::managed_fields(&mut current.value)
+                .filter(|_| keeps_owners)
+                .map(Value::take);
             let mut object = current.value.clone();
             if let Err(error) = change(&mut object) {
                 if current.exact {
                     return Err(error);
                 }
-                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self
+                    .exact(&request.user, kind, namespace, name)
+                    .await?
+                    .ok_or_else(missing)?;
                 continue;
             }
             if codec::is_unchanged(kind, &object, &current.value) {
@@ -43,7 +53,10 @@ impl Pipeline {
                     return Ok(current.json);
                 }
                 // Somebody may have changed it since the cache saw it.
-                current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?;
+                current = self
+                    .exact(&request.user, kind, namespace, name)
+                    .await?
+                    .ok_or_else(missing)?;
                 continue;
             }
             if let Some((owners, index)) =
@@ -54,23 +67,49 @@ impl Pipeline {
             // Upstream's server writes a status as a client of itself, and so comes to own it.
             if !keeps_owners {
                 let (owners, now) = (ownership::take(&mut object), time::now_seconds());
-                ownership::record(&self.registry, request, Some(&current.value), owners, &mut object, &now).await;
+                ownership::record(
+                    &self.registry,
+                    request,
+                    Some(&current.value),
+                    owners,
+                    &mut object,
+                    &now,
+                )
+                .await;
             }
             meta::set_resource_version(&mut object, "");
             if request.options.dry_run {
                 return Ok(with_old_version(&object, current.revision));
             }
             let (stored, extra_operations) = match is_released(kind, &object, &current.value) {
-                true => (None, kind.strategy.extra_operations_of_delete(&current.value)),
+                true => (
+                    None,
+                    kind.strategy.extra_operations_of_delete(&current.value),
+                ),
                 false => (Some(&object), Vec::new()),
             };
-            match self.commit(request, kind, (namespace, name), Some(&current), stored, extra_operations).await? {
-                Written::Done { json } if json.is_empty() => return Ok(with_old_version(&object, current.revision)),
+            match self
+                .commit(
+                    request,
+                    kind,
+                    (namespace, name),
+                    Some(&current),
+                    stored,
+                    extra_operations,
+                )
+                .await?
+            {
+                Written::Done { json } if json.is_empty() => {
+                    return Ok(with_old_version(&object, current.revision));
+                }
                 Written::Done { json } => return Ok(json),
                 Written::Changed(Some(newer)) => current = newer,
                 Written::Changed(None) => return Err(missing()),
                 Written::ExtraOperation => {
-                    current = self.exact(&request.user, kind, namespace, name).await?.ok_or_else(missing)?
+                    current = self
+                        .exact(&request.user, kind, namespace, name)
+                        .await?
+                        .ok_or_else(missing)?
                 }
             }
         }

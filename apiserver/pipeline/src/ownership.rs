@@ -1,4 +1,5 @@
-//! Maintains `metadata.managedFields`, the record of which manager set each field, through every write.
+//! Maintains `metadata.managedFields`, the record of which manager set each field, through every
+//! write.
 
 use apiserver_cluster::request::Request;
 use apiserver_registry::user::User;
@@ -17,16 +18,30 @@ use super::versions::Spoken;
 /// The longest name of a manager; that of a program, which is ASCII in a header, is cut.
 const MANAGER: usize = 128;
 
-/// Returns the field manager of a write: the one that the request names, or else the client in its User-Agent.
+/// Returns the field manager of a write: the one that the request names, or else the client in its
+/// User-Agent.
 pub(super) fn identity(request: &Request, operation: Operation) -> Identity {
     let program = request.user_agent.split('/').next().unwrap_or_default();
     let manager = match request.options.field_manager.as_str() {
         "" if program.is_empty() => component(&request.user).to_owned(),
-        "" => program.chars().filter(|letter| !letter.is_control()).take(MANAGER).collect(),
+        "" => program
+            .chars()
+            .filter(|letter| !letter.is_control())
+            .take(MANAGER)
+            .collect(),
         named => named.to_owned(),
     };
-    let api_version = request.options.translated_from.clone().unwrap_or_else(|| request.kind.api_version());
-    Identity { manager, operation, api_version, subresource: request.subresource.clone() }
+    let api_version = request
+        .options
+        .translated_from
+        .clone()
+        .unwrap_or_else(|| request.kind.api_version());
+    Identity {
+        manager,
+        operation,
+        api_version,
+        subresource: request.subresource.clone(),
+    }
 }
 
 /// The cluster's own components name no user agent. Tools know them by upstream's names.
@@ -47,26 +62,53 @@ pub(super) fn check_options(request: &Request) -> Result<(), StatusError> {
         Verb::Patch => "PatchOptions",
         _ => return Ok(()),
     };
-    let (manager, path) = (request.options.field_manager.as_str(), Path::root("fieldManager"));
+    let (manager, path) = (
+        request.options.field_manager.as_str(),
+        Path::root("fieldManager"),
+    );
     let mut errors = Errors::new();
     if request.is_apply() && manager.is_empty() {
         errors.required(&path, "is required for apply patch");
     }
     if request.verb == Verb::Patch && request.options.force && !request.is_apply() {
-        errors.forbidden(&Path::root("force"), "may not be specified for non-apply patch");
+        errors.forbidden(
+            &Path::root("force"),
+            "may not be specified for non-apply patch",
+        );
     }
     if manager.len() > MANAGER {
         errors.too_long(&path, MANAGER);
-    } else if let Some((at, letter)) = manager.char_indices().find(|(_, letter)| letter.is_control()) {
-        errors.invalid(&path, manager, format!("invalid character U+{:04X} (at position {at})", u32::from(letter)));
+    } else if let Some((at, letter)) = manager
+        .char_indices()
+        .find(|(_, letter)| letter.is_control())
+    {
+        errors.invalid(
+            &path,
+            manager,
+            format!(
+                "invalid character U+{:04X} (at position {at})",
+                u32::from(letter)
+            ),
+        );
     }
-    if errors.is_empty() { Ok(()) } else { Err(StatusError::invalid("meta.k8s.io", kind, "", &errors.into_vec())) }
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(StatusError::invalid(
+            "meta.k8s.io",
+            kind,
+            "",
+            &errors.into_vec(),
+        ))
+    }
 }
 
 /// Takes the list out of an object, which is then compared without it.
 pub(super) fn take(object: &mut Value) -> Value {
     let metadata = object.get_mut("metadata").and_then(Value::as_object_mut);
-    metadata.and_then(|metadata| metadata.shift_remove("managedFields")).unwrap_or_default()
+    metadata
+        .and_then(|metadata| metadata.shift_remove("managedFields"))
+        .unwrap_or_default()
 }
 
 pub(super) fn managed_fields(object: &mut Value) -> Option<&mut Value> {
@@ -79,8 +121,8 @@ pub(super) fn put(object: &mut Value, entries: Option<Value>) {
     }
 }
 
-/// Gives the fields in which `object` differs from `live` (None: it is new) to who writes. `given` is the list that the client
-/// sent: it may change who owns what, but not by leaving the list out.
+/// Gives the fields in which `object` differs from `live` (None: it is new) to who writes. `given`
+/// is the list that the client sent: it may change who owns what, but not by leaving the list out.
 pub(super) async fn record(
     registry: &Registry,
     request: &Request,
@@ -108,7 +150,8 @@ pub(super) async fn record(
     };
     match managed_fields::update(&spoken, &live, &new, &mut entries, &who, now).await {
         Ok(()) => put(object, entries.encode()),
-        // What cannot be compared is refused by validation, if it is wrong at all. A conversion that fails holds up no update.
+        // What cannot be compared is refused by validation, if it is wrong at all. A conversion
+        // that fails holds up no update.
         Err(_) => put(object, Some(kept.clone()).filter(|kept| !kept.is_null())),
     }
 }
@@ -116,8 +159,14 @@ pub(super) async fn record(
 /// An apply that changes nothing but when it was made changes nothing.
 pub(super) fn settle(kind: &Kind, object: &mut Value, old: &Value) {
     fn untimed(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
-        let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-        entries.filter_map(Value::as_object).flatten().filter(|(name, _)| *name != "time")
+        let entries = object["metadata"]["managedFields"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        entries
+            .filter_map(Value::as_object)
+            .flatten()
+            .filter(|(name, _)| *name != "time")
     }
     let differs = |field| object["metadata"].get(field) != old["metadata"].get(field);
     if differs("generation") || differs("labels") || !untimed(object).eq(untimed(old)) {

@@ -1,6 +1,8 @@
-//! The warnings of a request that is refused. They often explain it: a misspelled field is why the right one is missing.
+//! The warnings of a request that is refused. They often explain it: a misspelled field is why the
+//! right one is missing.
 //!
-//! An error is a Status, which has no field for them, and many functions pass it on. So they are kept in the task.
+//! An error is a Status, which has no field for them, and many functions pass it on. So they are
+//! kept in the task.
 
 use std::cell::RefCell;
 
@@ -15,5 +17,8 @@ pub(super) fn leave(warnings: Vec<String>) {
 
 /// What `work` comes to, and the warnings that it left.
 pub async fn gather<T>(work: impl Future<Output = T> + Unpin) -> (T, Vec<String>) {
-    LEFT.scope(RefCell::default(), async { (work.await, LEFT.with(RefCell::take)) }).await
+    LEFT.scope(RefCell::default(), async {
+        (work.await, LEFT.with(RefCell::take))
+    })
+    .await
 }

@@ -15,11 +15,14 @@ use serde_json::Value;
 use super::admission::{Subject, Warnings};
 use super::{Attributes, Chain, Operation, Pipeline, metadata};
 
-/// Returns the plugins that requests pass. It is no method of [`Cluster`], because the plugins depend on that.
+/// Returns the plugins that requests pass. It is no method of [`Cluster`], because the plugins
+/// depend on that.
 pub fn admission_chain(cluster: &Cluster) -> &Chain {
     static NONE: LazyLock<Chain> = LazyLock::new(|| Chain::new(Vec::new()));
     let requests: &dyn Any = cluster.0.as_ref();
-    requests.downcast_ref::<Pipeline>().map_or(&NONE, |pipeline| &pipeline.admission)
+    requests
+        .downcast_ref::<Pipeline>()
+        .map_or(&NONE, |pipeline| &pipeline.admission)
 }
 
 #[async_trait]
@@ -47,14 +50,30 @@ impl Requests for Pipeline {
         self.handle(request).await
     }
 
-    async fn admit(self: Arc<Self>, request: &Request, body: &mut Value) -> Result<Vec<String>, StatusError> {
-        let action = request.kind.find_subresource(&request.subresource).map(|subresource| &subresource.action);
+    async fn admit(
+        self: Arc<Self>,
+        request: &Request,
+        body: &mut Value,
+    ) -> Result<Vec<String>, StatusError> {
+        let action = request
+            .kind
+            .find_subresource(&request.subresource)
+            .map(|subresource| &subresource.action);
         let is_connection = matches!(action, Some(Action::Connect));
-        let operation = if is_connection { Operation::Connect } else { Operation::Create };
+        let operation = if is_connection {
+            Operation::Connect
+        } else {
+            Operation::Create
+        };
         if !is_connection {
             metadata::fill_namespace(body, request)?;
         }
-        let subject = Subject { operation, name: &request.name, object: body, old_object: None };
+        let subject = Subject {
+            operation,
+            name: &request.name,
+            object: body,
+            old_object: None,
+        };
         let (cluster, warnings, now) = (self.cluster(), Warnings::default(), time::now_seconds());
         let mut attributes = Attributes::new(request, subject, &cluster, &warnings, &now);
         self.admission.admit(&mut attributes).await?;

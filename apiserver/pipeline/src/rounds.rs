@@ -1,7 +1,8 @@
-//! Mutating plugins see an object once, and once more where a webhook or a policy has changed it after they saw it.
+//! Mutating plugins see an object once, and once more where a webhook or a policy has changed it
+//! after they saw it.
 //!
-//! The server's own run again in any case. Of the others those do that ask for it, have run before, and were followed by a
-//! change.
+//! The server's own run again in any case. Of the others those do that ask for it, have run before,
+//! and were followed by a change.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,7 +21,8 @@ pub struct Rounds {
 struct Caller {
     /// The object as the plugin left it.
     left: Value,
-    /// The webhooks or policies that have run, and ask for reinvocation if the object changes after them.
+    /// The webhooks or policies that have run, and ask for reinvocation if the object changes after
+    /// them.
     done: HashSet<String>,
     again: HashSet<String>,
 }
@@ -52,11 +54,22 @@ impl Rounds {
 
     /// Whether one of them is to be called in this round.
     pub fn wants(&self, plugin: &'static str, id: &str) -> bool {
-        !self.is_second || self.callers.get(plugin).is_some_and(|caller| caller.again.contains(id))
+        !self.is_second
+            || self
+                .callers
+                .get(plugin)
+                .is_some_and(|caller| caller.again.contains(id))
     }
 
-    /// It was called, and has changed the object or not. `is_repeatable`: it wants to see later changes.
-    pub fn called(&mut self, plugin: &'static str, id: &str, has_changed: bool, is_repeatable: bool) {
+    /// It was called, and has changed the object or not. `is_repeatable`: it wants to see later
+    /// changes.
+    pub fn called(
+        &mut self,
+        plugin: &'static str,
+        id: &str,
+        has_changed: bool,
+        is_repeatable: bool,
+    ) {
         let caller = self.callers.entry(plugin).or_default();
         if has_changed {
             caller.changed();

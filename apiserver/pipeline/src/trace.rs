@@ -1,7 +1,8 @@
 //! Trace context: writes of traced kinds are spans, and what they write carries the span on.
 //!
-//! Other requests are not sampled; a trace is about one object's way through the cluster. In a flood only some writes begin a
-//! trace, since more would push each other out of the span files before anybody reads them.
+//! Other requests are not sampled; a trace is about one object's way through the cluster. In a
+//! flood only some writes begin a trace, since more would push each other out of the span files
+//! before anybody reads them.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -20,12 +21,20 @@ const NEW_TRACE_BURST: u32 = 2000;
 /// Once the burst is used up, one new trace may start in each such interval.
 const NEW_TRACE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Starts a span for a write to a traced kind. Returns `None` for other requests, and if too many new traces are starting.
+/// Starts a span for a write to a traced kind. Returns `None` for other requests, and if too many
+/// new traces are starting.
 pub(super) fn span(request: &Request) -> Option<Span> {
-    let writes = matches!(request.verb, Verb::Create | Verb::Update | Verb::Patch | Verb::Delete);
+    let writes = matches!(
+        request.verb,
+        Verb::Create | Verb::Update | Verb::Patch | Verb::Delete
+    );
     static NEW_TRACES: LazyLock<Mutex<TokenBucket<Instant>>> = LazyLock::new(Mutex::default);
-    let is_sampled =
-        || request.traceparent.is_some() || NEW_TRACES.lock().take(NEW_TRACE_BURST, NEW_TRACE_INTERVAL, Instant::now());
+    let is_sampled = || {
+        request.traceparent.is_some()
+            || NEW_TRACES
+                .lock()
+                .take(NEW_TRACE_BURST, NEW_TRACE_INTERVAL, Instant::now())
+    };
     if !request.kind.traced || !writes || !is_sampled() {
         return None;
     }
@@ -44,15 +53,16 @@ pub(super) fn span(request: &Request) -> Option<Span> {
     Some(span)
 }
 
-/// Marks the span as failed, unless the error is a conflict: the client then reads the object again and retries.
+/// Marks the span as failed, unless the error is a conflict: the client then reads the object again
+/// and retries.
 pub(super) fn record_failure(span: &Span, failure: &StatusError) {
     if !failure.is_conflict() {
         keelson_process::telemetry::mark_failed(span, &failure.status().message);
     }
 }
 
-/// Returns the traceparent to store with an object: this request's if the object is new or its spec changed, otherwise
-/// the old one.
+/// Returns the traceparent to store with an object: this request's if the object is new or its spec
+/// changed, otherwise the old one.
 pub(super) fn traceparent_to_store(
     request: &Request,
     object: &Value,
@@ -60,7 +70,8 @@ pub(super) fn traceparent_to_store(
     old_trace: Option<&str>,
 ) -> Option<String> {
     let can_change_spec = matches!(request.subresource.as_str(), "" | "scale");
-    let starts_trace = old.is_none_or(|old| can_change_spec && !equal(&old["spec"], &object["spec"]));
+    let starts_trace =
+        old.is_none_or(|old| can_change_spec && !equal(&old["spec"], &object["spec"]));
     starts_trace
         .then(keelson_process::telemetry::current_traceparent)
         .flatten()

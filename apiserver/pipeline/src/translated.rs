@@ -1,5 +1,5 @@
-//! Requests about a kind that is stored in other words: they become requests about the stored kind, and the responses are
-//! translated back.
+//! Requests about a kind that is stored in other words: they become requests about the stored kind,
+//! and the responses are translated back.
 
 use std::sync::Arc;
 
@@ -37,11 +37,17 @@ impl Pipeline {
                 (Box::pin(self.dispatch(&inner)).await?, warnings)
             }
             // An apply is merged in the words that it came in.
-            Verb::Patch | Verb::Update if !request.is_apply() => self.change(request, inner, translation).await?,
+            Verb::Patch | Verb::Update if !request.is_apply() => {
+                self.change(request, inner, translation).await?
+            }
             _ => (Box::pin(self.dispatch(&inner)).await?, Vec::new()),
         };
         let warnings = warnings.into_iter().chain(response.warnings).collect();
-        Ok(Reply { code: response.code, content: shown(&request.kind, translation, response.content)?, warnings })
+        Ok(Reply {
+            code: response.code,
+            content: shown(&request.kind, translation, response.content)?,
+            warnings,
+        })
     }
 
     /// An update or a patch, which is about the object as the client sees it.
@@ -51,25 +57,41 @@ impl Pipeline {
         mut inner: Request,
         translation: &Translation,
     ) -> Result<(Reply, Vec<String>), StatusError> {
-        let Request { kind, namespace, name, .. } = request;
+        let Request {
+            kind,
+            namespace,
+            name,
+            ..
+        } = request;
         let expected = Expected::of(kind);
-        let patch = if request.verb == Verb::Patch { Some(Patch::decode(request)?) } else { None };
+        let patch = if request.verb == Verb::Patch {
+            Some(Patch::decode(request)?)
+        } else {
+            None
+        };
         inner.verb = Verb::Update;
         for attempt in 1.. {
-            let current = self.exact(&request.user, &inner.kind, namespace, name).await?;
+            let current = self
+                .exact(&request.user, &inner.kind, namespace, name)
+                .await?;
             let old = current.map(|current| from_stored(translation, kind, current.value));
             let (mut object, warnings) = match (&patch, &old) {
                 (None, _) => self.decode_object(request)?,
-                (Some(_), None) => return Err(StatusError::not_found(&kind.as_group_resource(), name)),
+                (Some(_), None) => {
+                    return Err(StatusError::not_found(&kind.as_group_resource(), name));
+                }
                 (Some(patch), Some(old)) => patch.apply(old, expected)?,
             };
             codec::default(kind, &mut object);
             self.validate_in_own_words(request, &object, old.as_ref())?;
             // A patch is of the state that it was applied to, unless it names another.
-            let is_own_version = old.is_some_and(|old| meta::resource_version(&old) == meta::resource_version(&object));
+            let is_own_version = old
+                .is_some_and(|old| meta::resource_version(&old) == meta::resource_version(&object));
             inner.body = body(translation, object);
             match Box::pin(self.dispatch(&inner)).await {
-                Err(error) if error.reason() == Reason::Conflict && patch.is_some() && is_own_version => {
+                Err(error)
+                    if error.reason() == Reason::Conflict && patch.is_some() && is_own_version =>
+                {
                     if attempt == ATTEMPTS {
                         return Err(error);
                     }
@@ -80,7 +102,8 @@ impl Pipeline {
         unreachable!("the last attempt returns")
     }
 
-    /// The rules that the kind has beyond those of the stored one: `validate` is for new objects, `validate_update` for others.
+    /// The rules that the kind has beyond those of the stored one: `validate` is for new objects,
+    /// `validate_update` for others.
     fn validate_in_own_words(
         self: &Arc<Pipeline>,
         request: &Request,
@@ -98,7 +121,11 @@ impl Pipeline {
     }
 }
 
-fn shown(kind: &Arc<Kind>, translation: &Translation, content: Content) -> Result<Content, StatusError> {
+fn shown(
+    kind: &Arc<Kind>,
+    translation: &Translation,
+    content: Content,
+) -> Result<Content, StatusError> {
     Ok(match content {
         Content::Object(json) => {
             let value: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
@@ -120,9 +147,14 @@ fn shown(kind: &Arc<Kind>, translation: &Translation, content: Content) -> Resul
 fn body(translation: &Translation, object: Value) -> Body {
     let mut stored = (translation.to_stored)(object);
     for field in ["apiVersion", "kind"] {
-        stored.as_object_mut().and_then(|members| members.shift_remove(field));
+        stored
+            .as_object_mut()
+            .and_then(|members| members.shift_remove(field));
     }
-    Body { bytes: stored.to_string().into(), content_type: String::new() }
+    Body {
+        bytes: stored.to_string().into(),
+        content_type: String::new(),
+    }
 }
 
 /// A stored object in the words of the kind.

@@ -1,4 +1,5 @@
-//! Validation of an object: the generic rules for metadata and those of its kind, gathered into one Invalid error.
+//! Validation of an object: the generic rules for metadata and those of its kind, gathered into one
+//! Invalid error.
 
 use apiserver_registry::{Context, Variant};
 use apiserver_validation::Errors;
@@ -24,15 +25,33 @@ pub(super) fn of_new(context: &Context<'_>, object: &Value) -> Result<(), Status
     refuse(context, object, errors)
 }
 
-pub(super) fn of_update(context: &Context<'_>, object: &Value, old: &Value) -> Result<(), StatusError> {
+pub(super) fn of_update(
+    context: &Context<'_>,
+    object: &Value,
+    old: &Value,
+) -> Result<(), StatusError> {
     let mut errors = metadata(context, object, old);
-    errors.extend(context.kind.strategy.validate_whole_update(context, object, old));
+    errors.extend(
+        context
+            .kind
+            .strategy
+            .validate_whole_update(context, object, old),
+    );
     refuse(context, object, errors)
 }
 
-pub(super) fn of_status(context: &Context<'_>, object: &Value, old: &Value) -> Result<(), StatusError> {
+pub(super) fn of_status(
+    context: &Context<'_>,
+    object: &Value,
+    old: &Value,
+) -> Result<(), StatusError> {
     let mut errors = metadata(context, object, old);
-    errors.extend(context.kind.strategy.validate_status_update(context, object, old));
+    errors.extend(
+        context
+            .kind
+            .strategy
+            .validate_status_update(context, object, old),
+    );
     refuse(context, object, errors)
 }
 
@@ -56,7 +75,11 @@ fn metadata(context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldErro
     errors.into_vec()
 }
 
-pub(super) fn refuse(context: &Context<'_>, object: &Value, errors: Vec<FieldError>) -> Result<(), StatusError> {
+pub(super) fn refuse(
+    context: &Context<'_>,
+    object: &Value,
+    errors: Vec<FieldError>,
+) -> Result<(), StatusError> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -64,5 +87,10 @@ pub(super) fn refuse(context: &Context<'_>, object: &Value, errors: Vec<FieldErr
         "" => meta::generate_name(object),
         name => name,
     };
-    Err(StatusError::invalid(&context.kind.group, &context.kind.kind, name, &errors))
+    Err(StatusError::invalid(
+        &context.kind.group,
+        &context.kind.kind,
+        name,
+        &errors,
+    ))
 }

@@ -1,4 +1,5 @@
-//! A kind's versions as managed fields need them: translated here, or converted by a definition's webhook.
+//! A kind's versions as managed fields need them: translated here, or converted by a definition's
+//! webhook.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,8 +23,17 @@ pub(super) struct Spoken<'a> {
 
 impl<'a> Spoken<'a> {
     pub fn of(registry: &'a Registry, request: &'a Request) -> Spoken<'a> {
-        let mut spoken = Spoken { registry, request, kind: request.kind.clone() };
-        if let Some(kind) = request.options.translated_from.as_ref().and_then(|version| spoken.translated(version)) {
+        let mut spoken = Spoken {
+            registry,
+            request,
+            kind: request.kind.clone(),
+        };
+        if let Some(kind) = request
+            .options
+            .translated_from
+            .as_ref()
+            .and_then(|version| spoken.translated(version))
+        {
             spoken.kind = kind;
         }
         spoken
@@ -36,10 +46,19 @@ impl<'a> Spoken<'a> {
         (kind.translation?.stored == (&stored.group, &stored.version)).then_some(kind)
     }
 
-    /// An object of the request's kind in the client's words. One that is not there yet is empty in all.
+    /// An object of the request's kind in the client's words. One that is not there yet is empty in
+    /// all.
     pub fn shown<'o>(&self, object: &'o Value) -> Cow<'o, Value> {
-        match self.kind.translation.filter(|_| object.get("metadata").is_some()) {
-            Some(translation) => Cow::Owned(crate::translated::from_stored(&translation, &self.kind, object.clone())),
+        match self
+            .kind
+            .translation
+            .filter(|_| object.get("metadata").is_some())
+        {
+            Some(translation) => Cow::Owned(crate::translated::from_stored(
+                &translation,
+                &self.kind,
+                object.clone(),
+            )),
             None => Cow::Borrowed(object),
         }
     }
@@ -72,11 +91,17 @@ impl Versions for Spoken<'_> {
         } else if is_of(&self.request.kind) {
             Some(Expected::of(&self.request.kind).schema_node())
         } else {
-            self.translated(api_version).map(|kind| Expected::of(&kind).schema().into())
+            self.translated(api_version)
+                .map(|kind| Expected::of(&kind).schema().into())
         }
     }
 
-    async fn convert(&self, mut objects: Vec<Value>, from: &str, to: &str) -> Result<Vec<Value>, StatusError> {
+    async fn convert(
+        &self,
+        mut objects: Vec<Value>,
+        from: &str,
+        to: &str,
+    ) -> Result<Vec<Value>, StatusError> {
         if let Some(converter) = self.kind.converter() {
             // A part may have lost what a webhook knows an object by.
             for object in &mut objects {
@@ -88,9 +113,15 @@ impl Versions for Spoken<'_> {
             return converter.convert_parts(objects, to).await;
         }
         let translation = |version| self.translated(version)?.translation;
-        let steps = [translation(from).map(|from| from.to_stored), translation(to).map(|to| to.from_stored)];
+        let steps = [
+            translation(from).map(|from| from.to_stored),
+            translation(to).map(|to| to.from_stored),
+        ];
         for object in &mut objects {
-            *object = steps.iter().flatten().fold(object.take(), |object, step| step(object));
+            *object = steps
+                .iter()
+                .flatten()
+                .fold(object.take(), |object, step| step(object));
             object.put("apiVersion", to);
         }
         Ok(objects)

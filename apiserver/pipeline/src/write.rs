@@ -19,8 +19,8 @@ use super::{Pipeline, author, capacity, trace};
 /// How often the Lease of a guard may turn out to be renewed meanwhile.
 const GUARD_ATTEMPTS: usize = 5;
 
-/// An object as it was read, for a write that depends on it. It is the only way in which a write gets at the stored object, and
-/// holds only what the writer may see.
+/// An object as it was read, for a write that depends on it. It is the only way in which a write
+/// gets at the stored object, and holds only what the writer may see.
 pub(super) struct Current {
     /// With its resourceVersion.
     pub value: Value,
@@ -31,7 +31,8 @@ pub(super) struct Current {
     is_partial: bool,
     /// Read from the store just now; the cache's may be some milliseconds old.
     pub exact: bool,
-    /// Stored in a version or under an encryption key that is not used for writes any more: an update rewrites it even unchanged.
+    /// Stored in a version or under an encryption key that is not used for writes any more: an
+    /// update rewrites it even unchanged.
     pub is_outdated: bool,
 }
 
@@ -82,9 +83,15 @@ impl Pipeline {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Current>, StatusError> {
-        let (stored, _, is_stale) = self.store.get_with_staleness(&kind.storage_key(namespace, name)).await?;
+        let (stored, _, is_stale) = self
+            .store
+            .get_with_staleness(&kind.storage_key(namespace, name))
+            .await?;
         let current = Current::stored(user, kind, namespace, name, stored).await?;
-        Ok(current.map(|current| Current { is_outdated: current.is_outdated || is_stale, ..current }))
+        Ok(current.map(|current| Current {
+            is_outdated: current.is_outdated || is_stale,
+            ..current
+        }))
     }
 
     /// Writes `value` (None deletes) if the object is still as it was `before` (None: absent).
@@ -99,9 +106,13 @@ impl Pipeline {
     ) -> Result<Written, StatusError> {
         before.map_or(Ok(()), |before| before.require_whole(request))?;
         let expected = before.map_or(0, |before| before.revision);
-        let (old, old_trace) = (before.map(|before| &before.value), before.and_then(|before| before.trace.as_deref()));
-        let trace =
-            value.filter(|_| kind.traced).and_then(|value| trace::traceparent_to_store(request, value, old, old_trace));
+        let (old, old_trace) = (
+            before.map(|before| &before.value),
+            before.and_then(|before| before.trace.as_deref()),
+        );
+        let trace = value
+            .filter(|_| kind.traced)
+            .and_then(|value| trace::traceparent_to_store(request, value, old, old_trace));
         let (shown, stored) = match value {
             Some(value) => Some(converted::written(kind, value, trace.as_deref()).await?).unzip(),
             None => (None, None),
@@ -114,44 +125,81 @@ impl Pipeline {
         };
         let texts = shown.as_ref().zip(stored.as_ref());
         let relative_key = || kind.relative_key(namespace, name);
-        let handover = value.zip(texts).map(|(value, texts)| self.cache.hand_over(kind, relative_key(), value, texts));
-        let mut write = Write { key, expected, value: stored, guard, extra_operations, lease };
-        let author = self.cache.tap().is_open().then(|| author::of(request, kind, old, value)).flatten();
+        let handover = value
+            .zip(texts)
+            .map(|(value, texts)| self.cache.hand_over(kind, relative_key(), value, texts));
+        let mut write = Write {
+            key,
+            expected,
+            value: stored,
+            guard,
+            extra_operations,
+            lease,
+        };
+        let author = self
+            .cache
+            .tap()
+            .is_open()
+            .then(|| author::of(request, kind, old, value))
+            .flatten();
         let is_renewal = author.is_none()
-            && old
-                .zip(value)
-                .is_some_and(|(old, new)| super::heartbeat::is_renewal(request, kind, &write.key, old, new));
+            && old.zip(value).is_some_and(|(old, new)| {
+                super::heartbeat::is_renewal(request, kind, &write.key, old, new)
+            });
         let class = match is_renewal {
             true => Class::Renewal,
             false if is_essential(&request.user.name, &write.key, old, value) => Class::Essential,
             false => Class::Ordinary,
         };
         if let (Class::Ordinary, Some(stored)) = (class, &write.value) {
-            let lengths = capacity::Lengths { before: before.map(|before| before.json.len()), after: stored.len() };
+            let lengths = capacity::Lengths {
+                before: before.map(|before| before.json.len()),
+                after: stored.len(),
+            };
             capacity::check(self.cache.memory().usage(), request, name, lengths)?;
         }
         let own_write = self.cache.own_write();
         for _ in 0..GUARD_ATTEMPTS {
-            match self.transact(request, &write, author.as_ref(), class).await? {
-                Outcome::Committed { revision, is_certain } => {
-                    handover.into_iter().for_each(apiserver_cache::Handover::committed);
+            match self
+                .transact(request, &write, author.as_ref(), class)
+                .await?
+            {
+                Outcome::Committed {
+                    revision,
+                    is_certain,
+                } => {
+                    handover
+                        .into_iter()
+                        .for_each(apiserver_cache::Handover::committed);
                     if is_certain && write.extra_operations.is_empty() {
                         own_write.committed(kind, namespace, name, write.value.as_ref(), revision);
                     }
                     let json = match &shown {
-                        Some(shown) => apiserver_cache::with_version(shown, revision)
-                            .ok_or_else(|| StatusError::internal("a written object has no metadata"))?,
+                        Some(shown) => {
+                            apiserver_cache::with_version(shown, revision).ok_or_else(|| {
+                                StatusError::internal("a written object has no metadata")
+                            })?
+                        }
                         None => Bytes::new(),
                     };
                     let hides_trace = kind.traced && !request.options.with_trace;
                     return Ok(Written::Done {
-                        json: if hides_trace { apiserver_cache::without_trace(json) } else { json },
+                        json: if hides_trace {
+                            apiserver_cache::without_trace(json)
+                        } else {
+                            json
+                        },
                     });
                 }
-                Outcome::Refused { current, guard_failed, companion_failed } => {
+                Outcome::Refused {
+                    current,
+                    guard_failed,
+                    companion_failed,
+                } => {
                     let present = current.as_ref().map_or(0, |stored| stored.revision);
                     if present != expected {
-                        let current = Current::stored(&request.user, kind, namespace, name, current).await?;
+                        let current =
+                            Current::stored(&request.user, kind, namespace, name, current).await?;
                         return Ok(Written::Changed(current));
                     }
                     if guard_failed {
@@ -163,7 +211,11 @@ impl Pipeline {
                 }
             }
         }
-        Err(StatusError::server_timeout(&kind.as_group_resource(), request.verb.name(), 1))
+        Err(StatusError::server_timeout(
+            &kind.as_group_resource(),
+            request.verb.name(),
+            1,
+        ))
     }
 
     async fn transact(
@@ -180,11 +232,13 @@ impl Pipeline {
                 Class::Ordinary => self.store.commit_by(write, author).await,
             }
         };
-        if matches!(class, Class::Renewal) || !request.kind.traced || tracing::Span::current().is_none() {
+        if matches!(class, Class::Renewal)
+            || !request.kind.traced
+            || tracing::Span::current().is_none()
+        {
             return Ok(committed.await?);
         }
-        let span =
-            tracing::info_span!(target: keelson_process::telemetry::TRACE, "store transaction", key = %write.key);
+        let span = tracing::info_span!(target: keelson_process::telemetry::TRACE, "store transaction", key = %write.key);
         Ok(tracing::Instrument::instrument(committed, span).await?)
     }
 }
@@ -193,22 +247,39 @@ impl Current {
     /// # Errors
     /// 403 in the words of NodeRestriction, whether or not that plugin is enabled.
     pub(super) fn require_whole(&self, request: &Request) -> Result<(), StatusError> {
-        let Some(node) = request.user.node().filter(|_| self.is_partial) else { return Ok(()) };
+        let Some(node) = request.user.node().filter(|_| self.is_partial) else {
+            return Ok(());
+        };
         let allowed = match request.verb {
             _ if request.kind.resource == "events" => "change events that it has reported itself",
             Verb::Delete | Verb::DeleteCollection => "delete pods with spec.nodeName set to itself",
-            _ if request.subresource == "status" => "update pod status for pods with spec.nodeName set to itself",
+            _ if request.subresource == "status" => {
+                "update pod status for pods with spec.nodeName set to itself"
+            }
             _ => "change pods with spec.nodeName set to itself",
         };
         let why = format!("node {node:?} can only {allowed}");
-        Err(StatusError::forbidden(&request.kind.as_group_resource(), &request.name, why))
+        Err(StatusError::forbidden(
+            &request.kind.as_group_resource(),
+            &request.name,
+            why,
+        ))
     }
 
     /// The object after a write of this request. `json` is what that has returned.
     pub(super) fn replaced_by(self, json: Bytes) -> Result<Current, StatusError> {
         let value: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
-        let revision = meta::resource_version(&value).parse().map_err(StatusError::internal)?;
-        Ok(Current { value, revision, json, exact: true, is_outdated: false, ..self })
+        let revision = meta::resource_version(&value)
+            .parse()
+            .map_err(StatusError::internal)?;
+        Ok(Current {
+            value,
+            revision,
+            json,
+            exact: true,
+            is_outdated: false,
+            ..self
+        })
     }
 
     async fn cached(user: &User, kind: &Kind, entry: Arc<Entry>) -> Result<Current, StatusError> {
@@ -233,11 +304,21 @@ impl Current {
         name: &str,
         stored: Option<Stored>,
     ) -> Result<Option<Current>, StatusError> {
-        let Some(stored) = stored else { return Ok(None) };
+        let Some(stored) = stored else {
+            return Ok(None);
+        };
         let key = kind.relative_key(namespace, name);
-        let entry = apiserver_cache::decode(kind, &key, &stored.value, stored.revision)
-            .map_err(|error| StatusError::internal(format!("stored object {key} cannot be read: {error}")))?;
-        let is_outdated = kind.form.as_ref().is_some_and(|form| form.is_outdated(&stored.value));
-        Ok(Some(Current { exact: true, is_outdated, ..Current::cached(user, kind, Arc::new(entry)).await? }))
+        let entry = apiserver_cache::decode(kind, &key, &stored.value, stored.revision).map_err(
+            |error| StatusError::internal(format!("stored object {key} cannot be read: {error}")),
+        )?;
+        let is_outdated = kind
+            .form
+            .as_ref()
+            .is_some_and(|form| form.is_outdated(&stored.value));
+        Ok(Some(Current {
+            exact: true,
+            is_outdated,
+            ..Current::cached(user, kind, Arc::new(entry)).await?
+        }))
     }
 }

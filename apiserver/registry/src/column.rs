@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use super::Text;
 
-/// How a cell is read from an object. `now` is the time that ages are measured from, in seconds since the epoch.
+/// How a cell is read from an object. `now` is the time that ages are measured from, in seconds
+/// since the epoch.
 #[derive(Clone)]
 pub enum Cell {
     /// The value at this path (`["spec", "replicas"]`), or null.
@@ -13,8 +14,12 @@ pub enum Cell {
     Age,
     /// Anything that must be computed.
     Read(fn(object: &Value, now: i64) -> Value),
-    /// The same from only the members at these paths, so that the rest of a large object is not parsed. A path leads through lists.
-    ReadFrom(&'static [&'static [&'static str]], fn(object: &Value, now: i64) -> Value),
+    /// The same from only the members at these paths, so that the rest of a large object is not
+    /// parsed. A path leads through lists.
+    ReadFrom(
+        &'static [&'static [&'static str]],
+        fn(object: &Value, now: i64) -> Value,
+    ),
     /// A JSON path, for custom kinds.
     JsonPath(Text),
 }
@@ -33,7 +38,12 @@ pub struct Column {
 }
 
 impl Column {
-    pub fn new(name: &'static str, kind: &'static str, description: &'static str, cell: Cell) -> Column {
+    pub fn new(
+        name: &'static str,
+        kind: &'static str,
+        description: &'static str,
+        cell: Cell,
+    ) -> Column {
         Column {
             name: name.into(),
             kind: kind.into(),

@@ -15,6 +15,7 @@ pub struct Extension {
     pub resources: Vec<Value>,
     /// `paths` and `definitions` of OpenAPI v2 in JSON; empty if it has none.
     pub openapi_v2: Bytes,
-    /// The query, with its `?`, that tells this state of its OpenAPI v3 document from others. None: it has no such document.
+    /// The query, with its `?`, that tells this state of its OpenAPI v3 document from others. None:
+    /// it has no such document.
     pub openapi_v3: Option<String>,
 }

@@ -1,7 +1,7 @@
 //! What the objects of a custom kind look like.
 //!
-//! It stands in the kind's definition, of which the bytes are shared with the watch cache, and is read when somebody needs
-//! it: most kinds of a cluster have no objects.
+//! It stands in the kind's definition, of which the bytes are shared with the watch cache, and is
+//! read when somebody needs it: most kinds of a cluster have no objects.
 
 use std::sync::{Arc, LazyLock, OnceLock};
 
@@ -19,7 +19,8 @@ use serde_json::{Map, Value, json};
 use super::kind::opening;
 use super::{Kind, Text};
 
-/// Returns the JSON of a CustomResourceDefinition, which the watch cache may hold in its scratch file.
+/// Returns the JSON of a CustomResourceDefinition, which the watch cache may hold in its scratch
+/// file.
 type ReadJson = Box<dyn Fn() -> Bytes + Send>;
 
 /// A CustomResourceDefinition, for the kinds that it makes.
@@ -31,7 +32,10 @@ pub struct Source {
 
 impl Source {
     pub fn new(json: impl Fn() -> Bytes + Send + 'static, digest: u64) -> Source {
-        Source { json: Mutex::new(Box::new(json)), digest }
+        Source {
+            json: Mutex::new(Box::new(json)),
+            digest,
+        }
     }
 
     /// Only what stands around the definition has changed: the old text need not be kept.
@@ -48,26 +52,45 @@ impl Source {
         else {
             return (None, true);
         };
-        let version = spec.versions.into_iter().find(|known| version == known.name);
+        let version = spec
+            .versions
+            .into_iter()
+            .find(|known| version == known.name);
         let schema = version.and_then(|version| version.schema?.schema);
-        (schema.and_then(|schema| serde_json::from_str(schema.get()).ok()), spec.preserve_unknown_fields)
+        (
+            schema.and_then(|schema| serde_json::from_str(schema.get()).ok()),
+            spec.preserve_unknown_fields,
+        )
     }
 }
 
-/// Makes objects of one version of a custom kind those of another, where more than `apiVersion` differs.
+/// Makes objects of one version of a custom kind those of another, where more than `apiVersion`
+/// differs.
 #[async_trait]
 pub trait Converter: Send + Sync + 'static {
     /// Each object says which version it is of. The response has as many, in their order.
-    async fn convert(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
+    async fn convert(
+        &self,
+        objects: Vec<Value>,
+        api_version: &str,
+    ) -> Result<Vec<Value>, StatusError>;
 
     /// The same without defaults filled in: of parts of an object, what they lack matters.
-    async fn convert_parts(&self, parts: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError>;
+    async fn convert_parts(
+        &self,
+        parts: Vec<Value>,
+        api_version: &str,
+    ) -> Result<Vec<Value>, StatusError>;
 
     /// Also of a version that is not served.
     fn schema(&self, api_version: &str) -> Option<&Schema>;
 
     async fn convert_one(&self, object: Value, api_version: &str) -> Result<Value, StatusError> {
-        Ok(self.convert(vec![object], api_version).await?.pop().unwrap_or_default())
+        Ok(self
+            .convert(vec![object], api_version)
+            .await?
+            .pop()
+            .unwrap_or_default())
     }
 }
 
@@ -113,7 +136,8 @@ struct Validation<'d> {
 }
 
 impl Form {
-    /// `kind` is the one whose form this is, `storage_version` the version in which its objects are stored.
+    /// `kind` is the one whose form this is, `storage_version` the version in which its objects are
+    /// stored.
     pub fn new(source: Arc<Source>, kind: &Kind, storage_version: &str) -> Form {
         let is_other = kind.version != storage_version;
         Form {
@@ -145,17 +169,27 @@ impl Form {
     pub fn decode(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         let mut unknown = decode_metadata(object)?;
         let schema = self.schema();
-        unknown.extend(schema.prune(object).into_iter().map(|field| format!("unknown field \"{field}\"")));
+        unknown.extend(
+            schema
+                .prune(object)
+                .into_iter()
+                .map(|field| format!("unknown field \"{field}\"")),
+        );
         for embedded in schema.embedded(object) {
             if let Some(object) = object.pointer_mut(&embedded.pointer) {
                 let inside = decode_metadata(object)?;
-                unknown.extend(inside.into_iter().map(|text| text.replacen('"', &format!("\"{}.", embedded.field), 1)));
+                unknown.extend(
+                    inside
+                        .into_iter()
+                        .map(|text| text.replacen('"', &format!("\"{}.", embedded.field), 1)),
+                );
             }
         }
         Ok(unknown)
     }
 
-    /// Makes a stored object what this version shows. It may be of another version, or of a time when the schema was another.
+    /// Makes a stored object what this version shows. It may be of another version, or of a time
+    /// when the schema was another.
     pub fn revive(&self, object: &mut Value) {
         if decode_metadata(object).is_err() {
             keep_readable_metadata(object);
@@ -206,13 +240,16 @@ fn decode_metadata(object: &mut Value) -> Result<Vec<String>, DecodeError> {
             .kind("meta.k8s.io", "v1", "PartialObjectMetadata")
             .expect("a kind of apimachinery itself")
     });
-    let Some(metadata) = object.get_mut(METADATA[2]) else { return Ok(Vec::new()) };
+    let Some(metadata) = object.get_mut(METADATA[2]) else {
+        return Ok(Vec::new());
+    };
     let mut whole = json!({ "metadata": metadata.take() });
     let decoded = apiserver_schema::decode(&mut whole, *ANY, FieldValidation::Warn);
     *metadata = whole["metadata"].take();
     decoded.map_err(|error| match error {
         DecodeError::Type(text) => DecodeError::Type(
-            text.replace("struct field PartialObjectMetadata.metadata", "value").replace("Meta.metadata.", "Meta."),
+            text.replace("struct field PartialObjectMetadata.metadata", "value")
+                .replace("Meta.metadata.", "Meta."),
         ),
         strict => strict,
     })
@@ -220,10 +257,18 @@ fn decode_metadata(object: &mut Value) -> Result<Vec<String>, DecodeError> {
 
 /// What was stored is shown as far as it can be read.
 fn keep_readable_metadata(object: &mut Value) {
-    let members = object["metadata"].as_object_mut().map(std::mem::take).unwrap_or_default();
+    let members = object["metadata"]
+        .as_object_mut()
+        .map(std::mem::take)
+        .unwrap_or_default();
     let is_readable = |(name, value): &(String, Value)| {
         let mut alone = json!({ "metadata": { name.as_str(): value } });
         decode_metadata(&mut alone).is_ok()
     };
-    object["metadata"] = Value::Object(members.into_iter().filter(is_readable).collect::<Map<_, _>>());
+    object["metadata"] = Value::Object(
+        members
+            .into_iter()
+            .filter(is_readable)
+            .collect::<Map<_, _>>(),
+    );
 }

@@ -15,12 +15,13 @@ pub enum Scope {
     Namespaced,
 }
 
-/// A field that field selectors may name beside `metadata.name` and `metadata.namespace`, and how to read it.
-/// An absent value reads as the empty string, as upstream does.
+/// A field that field selectors may name beside `metadata.name` and `metadata.namespace`, and how
+/// to read it. An absent value reads as the empty string, as upstream does.
 #[derive(Clone)]
 pub struct SelectableField {
     pub name: Text,
-    /// Is shown the object without its lists. Not asked for a custom kind, where the name says where the value is.
+    /// Is shown the object without its lists. Not asked for a custom kind, where the name says
+    /// where the value is.
     pub read: fn(&Value) -> String,
 }
 
@@ -37,7 +38,8 @@ impl SelectableField {
     }
 }
 
-/// Built with [`Kind::new`] and the `with_*`/setter methods below; see the crate `kinds` for every built-in one.
+/// Built with [`Kind::new`] and the `with_*`/setter methods below; see the crate `kinds` for every
+/// built-in one.
 pub struct Kind {
     /// Empty for the core group.
     pub group: Text,
@@ -51,8 +53,8 @@ pub struct Kind {
     pub categories: Vec<Text>,
     pub scope: Scope,
     pub verbs: &'static [Verb],
-    /// What every object of it begins with in JSON, as it is stored and cached: the brace, `apiVersion` and `kind`. Items
-    /// of a list go without these two, as upstream's do.
+    /// What every object of it begins with in JSON, as it is stored and cached: the brace,
+    /// `apiVersion` and `kind`. Items of a list go without these two, as upstream's do.
     pub opening: Text,
     /// Ends in a slash: `/registry/pods/`. Keys below it are `<namespace>/<name>` or `<name>`.
     pub storage_prefix: Text,
@@ -77,20 +79,22 @@ pub struct Kind {
     pub is_virtual: bool,
     /// Objects are stored as those of another kind.
     pub translation: Option<Translation>,
-    /// The kind's number, which no other has or had: its index in the watch cache. Set by the registry.
+    /// The kind's number, which no other has or had: its index in the watch cache. Set by the
+    /// registry.
     pub index: usize,
 }
 
 impl Kind {
-    /// A namespaced kind with all verbs, plain strategy, no subresources, and upstream's usual storage prefix
-    /// (`/registry/<resource>/`).
+    /// A namespaced kind with all verbs, plain strategy, no subresources, and upstream's usual
+    /// storage prefix (`/registry/<resource>/`).
     pub fn new(
         group: impl Into<Text>,
         version: impl Into<Text>,
         kind: impl Into<Text>,
         resource: impl Into<Text>,
     ) -> Kind {
-        let (group, version, kind, resource) = (group.into(), version.into(), kind.into(), resource.into());
+        let (group, version, kind, resource) =
+            (group.into(), version.into(), kind.into(), resource.into());
         Kind {
             opening: opening(&group, &version, &kind).into(),
             list_kind: format!("{kind}List").into(),
@@ -172,7 +176,10 @@ impl Kind {
     }
 
     pub fn selectable_field(mut self, name: &'static str, read: fn(&Value) -> String) -> Kind {
-        self.selectable_fields.push(SelectableField { name: name.into(), read });
+        self.selectable_fields.push(SelectableField {
+            name: name.into(),
+            read,
+        });
         self
     }
 
@@ -182,7 +189,8 @@ impl Kind {
     }
 
     pub fn translation(mut self, translation: Translation) -> Kind {
-        self.storage_prefix = format!("/registry/{}/translated/{}/", self.group, self.resource).into();
+        self.storage_prefix =
+            format!("/registry/{}/translated/{}/", self.group, self.resource).into();
         self.translation = Some(translation);
         self
     }
@@ -205,12 +213,20 @@ impl Kind {
 
     /// `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
-        if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
+        if self.group.is_empty() {
+            self.version.to_string()
+        } else {
+            format!("{}/{}", self.group, self.version)
+        }
     }
 
     /// `pods` or `deployments.apps`, as messages name a resource.
     pub fn group_resource(&self) -> String {
-        if self.group.is_empty() { self.resource.to_string() } else { format!("{}.{}", self.resource, self.group) }
+        if self.group.is_empty() {
+            self.resource.to_string()
+        } else {
+            format!("{}.{}", self.resource, self.group)
+        }
     }
 
     /// The same as a value, for errors.
@@ -219,12 +235,17 @@ impl Kind {
     }
 
     pub fn find_subresource(&self, name: &str) -> Option<&Subresource> {
-        self.subresources.iter().find(|subresource| subresource.name == name)
+        self.subresources
+            .iter()
+            .find(|subresource| subresource.name == name)
     }
 
-    /// Group, version and kind of what a subresource shows and takes, or with the empty one the kind itself.
+    /// Group, version and kind of what a subresource shows and takes, or with the empty one the
+    /// kind itself.
     pub fn shown_at(&self, subresource: &str) -> (&str, &str, &str) {
-        let other = self.find_subresource(subresource).and_then(|subresource| subresource.kind);
+        let other = self
+            .find_subresource(subresource)
+            .and_then(|subresource| subresource.kind);
         other.unwrap_or((&self.group, &self.version, &self.kind))
     }
 
@@ -248,12 +269,20 @@ impl Kind {
 
     /// The verbs that clients are told of.
     pub fn shown_verbs(&self) -> &'static [Verb] {
-        if self.is_closing() { Verb::CLOSING } else { self.verbs }
+        if self.is_closing() {
+            Verb::CLOSING
+        } else {
+            self.verbs
+        }
     }
 
     /// The key below [`Kind::storage_prefix`].
     pub fn relative_key(&self, namespace: &str, name: &str) -> String {
-        if self.namespaced() { [namespace, "/", name].concat() } else { name.to_owned() }
+        if self.namespaced() {
+            [namespace, "/", name].concat()
+        } else {
+            name.to_owned()
+        }
     }
 
     pub fn storage_key(&self, namespace: &str, name: &str) -> String {
@@ -267,7 +296,10 @@ impl Kind {
 
 /// What every object of a kind begins with.
 pub fn opening(group: &str, version: &str, kind: &str) -> String {
-    format!(r#"{{"apiVersion":"{}","kind":"{kind}","#, keelson_objects::meta::join_api_version(group, version))
+    format!(
+        r#"{{"apiVersion":"{}","kind":"{kind}","#,
+        keelson_objects::meta::join_api_version(group, version)
+    )
 }
 
 impl std::fmt::Debug for Kind {

@@ -1,10 +1,11 @@
 //! The registry: every kind that this server serves, as data.
 //!
-//! A [`Kind`] says what a kind is called, which verbs, subresources and columns it has, and points to its
+//! A [`Kind`] says what a kind is called, which verbs, subresources and columns it has, and points
+//! to its
 //! [`Strategy`]: the small functions that upstream calls defaults, `PrepareForCreate`, `ValidateUpdate` and so on.
-//! The pipeline has one generic handler for each verb and asks the registry for everything that differs.
-//! Built-in kinds are listed by `kinds::all()`; a custom kind is one more entry, which may go again: [`Registry`] has the
-//! kinds of the present moment.
+//! The pipeline has one generic handler for each verb and asks the registry for everything that
+//! differs. Built-in kinds are listed by `kinds::all()`; a custom kind is one more entry, which may
+//! go again: [`Registry`] has the kinds of the present moment.
 //!
 //! The registry is a snapshot that is swapped whole, so a request reads it without a lock.
 
@@ -45,5 +46,7 @@ pub use view::{CachedObject, ClusterView};
 
 /// The value at a path such as `spec.replicas`; null where there is none.
 pub fn at<'o>(object: &'o Value, path: &str) -> &'o Value {
-    path.split('.').fold(object, |value, name| value.get(name).unwrap_or(&Value::Null))
+    path.split('.').fold(object, |value, name| {
+        value.get(name).unwrap_or(&Value::Null)
+    })
 }

@@ -18,7 +18,10 @@ pub struct PortRange {
 
 impl Default for PortRange {
     fn default() -> Self {
-        Self { first: FIRST, last: LAST }
+        Self {
+            first: FIRST,
+            last: LAST,
+        }
     }
 }
 
@@ -30,11 +33,21 @@ impl PortRange {
     /// The lower part is for choosing by hand, and is drawn from last (KEP-3668).
     pub fn draw(self, random: &mut impl RngExt, is_taken: impl Fn(i64) -> bool) -> Option<i64> {
         let size = self.last - self.first + 1;
-        let dynamic = self.first + if size <= 16 { 0 } else { (size / 32).clamp(16, 128) };
-        [dynamic..self.last + 1, self.first..dynamic].into_iter().filter(|part| !part.is_empty()).find_map(|part| {
-            let start = random.random_range(part.clone());
-            (start..part.end).chain(part.start..start).find(|port| !is_taken(*port))
-        })
+        let dynamic = self.first
+            + if size <= 16 {
+                0
+            } else {
+                (size / 32).clamp(16, 128)
+            };
+        [dynamic..self.last + 1, self.first..dynamic]
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .find_map(|part| {
+                let start = random.random_range(part.clone());
+                (start..part.end)
+                    .chain(part.start..start)
+                    .find(|port| !is_taken(*port))
+            })
     }
 }
 
@@ -46,7 +59,9 @@ impl FromStr for PortRange {
         let number = |text: &str| text.trim().parse::<u16>().ok().map(i64::from);
         let ends = match (text.split_once('-'), text.split_once('+')) {
             (Some((first, last)), _) => number(first).zip(number(last)),
-            (_, Some((first, offset))) => number(first).zip(number(offset)).map(|(first, more)| (first, first + more)),
+            (_, Some((first, offset))) => number(first)
+                .zip(number(offset))
+                .map(|(first, more)| (first, first + more)),
             _ => number(text).map(|port| (port, port)),
         };
         match ends {
@@ -68,9 +83,13 @@ mod tests {
 
     #[test]
     fn ports_are_drawn_from_the_upper_part_first() {
-        let port = PortRange::default().draw(&mut rand::rng(), |_| false).unwrap();
+        let port = PortRange::default()
+            .draw(&mut rand::rng(), |_| false)
+            .unwrap();
         assert!((FIRST + 86..=LAST).contains(&port));
-        let port = PortRange::default().draw(&mut rand::rng(), |port| port >= FIRST + 86).unwrap();
+        let port = PortRange::default()
+            .draw(&mut rand::rng(), |port| port >= FIRST + 86)
+            .unwrap();
         assert!((FIRST..FIRST + 86).contains(&port));
         assert_eq!(PortRange::default().draw(&mut rand::rng(), |_| true), None);
     }
@@ -80,7 +99,10 @@ mod tests {
         for offset in 0..40 {
             let range: PortRange = format!("80+{offset}").parse().unwrap();
             for free in 79..122 {
-                assert_eq!(range.draw(&mut rand::rng(), |port| port != free), range.contains(free).then_some(free));
+                assert_eq!(
+                    range.draw(&mut rand::rng(), |port| port != free),
+                    range.contains(free).then_some(free)
+                );
             }
         }
         for text in ["", "0-5", "9-8", "1-65536", "65535+1", "1-2-3", "a"] {

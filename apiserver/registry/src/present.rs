@@ -1,4 +1,5 @@
-//! What is served now. Kinds come and go with their definitions; a reader gets those of one moment, and waits for nobody.
+//! What is served now. Kinds come and go with their definitions; a reader gets those of one moment,
+//! and waits for nobody.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,11 +24,20 @@ pub struct Registry {
 impl Registry {
     pub fn new(kinds: Vec<Kind>) -> Registry {
         let count = AtomicUsize::new(0);
-        let built_in: Vec<Arc<Kind>> = kinds.into_iter().map(|kind| numbered(&count, kind)).collect();
+        let built_in: Vec<Arc<Kind>> = kinds
+            .into_iter()
+            .map(|kind| numbered(&count, kind))
+            .collect();
         let present = ArcSwap::from_pointee(Kinds::new(0, built_in.clone(), Vec::new()));
         let built_in = Kinds::new(0, built_in, Vec::new());
         let (changes, followed) = (watch::Sender::new(0), watch::Sender::new(0));
-        Registry { built_in, present, count, changes, followed }
+        Registry {
+            built_in,
+            present,
+            count,
+            changes,
+            followed,
+        }
     }
 
     /// All kinds of this moment.
@@ -50,7 +60,8 @@ impl Registry {
         self.built_in.as_slice()
     }
 
-    /// As [`served`](Self::served), of the built-in kinds alone: these can be lent, since they stay.
+    /// As [`served`](Self::served), of the built-in kinds alone: these can be lent, since they
+    /// stay.
     pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Kind>> {
         self.built_in.find(group, version, resource)
     }
@@ -62,20 +73,28 @@ impl Registry {
 
     /// The built-in kind of this name, in any version.
     pub fn find_kind(&self, group: &str, kind: &str) -> Option<&Arc<Kind>> {
-        self.built_in.iter().find(|known| known.group == group && known.kind == kind)
+        self.built_in
+            .iter()
+            .find(|known| known.group == group && known.kind == kind)
     }
 
-    /// Prepares a kind that is to be served beside the built-in ones: it has a index in the watch cache from here on.
+    /// Prepares a kind that is to be served beside the built-in ones: it has a index in the watch
+    /// cache from here on.
     pub fn number(&self, kind: Kind) -> Arc<Kind> {
         numbered(&self.count, kind)
     }
 
-    /// From now on these are served beside the built-in ones, and no others. The watch cache must hold them already.
+    /// From now on these are served beside the built-in ones, and no others. The watch cache must
+    /// hold them already.
     pub fn serve(&self, custom: Vec<Arc<Kind>>) {
         let all = self.built_in.iter().cloned().chain(custom).collect();
         self.changes.send_modify(|number| {
             *number += 1;
-            self.present.store(Arc::new(Kinds::new(*number, all, self.present().extensions.clone())));
+            self.present.store(Arc::new(Kinds::new(
+                *number,
+                all,
+                self.present().extensions.clone(),
+            )));
         });
     }
 
@@ -87,7 +106,11 @@ impl Registry {
                 return false;
             }
             *number += 1;
-            self.present.store(Arc::new(Kinds::new(*number, present.iter().cloned().collect(), extensions)));
+            self.present.store(Arc::new(Kinds::new(
+                *number,
+                present.iter().cloned().collect(),
+                extensions,
+            )));
             true
         });
     }
@@ -100,7 +123,11 @@ impl Registry {
     /// Waits until it does.
     pub async fn followed(&self, revision: i64) {
         // The sender is here.
-        let _ = self.followed.subscribe().wait_for(|followed| *followed >= revision).await;
+        let _ = self
+            .followed
+            .subscribe()
+            .wait_for(|followed| *followed >= revision)
+            .await;
     }
 
     /// Changes whenever other kinds are served.

@@ -1,15 +1,18 @@
 //! What a kind does differently: small functions over JSON objects.
 //!
-//! The pipeline has done the generic part before it calls a strategy, so a strategy holds only what is special:
+//! The pipeline has done the generic part before it calls a strategy, so a strategy holds only what
+//! is special:
 //! - decode, schema types, pruning, static defaults and metadata validation are generic;
-//! - with a status subresource, `status` is dropped on create and kept from the stored object on update, and the
-//!   status endpoint keeps everything but `status` (and metadata's labels/annotations/finalizers as upstream does);
+//! - with a status subresource, `status` is dropped on create and kept from the stored object on
+//!   update, and the status endpoint keeps everything but `status` (and metadata's
+//!   labels/annotations/finalizers as upstream does);
 //! - `metadata.generation` is kept for kinds that ask for it.
 //!
-//! Order on create: mutating admission, schema defaults, `default`, generic metadata, `prepare_for_create`,
-//! `validate`, validating admission, store. On update: `default`, generic metadata, `prepare_for_update`, `validate`
-//! and `validate_update`. (Upstream defaults while it decodes, that is before admission; the pipeline does so as well,
-//! and once more after admission plugins have changed the object.)
+//! Order on create: mutating admission, schema defaults, `default`, generic metadata,
+//! `prepare_for_create`, `validate`, validating admission, store. On update: `default`, generic
+//! metadata, `prepare_for_update`, `validate` and `validate_update`. (Upstream defaults while it
+//! decodes, that is before admission; the pipeline does so as well, and once more after admission
+//! plugins have changed the object.)
 
 use apiserver_storage::ExtraOperation;
 use keelson_objects::field::FieldError;
@@ -52,21 +55,25 @@ pub struct DeleteOptions {
 pub enum Termination {
     /// The kind knows no grace: delete now (finalizers permitting).
     Immediate,
-    /// Set deletionTimestamp (now + seconds) and wait for a delete with grace 0. Zero seconds means now.
+    /// Set deletionTimestamp (now + seconds) and wait for a delete with grace 0. Zero seconds means
+    /// now.
     Graceful { seconds: i64 },
 }
 
 pub trait Strategy: Send + Sync + 'static {
-    /// Conditional defaults, after the schema's static ones. Must give the same result when called twice.
+    /// Conditional defaults, after the schema's static ones. Must give the same result when called
+    /// twice.
     fn default(&self, _object: &mut Value) {}
 
-    /// A name that was made of generateName is taken, and the object, which is ready to be stored, has got another.
+    /// A name that was made of generateName is taken, and the object, which is ready to be stored,
+    /// has got another.
     fn renamed(&self, _object: &mut Value, _before: &str) {}
 
     /// Before validation of a create. Where the object may not set a field, clear it here.
     fn prepare_for_create(&self, _context: &Context<'_>, _object: &mut Value) {}
 
-    /// A Node registers with the status that its agent knows; of other kinds a create carries no status.
+    /// A Node registers with the status that its agent knows; of other kinds a create carries no
+    /// status.
     fn keeps_status_on_create(&self) -> bool {
         false
     }
@@ -74,8 +81,10 @@ pub trait Strategy: Send + Sync + 'static {
     /// Before validation of an update of the main resource.
     fn prepare_for_update(&self, _context: &Context<'_>, _object: &mut Value, _old: &Value) {}
 
-    /// Before validation of an update of `status`; spec and metadata are already the old ones where they must be.
-    fn prepare_for_status_update(&self, _context: &Context<'_>, _object: &mut Value, _old: &Value) {}
+    /// Before validation of an update of `status`; spec and metadata are already the old ones where
+    /// they must be.
+    fn prepare_for_status_update(&self, _context: &Context<'_>, _object: &mut Value, _old: &Value) {
+    }
 
     /// Validates an object on create and on update.
     fn validate(&self, _context: &Context<'_>, _object: &Value) -> Vec<FieldError> {
@@ -83,15 +92,26 @@ pub trait Strategy: Send + Sync + 'static {
     }
 
     /// What an update may change; called in addition to `validate`.
-    fn validate_update(&self, _context: &Context<'_>, _object: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        _object: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         Vec::new()
     }
 
     /// The whole validation of an update. Custom kinds have rules that look at both states at once.
-    fn validate_whole_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(
+        &self,
+        context: &Context<'_>,
+        object: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = self.validate(context, object);
         if !errors.is_empty() {
-            // An earlier release may have stored what today's rules refuse, and it must still be able to lose its finalizers.
+            // An earlier release may have stored what today's rules refuse, and it must still be
+            // able to lose its finalizers.
             let known = self.validate(context, old);
             errors.retain(|error| !known.contains(error));
         }
@@ -100,26 +120,43 @@ pub trait Strategy: Send + Sync + 'static {
     }
 
     /// Called alone for the status endpoint.
-    fn validate_status_update(&self, _context: &Context<'_>, _object: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        _object: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         Vec::new()
     }
 
-    /// Validates `metadata.name` (and `generateName` with `prefix`): the messages of what is wrong, upstream's texts.
+    /// Validates `metadata.name` (and `generateName` with `prefix`): the messages of what is wrong,
+    /// upstream's texts.
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
-        if prefix { names::generated(names::dns1123_subdomain, name) } else { names::dns1123_subdomain(name) }
+        if prefix {
+            names::generated(names::dns1123_subdomain, name)
+        } else {
+            names::dns1123_subdomain(name)
+        }
     }
 
     /// Texts for the Warning header on create and update.
-    fn warnings(&self, _context: &Context<'_>, _object: &Value, _old: Option<&Value>) -> Vec<String> {
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        _object: &Value,
+        _old: Option<&Value>,
+    ) -> Vec<String> {
         Vec::new()
     }
 
-    /// Upstream's AllowCreateOnUpdate: PUT to an absent name creates it (Lease, Event, EndpointSlice are not all alike).
+    /// Upstream's AllowCreateOnUpdate: PUT to an absent name creates it (Lease, Event,
+    /// EndpointSlice are not all alike).
     fn allow_create_on_update(&self) -> bool {
         false
     }
 
-    /// Upstream's AllowUnconditionalUpdate: a PUT without resourceVersion replaces whatever is there.
+    /// Upstream's AllowUnconditionalUpdate: a PUT without resourceVersion replaces whatever is
+    /// there.
     fn allow_unconditional_update(&self) -> bool {
         true
     }
@@ -129,12 +166,14 @@ pub trait Strategy: Send + Sync + 'static {
         Termination::Immediate
     }
 
-    /// Finalizers that are not in `metadata.finalizers` (a Namespace's `spec.finalizers`) hold the object too.
+    /// Finalizers that are not in `metadata.finalizers` (a Namespace's `spec.finalizers`) hold the
+    /// object too.
     fn held_by_own_finalizers(&self, _object: &Value) -> bool {
         false
     }
 
-    /// Dependents stay when a delete does not say what becomes of them (upstream's DefaultGarbageCollectionPolicy).
+    /// Dependents stay when a delete does not say what becomes of them (upstream's
+    /// DefaultGarbageCollectionPolicy).
     fn orphans_by_default(&self) -> bool {
         false
     }
@@ -149,17 +188,20 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Further changes when the object is marked as deleting (a Namespace's phase becomes Terminating).
+    /// Further changes when the object is marked as deleting (a Namespace's phase becomes
+    /// Terminating).
     fn on_mark_deleting(&self, _object: &mut Value) {}
 
-    /// The kind has extra operations. `extra_operations` may change the object, so each attempt begins with what was validated.
+    /// The kind has extra operations. `extra_operations` may change the object, so each attempt
+    /// begins with what was validated.
     fn allocates(&self) -> bool {
         false
     }
 
-    /// Writes and conditions that go into the same store transaction as the create or update (a Service's claim on
-    /// its cluster IP). Returning `Err` refuses the request. Called again when an extra operation's condition failed, at
-    /// most a few times, so an allocator may choose anew; it may change the object.
+    /// Writes and conditions that go into the same store transaction as the create or update (a
+    /// Service's claim on its cluster IP). Returning `Err` refuses the request. Called again when
+    /// an extra operation's condition failed, at most a few times, so an allocator may choose anew;
+    /// it may change the object.
     fn extra_operations(
         &self,
         _context: &Context<'_>,

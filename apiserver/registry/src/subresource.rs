@@ -1,4 +1,5 @@
-//! Subresources as data. Status, scale and variants are generic. The others have a handler, which the pipeline looks up by name.
+//! Subresources as data. Status, scale and variants are generic. The others have a handler, which
+//! the pipeline looks up by name.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use super::{Context, Text, Verb};
 pub struct Subresource {
     /// `status`, `scale`, `binding`, `token`, `log`, ...
     pub name: &'static str,
-    /// The kind of its body, for discovery and decoding: ("", "v1", "Binding"). None: the kind of the main resource.
+    /// The kind of its body, for discovery and decoding: ("", "v1", "Binding"). None: the kind of
+    /// the main resource.
     pub kind: Option<(&'static str, &'static str, &'static str)>,
     pub verbs: &'static [Verb],
     pub action: Action,
@@ -23,11 +25,13 @@ pub enum Action {
     Status,
     /// The generic scale endpoint (autoscaling/v1 Scale).
     Scale(ScaleFields),
-    /// An update of the main object under other rules (ephemeralcontainers, resize, namespaces/finalize, approval).
+    /// An update of the main object under other rules (ephemeralcontainers, resize,
+    /// namespaces/finalize, approval).
     Variant(Arc<dyn Variant>),
     /// One object in, one out (binding, eviction, token).
     Exchange,
-    /// Takes over the connection or streams its response (log, exec, attach, portforward, proxy). REST listener only.
+    /// Takes over the connection or streams its response (log, exec, attach, portforward, proxy).
+    /// REST listener only.
     Connect,
 }
 
@@ -36,7 +40,8 @@ pub enum Action {
 pub struct ScaleFields {
     pub spec_replicas: Text,
     pub status_replicas: Text,
-    /// A LabelSelector object, for ReplicationController a plain map, and for custom kinds its text. May be empty.
+    /// A LabelSelector object, for ReplicationController a plain map, and for custom kinds its
+    /// text. May be empty.
     pub selector: Text,
 }
 
@@ -50,16 +55,35 @@ pub trait Variant: Send + Sync + 'static {
 
 impl Subresource {
     pub fn status() -> Subresource {
-        Subresource { name: "status", kind: None, verbs: Verb::GET_PATCH_UPDATE, action: Action::Status }
+        Subresource {
+            name: "status",
+            kind: None,
+            verbs: Verb::GET_PATCH_UPDATE,
+            action: Action::Status,
+        }
     }
 
     pub fn scale(fields: ScaleFields) -> Subresource {
         let action = Action::Scale(fields);
-        Subresource { name: "scale", kind: Some(("autoscaling", "v1", "Scale")), verbs: Verb::GET_PATCH_UPDATE, action }
+        Subresource {
+            name: "scale",
+            kind: Some(("autoscaling", "v1", "Scale")),
+            verbs: Verb::GET_PATCH_UPDATE,
+            action,
+        }
     }
 
-    pub fn variant(name: &'static str, verbs: &'static [Verb], variant: impl Variant) -> Subresource {
-        Subresource { name, kind: None, verbs, action: Action::Variant(Arc::new(variant)) }
+    pub fn variant(
+        name: &'static str,
+        verbs: &'static [Verb],
+        variant: impl Variant,
+    ) -> Subresource {
+        Subresource {
+            name,
+            kind: None,
+            verbs,
+            action: Action::Variant(Arc::new(variant)),
+        }
     }
 
     pub fn exchange(
@@ -67,7 +91,12 @@ impl Subresource {
         kind: (&'static str, &'static str, &'static str),
         verbs: &'static [Verb],
     ) -> Subresource {
-        Subresource { name, kind: Some(kind), verbs, action: Action::Exchange }
+        Subresource {
+            name,
+            kind: Some(kind),
+            verbs,
+            action: Action::Exchange,
+        }
     }
 
     /// `kind` is what discovery shows: ("", "v1", "PodExecOptions").
@@ -76,6 +105,11 @@ impl Subresource {
         kind: Option<(&'static str, &'static str, &'static str)>,
         verbs: &'static [Verb],
     ) -> Subresource {
-        Subresource { name, kind, verbs, action: Action::Connect }
+        Subresource {
+            name,
+            kind,
+            verbs,
+            action: Action::Connect,
+        }
     }
 }

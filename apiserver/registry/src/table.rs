@@ -30,9 +30,17 @@ impl Kinds {
     pub fn new(number: u64, all: Vec<Arc<Kind>>, extensions: Vec<Arc<Extension>>) -> Kinds {
         let mut by_resource: HashMap<String, Vec<usize>> = HashMap::new();
         for (index, kind) in all.iter().enumerate() {
-            by_resource.entry(kind.resource.to_string()).or_default().push(index);
+            by_resource
+                .entry(kind.resource.to_string())
+                .or_default()
+                .push(index);
         }
-        Kinds { number, extensions, all, by_resource }
+        Kinds {
+            number,
+            extensions,
+            all,
+            by_resource,
+        }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Kind>> {
@@ -44,12 +52,15 @@ impl Kinds {
     }
 
     pub fn extension(&self, group: &str, version: &str) -> Option<&Arc<Extension>> {
-        self.extensions.iter().find(|extension| extension.group == group && extension.version == version)
+        self.extensions
+            .iter()
+            .find(|extension| extension.group == group && extension.version == version)
     }
 
     /// The kind served at group/version/resource.
     pub fn find(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Kind>> {
-        self.named(resource).find(|kind| kind.group == group && kind.version == version)
+        self.named(resource)
+            .find(|kind| kind.group == group && kind.version == version)
     }
 
     /// The kind of a resource in whichever version comes first.
@@ -58,12 +69,18 @@ impl Kinds {
     }
 
     fn named<'a>(&'a self, resource: &str) -> impl Iterator<Item = &'a Arc<Kind>> + use<'a> {
-        self.by_resource.get(resource).into_iter().flatten().map(|index| &self.all[*index])
+        self.by_resource
+            .get(resource)
+            .into_iter()
+            .flatten()
+            .map(|index| &self.all[*index])
     }
 
     /// The kind by its own name.
     pub fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<&Arc<Kind>> {
-        let is_it = |known: &&Arc<Kind>| known.group == group && known.version == version && known.kind == kind;
+        let is_it = |known: &&Arc<Kind>| {
+            known.group == group && known.version == version && known.kind == kind
+        };
         self.all.iter().find(is_it)
     }
 
@@ -71,7 +88,8 @@ impl Kinds {
     pub fn other_versions<'a>(&'a self, kind: &'a Kind) -> impl Iterator<Item = &'a Arc<Kind>> {
         self.all.iter().filter(|other| match other.translation {
             Some(translation) => {
-                other.resource == kind.resource && translation.stored == (&*kind.group, &*kind.version)
+                other.resource == kind.resource
+                    && translation.stored == (&*kind.group, &*kind.version)
             }
             None => other.storage_prefix == kind.storage_prefix && other.index != kind.index,
         })

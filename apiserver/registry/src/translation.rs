@@ -1,8 +1,10 @@
-//! A kind in other words: its objects are stored as those of another kind, and are the same objects.
+//! A kind in other words: its objects are stored as those of another kind, and are the same
+//! objects.
 
 use serde_json::Value;
 
-/// How `autoscaling/v1` speaks of what is stored as `autoscaling/v2`, and `events.k8s.io` of the core group's events.
+/// How `autoscaling/v1` speaks of what is stored as `autoscaling/v2`, and `events.k8s.io` of the
+/// core group's events.
 #[derive(Clone, Copy)]
 pub struct Translation {
     /// Group and version of the kind that is stored. The resource is called the same.
@@ -15,7 +17,8 @@ pub struct Translation {
 }
 
 impl Translation {
-    /// The field selector with the field names of the stored kind. Unknown ones stay, and that kind validates them.
+    /// The field selector with the field names of the stored kind. Unknown ones stay, and that kind
+    /// validates them.
     pub fn selector(&self, selector: &str) -> String {
         let mut translated = String::with_capacity(selector.len());
         let mut rest = selector;
@@ -56,9 +59,17 @@ mod tests {
 
     #[test]
     fn selectors_are_translated_name_by_name() {
-        let fields = &[("regarding.name", "involvedObject.name"), ("note", "message")];
+        let fields = &[
+            ("regarding.name", "involvedObject.name"),
+            ("note", "message"),
+        ];
         let same = |value| value;
-        let translation = Translation { stored: ("", "v1"), from_stored: same, to_stored: same, fields };
+        let translation = Translation {
+            stored: ("", "v1"),
+            from_stored: same,
+            to_stored: same,
+            fields,
+        };
         let table = [
             ("", ""),
             ("regarding.name=web", "involvedObject.name=web"),

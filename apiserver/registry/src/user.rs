@@ -27,11 +27,18 @@ impl User {
 
     /// The groups of a namespace's service accounts.
     pub fn service_account_groups(namespace: &str) -> Vec<String> {
-        vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")]
+        vec![
+            "system:serviceaccounts".to_owned(),
+            format!("system:serviceaccounts:{namespace}"),
+        ]
     }
 
     pub fn new(name: impl Into<String>, groups: &[&str]) -> User {
-        User { name: name.into(), groups: groups.iter().map(|group| (*group).to_owned()).collect(), ..User::default() }
+        User {
+            name: name.into(),
+            groups: groups.iter().map(|group| (*group).to_owned()).collect(),
+            ..User::default()
+        }
     }
 
     pub fn in_group(&self, group: &str) -> bool {
@@ -40,7 +47,9 @@ impl User {
 
     /// The node that the user is the agent of.
     pub fn node(&self) -> Option<&str> {
-        self.name.strip_prefix(Self::NODE).filter(|_| self.in_group(Self::NODES))
+        self.name
+            .strip_prefix(Self::NODE)
+            .filter(|_| self.in_group(Self::NODES))
     }
 
     /// Returns the user of a request that has no credentials.
@@ -60,7 +69,10 @@ mod tests {
 
     #[test]
     fn an_agent_is_known_by_name_and_group() {
-        assert_eq!(User::new("system:node:n1", &[User::NODES]).node(), Some("n1"));
+        assert_eq!(
+            User::new("system:node:n1", &[User::NODES]).node(),
+            Some("n1")
+        );
         assert_eq!(User::new("system:node:n1", &[]).node(), None);
         assert_eq!(User::new("admin", &[User::NODES]).node(), None);
     }

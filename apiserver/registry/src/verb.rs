@@ -32,11 +32,24 @@ impl Verb {
     }
 
     /// Everything but `deletecollection`: namespaces and services.
-    pub const NO_COLLECTION_DELETE: &'static [Verb] =
-        &[Verb::Create, Verb::Delete, Verb::Get, Verb::List, Verb::Patch, Verb::Update, Verb::Watch];
+    pub const NO_COLLECTION_DELETE: &'static [Verb] = &[
+        Verb::Create,
+        Verb::Delete,
+        Verb::Get,
+        Verb::List,
+        Verb::Patch,
+        Verb::Update,
+        Verb::Watch,
+    ];
 
     /// The verbs of a kind that is about to be removed, and so accepts no new objects.
-    pub const CLOSING: &'static [Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
+    pub const CLOSING: &'static [Verb] = &[
+        Verb::Delete,
+        Verb::DeleteCollection,
+        Verb::Get,
+        Verb::List,
+        Verb::Watch,
+    ];
 
     pub const CREATE: &'static [Verb] = &[Verb::Create];
     pub const GET_LIST: &'static [Verb] = &[Verb::Get, Verb::List];
@@ -45,7 +58,13 @@ impl Verb {
     pub const GET_PATCH_UPDATE: &'static [Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
 
     /// What a proxy passes on: all methods of HTTP.
-    pub const PROXY: &'static [Verb] = &[Verb::Create, Verb::Delete, Verb::Get, Verb::Patch, Verb::Update];
+    pub const PROXY: &'static [Verb] = &[
+        Verb::Create,
+        Verb::Delete,
+        Verb::Get,
+        Verb::Patch,
+        Verb::Update,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {

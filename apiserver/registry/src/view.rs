@@ -19,7 +19,13 @@ pub trait ClusterView: Sync {
 
     fn node_port_range(&self) -> PortRange;
 
-    fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<dyn CachedObject>>;
+    fn get(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Arc<dyn CachedObject>>;
 
     /// Returns the objects of all namespaces.
     fn list(&self, group: &str, resource: &str) -> Vec<Arc<dyn CachedObject>>;

@@ -1,7 +1,8 @@
 //! Gathers the facts of Kubernetes' API types from Go sources into the tables beside this file.
 //!
-//! The tables hold what a schema needs and no prose: field names, types, protobuf numbers, list types and keys,
-//! patch strategies, enum values. CONTRIBUTING.md says how to run this, and `README.md` beside this file has the format.
+//! The tables hold what a schema needs and no prose: field names, types, protobuf numbers, list
+//! types and keys, patch strategies, enum values. CONTRIBUTING.md says how to run this, and
+//! `README.md` beside this file has the format.
 
 mod merge;
 
@@ -13,10 +14,15 @@ use std::{env, fs};
 
 use regex::Regex;
 
-/// The Go packages that are served, and those that their types refer to: folder, API group and version.
+/// The Go packages that are served, and those that their types refer to: folder, API group and
+/// version.
 const PACKAGES: &[(&str, &str, &str)] = &[
     ("api/admission/v1", "admission.k8s.io", "v1"),
-    ("api/admissionregistration/v1", "admissionregistration.k8s.io", "v1"),
+    (
+        "api/admissionregistration/v1",
+        "admissionregistration.k8s.io",
+        "v1",
+    ),
     ("api/apidiscovery/v2", "apidiscovery.k8s.io", "v2"),
     ("api/apps/v1", "apps", "v1"),
     ("api/authentication/v1", "authentication.k8s.io", "v1"),
@@ -39,28 +45,58 @@ const PACKAGES: &[(&str, &str, &str)] = &[
     ("api/scheduling/v1alpha3", "scheduling.k8s.io", "v1alpha3"),
     ("api/storage/v1", "storage.k8s.io", "v1"),
     ("api/storagemigration/v1", "storagemigration.k8s.io", "v1"),
-    ("apiextensions-apiserver/pkg/apis/apiextensions/v1", "apiextensions.k8s.io", "v1"),
+    (
+        "apiextensions-apiserver/pkg/apis/apiextensions/v1",
+        "apiextensions.k8s.io",
+        "v1",
+    ),
     ("apimachinery/pkg/apis/meta/v1", "meta.k8s.io", "v1"),
     ("metrics/pkg/apis/metrics/v1", "metrics.k8s.io", "v1"),
-    ("metrics/pkg/apis/metrics/v1beta1", "metrics.k8s.io", "v1beta1"),
-    ("kube-aggregator/pkg/apis/apiregistration/v1", "apiregistration.k8s.io", "v1"),
+    (
+        "metrics/pkg/apis/metrics/v1beta1",
+        "metrics.k8s.io",
+        "v1beta1",
+    ),
+    (
+        "kube-aggregator/pkg/apis/apiregistration/v1",
+        "apiregistration.k8s.io",
+        "v1",
+    ),
 ];
 
 /// Go types with an encoding of their own; the model knows them by these names.
 const SPECIAL: &[(&str, &str)] = &[
     ("k8s.io/apimachinery/pkg/api/resource.Quantity", "Quantity"),
-    ("k8s.io/apimachinery/pkg/util/intstr.IntOrString", "IntOrString"),
-    ("k8s.io/apimachinery/pkg/runtime.RawExtension", "RawExtension"),
+    (
+        "k8s.io/apimachinery/pkg/util/intstr.IntOrString",
+        "IntOrString",
+    ),
+    (
+        "k8s.io/apimachinery/pkg/runtime.RawExtension",
+        "RawExtension",
+    ),
     ("k8s.io/apimachinery/pkg/runtime.Object", "RawExtension"),
     ("k8s.io/apimachinery/pkg/types.UID", "UID"),
     ("k8s.io/apimachinery/pkg/types.NodeName", "NodeName"),
     ("k8s.io/apimachinery/pkg/apis/meta/v1.Time", "Time"),
-    ("k8s.io/apimachinery/pkg/apis/meta/v1.MicroTime", "MicroTime"),
+    (
+        "k8s.io/apimachinery/pkg/apis/meta/v1.MicroTime",
+        "MicroTime",
+    ),
     ("k8s.io/apimachinery/pkg/apis/meta/v1.Duration", "Duration"),
     ("k8s.io/apimachinery/pkg/apis/meta/v1.FieldsV1", "FieldsV1"),
-    ("k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSON", "JSON"),
-    ("k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSONSchemaPropsOrArray", "JSONSchemaPropsOrArray"),
-    ("k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSONSchemaPropsOrBool", "JSONSchemaPropsOrBool"),
+    (
+        "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSON",
+        "JSON",
+    ),
+    (
+        "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSONSchemaPropsOrArray",
+        "JSONSchemaPropsOrArray",
+    ),
+    (
+        "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSONSchemaPropsOrBool",
+        "JSONSchemaPropsOrBool",
+    ),
     (
         "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1.JSONSchemaPropsOrStringArray",
         "JSONSchemaPropsOrStringArray",
@@ -79,9 +115,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     for (folder, group, version) in PACKAGES {
         let key = short_key(folder);
-        let package = Package::read(Path::new(sources), folder).map_err(|error| format!("{folder}: {error}"))?;
+        let package = Package::read(Path::new(sources), folder)
+            .map_err(|error| format!("{folder}: {error}"))?;
         let path = Path::new(target).join(format!("{key}.txt"));
-        let before = if path.exists() { fs::read_to_string(&path)? } else { String::new() };
+        let before = if path.exists() {
+            fs::read_to_string(&path)?
+        } else {
+            String::new()
+        };
         let merged = merge::merge(&before, &package.table(group, version)?);
         for change in merged.changes {
             println!("{key}: {change}");
@@ -134,15 +175,26 @@ struct Constant {
 
 impl Package {
     fn read(sources: &Path, folder: &str) -> Result<Package, Box<dyn Error>> {
-        let mut package = Package { path: format!("k8s.io/{folder}"), ..Package::default() };
+        let mut package = Package {
+            path: format!("k8s.io/{folder}"),
+            ..Package::default()
+        };
         let mut files: Vec<PathBuf> = fs::read_dir(sources.join(folder))?
             .map(|entry| Ok(entry?.path()))
             .collect::<Result<_, std::io::Error>>()?;
         files.sort();
         for file in files {
-            let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let wanted = name.starts_with("types") || matches!(name, "watch.go" | "group_version.go");
-            if wanted && name.ends_with(".go") && !name.contains("_test") && !name.contains("generated") {
+            let name = file
+                .file_name()
+                .and_then(|name| name.to_str())
+                .unwrap_or_default();
+            let wanted =
+                name.starts_with("types") || matches!(name, "watch.go" | "group_version.go");
+            if wanted
+                && name.ends_with(".go")
+                && !name.contains("_test")
+                && !name.contains("generated")
+            {
                 package.read_file(&fs::read_to_string(&file)?)?;
             }
         }
@@ -188,9 +240,9 @@ impl Package {
                 }
             } else if let Some(found) = struct_start.captures(line) {
                 let current = Struct {
-                    is_kind: markers
-                        .iter()
-                        .any(|marker| marker.contains("interfaces=k8s.io/apimachinery/pkg/runtime.Object")),
+                    is_kind: markers.iter().any(|marker| {
+                        marker.contains("interfaces=k8s.io/apimachinery/pkg/runtime.Object")
+                    }),
                     is_atomic: markers.iter().any(|marker| marker == "structType=atomic"),
                     fields: Vec::new(),
                 };
@@ -200,13 +252,22 @@ impl Package {
             } else if let Some(found) = import.captures(line) {
                 let path = found[2].to_owned();
                 let last = path.rsplit('/').next().unwrap_or_default().to_owned();
-                let alias = found.get(1).map_or(last, |alias| alias.as_str().trim().to_owned());
+                let alias = found
+                    .get(1)
+                    .map_or(last, |alias| alias.as_str().trim().to_owned());
                 imports.insert(alias, path);
             } else if let Some(found) = named.captures(line) {
                 let is_enum = markers.iter().any(|marker| marker == "enum");
                 let underlying = self.go_type(&found[3], &imports)?;
-                self.named.insert(found[1].to_owned(), Named { is_enum, underlying });
-            } else if let Some(found) = constant.captures(line).or_else(|| converted.captures(line)) {
+                self.named.insert(
+                    found[1].to_owned(),
+                    Named {
+                        is_enum,
+                        underlying,
+                    },
+                );
+            } else if let Some(found) = constant.captures(line).or_else(|| converted.captures(line))
+            {
                 self.constants.push(Constant {
                     name: found[1].to_owned(),
                     of: found[2].to_owned(),
@@ -227,7 +288,9 @@ impl Package {
         imports: &BTreeMap<String, String>,
     ) -> Result<Option<String>, Box<dyn Error>> {
         let shape = Regex::new(r"^(?:(\w+)\s+)?([\w\[\]\.\*]+)\s+`([^`]*)`")?;
-        let Some(found) = shape.captures(line) else { return Ok(None) };
+        let Some(found) = shape.captures(line) else {
+            return Ok(None);
+        };
         let tags = &found[3];
         let json = tag(tags, "json").unwrap_or_default();
         let mut json = json.split(',');
@@ -245,23 +308,36 @@ impl Package {
                 Some(number) => format!("- {number} {go_type} inline"),
             }));
         }
-        let mut out = format!("{name} {} {go_type}", number.unwrap_or_else(|| "0".to_owned()));
+        let mut out = format!(
+            "{name} {} {go_type}",
+            number.unwrap_or_else(|| "0".to_owned())
+        );
         if options.contains("omitempty") {
             out.push_str(" ?");
         }
         if options.contains("omitzero") {
             out.push_str(" ~");
         }
-        let value = |key: &str| markers.iter().find_map(|marker| marker.strip_prefix(key)?.strip_prefix('='));
+        let value = |key: &str| {
+            markers
+                .iter()
+                .find_map(|marker| marker.strip_prefix(key)?.strip_prefix('='))
+        };
         if markers.iter().any(|marker| marker == "optional") {
             out.push_str(" optional");
         }
-        if markers.iter().any(|marker| marker == "required" || marker == "k8s:required") {
+        if markers
+            .iter()
+            .any(|marker| marker == "required" || marker == "k8s:required")
+        {
             out.push_str(" required");
         }
         match value("listType") {
             Some("map") => {
-                let keys: Vec<&str> = markers.iter().filter_map(|marker| marker.strip_prefix("listMapKey=")).collect();
+                let keys: Vec<&str> = markers
+                    .iter()
+                    .filter_map(|marker| marker.strip_prefix("listMapKey="))
+                    .collect();
                 write!(out, " list=map:{}", keys.join(","))?;
             }
             Some(kind) => write!(out, " list={kind}")?,
@@ -276,7 +352,12 @@ impl Package {
         let strategy = tag(tags, "patchStrategy");
         let key = tag(tags, "patchMergeKey");
         if strategy.is_some() || key.is_some() {
-            write!(out, " patch={}:{}", strategy.unwrap_or_default(), key.unwrap_or_default())?;
+            write!(
+                out,
+                " patch={}:{}",
+                strategy.unwrap_or_default(),
+                key.unwrap_or_default()
+            )?;
         }
         if let Some(default) = value("default") {
             write!(out, " default={default}")?;
@@ -284,7 +365,11 @@ impl Package {
         Ok(Some(out))
     }
 
-    fn go_type(&self, text: &str, imports: &BTreeMap<String, String>) -> Result<String, Box<dyn Error>> {
+    fn go_type(
+        &self,
+        text: &str,
+        imports: &BTreeMap<String, String>,
+    ) -> Result<String, Box<dyn Error>> {
         if let Some(rest) = text.strip_prefix('*') {
             return Ok(format!("*{}", self.go_type(rest, imports)?));
         }
@@ -293,16 +378,23 @@ impl Package {
         }
         if let Some(rest) = text.strip_prefix("map[") {
             let end = rest.find(']').ok_or("map without end of key")?;
-            return Ok(format!("map[string]{}", self.go_type(&rest[end + 1..], imports)?));
+            return Ok(format!(
+                "map[string]{}",
+                self.go_type(&rest[end + 1..], imports)?
+            ));
         }
         if BASIC.contains(&text) {
             return Ok(text.to_owned());
         }
         let (package, name) = match text.split_once('.') {
             None => (self.path.clone(), text),
-            Some((alias, name)) => {
-                (imports.get(alias).ok_or_else(|| format!("{}: no import {alias}", self.path))?.clone(), name)
-            }
+            Some((alias, name)) => (
+                imports
+                    .get(alias)
+                    .ok_or_else(|| format!("{}: no import {alias}", self.path))?
+                    .clone(),
+                name,
+            ),
         };
         let full = format!("{package}.{name}");
         if let Some((_, special)) = SPECIAL.iter().find(|(go, _)| *go == full) {
@@ -316,20 +408,32 @@ impl Package {
 
     /// Markers name some defaults by constant, `default=ref(NAME)`; the table holds the value.
     fn resolve_default(&self, field: &str) -> Result<String, Box<dyn Error>> {
-        let Some((before, name)) = field.split_once(" default=ref(") else { return Ok(field.to_owned()) };
+        let Some((before, name)) = field.split_once(" default=ref(") else {
+            return Ok(field.to_owned());
+        };
         let name = name.trim_end_matches(')');
         let found = self.constants.iter().find(|constant| constant.name == name);
-        Ok(format!("{before} default={:?}", found.ok_or_else(|| format!("no constant {name}"))?.value))
+        Ok(format!(
+            "{before} default={:?}",
+            found.ok_or_else(|| format!("no constant {name}"))?.value
+        ))
     }
 
     fn table(&self, group: &str, version: &str) -> Result<String, Box<dyn Error>> {
         let parts: Vec<&str> = self.path.trim_start_matches("k8s.io/").split('/').collect();
         let mut out = String::new();
         writeln!(out, "package io.k8s.{}", parts.join("."))?;
-        writeln!(out, "group {} {version}", if group.is_empty() { "-" } else { group })?;
+        writeln!(
+            out,
+            "group {} {version}",
+            if group.is_empty() { "-" } else { group }
+        )?;
         let special: BTreeSet<&str> = SPECIAL
             .iter()
-            .filter(|(go, _)| go.rsplit_once('.').is_some_and(|(package, _)| package == self.path))
+            .filter(|(go, _)| {
+                go.rsplit_once('.')
+                    .is_some_and(|(package, _)| package == self.path)
+            })
             .map(|(_, name)| *name)
             .collect();
         for (name, named) in &self.named {
@@ -338,9 +442,16 @@ impl Package {
             }
             write!(out, "named {name} {}", named.underlying)?;
             if named.is_enum && named.underlying == "string" {
-                let values: BTreeSet<&str> =
-                    self.constants.iter().filter(|found| found.of == *name).map(|found| found.value.as_str()).collect();
-                let values: Vec<String> = values.into_iter().map(|value| format!("{value:?}")).collect();
+                let values: BTreeSet<&str> = self
+                    .constants
+                    .iter()
+                    .filter(|found| found.of == *name)
+                    .map(|found| found.value.as_str())
+                    .collect();
+                let values: Vec<String> = values
+                    .into_iter()
+                    .map(|value| format!("{value:?}"))
+                    .collect();
                 write!(out, " [{}]", values.join(","))?;
             }
             out.push('\n');

@@ -1,4 +1,5 @@
-//! Merges a gathered table into the one that is checked in. Nothing leaves a table, because stored objects may have it.
+//! Merges a gathered table into the one that is checked in. Nothing leaves a table, because stored
+//! objects may have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,10 +27,16 @@ fn declarations(table: &str) -> BTreeMap<(&str, &str), Declaration> {
     let mut found: Vec<((&str, &str), Declaration)> = Vec::new();
     for line in table.lines().skip(HEADER_LINES) {
         match found.last_mut() {
-            Some((_, declaration)) if line.starts_with(' ') => declaration.fields.push(line.to_owned()),
-            _ => {
-                found.push(((word(line, 0), word(line, 1)), Declaration { head: line.to_owned(), fields: Vec::new() }))
+            Some((_, declaration)) if line.starts_with(' ') => {
+                declaration.fields.push(line.to_owned())
             }
+            _ => found.push((
+                (word(line, 0), word(line, 1)),
+                Declaration {
+                    head: line.to_owned(),
+                    fields: Vec::new(),
+                },
+            )),
         }
     }
     found.into_iter().collect()
@@ -41,12 +48,18 @@ fn word(line: &str, index: usize) -> &str {
 
 /// Returns a field's JSON name, or its type if it is embedded.
 fn field_name(line: &str) -> &str {
-    if word(line, 0) == "-" { word(line, 2) } else { word(line, 0) }
+    if word(line, 0) == "-" {
+        word(line, 2)
+    } else {
+        word(line, 0)
+    }
 }
 
 fn enum_values(head: &str) -> BTreeSet<&str> {
     head.split_once(" [\"")
-        .map_or_else(BTreeSet::new, |(_, list)| list.trim_end_matches("\"]").split("\",\"").collect())
+        .map_or_else(BTreeSet::new, |(_, list)| {
+            list.trim_end_matches("\"]").split("\",\"").collect()
+        })
 }
 
 pub fn merge(old: &str, new: &str) -> Merged {
@@ -77,7 +90,10 @@ pub fn merge(old: &str, new: &str) -> Merged {
 impl Merged {
     fn keep_values(&mut self, name: &str, before: &str, head: &mut String) {
         let (old, new) = (enum_values(before), enum_values(head));
-        self.changes.extend(new.difference(&old).map(|value| format!("new value {value:?} of {name}")));
+        self.changes.extend(
+            new.difference(&old)
+                .map(|value| format!("new value {value:?} of {name}")),
+        );
         if !new.is_empty() {
             let values: Vec<String> = old.union(&new).map(|value| format!("{value:?}")).collect();
             *head = format!("named {name} string [{}]", values.join(","));
@@ -86,18 +102,29 @@ impl Merged {
 
     fn keep_fields(&mut self, name: &str, before: &[String], fields: &mut Vec<String>) {
         for field in fields.iter() {
-            match before.iter().find(|old| field_name(old) == field_name(field)) {
+            match before
+                .iter()
+                .find(|old| field_name(old) == field_name(field))
+            {
                 Some(old) if old == field => {}
                 Some(old) => self.changes.push(format!("changed {name}:{old} ->{field}")),
                 None => {
-                    self.changes.push(format!("new field {name}.{}", field_name(field)));
-                    self.new_fields.push(format!("{name} {}", field_name(field)));
+                    self.changes
+                        .push(format!("new field {name}.{}", field_name(field)));
+                    self.new_fields
+                        .push(format!("{name} {}", field_name(field)));
                 }
             }
         }
         for old in before {
-            if !fields.iter().any(|field| field_name(field) == field_name(old)) {
-                self.changes.push(format!("kept {name}.{}, which upstream has dropped", field_name(old)));
+            if !fields
+                .iter()
+                .any(|field| field_name(field) == field_name(old))
+            {
+                self.changes.push(format!(
+                    "kept {name}.{}, which upstream has dropped",
+                    field_name(old)
+                ));
                 // Newer clients neither send it nor expect it.
                 fields.push(if old.contains(" ?") {
                     old.replace(" required", "")

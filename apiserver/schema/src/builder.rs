@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::model::{
-    Definitions, Field, FieldFlags, GroupVersionKind, Name, Node, NodeId, Property, Shape, Span, StaticDefault, Type,
-    TypeId,
+    Definitions, Field, FieldFlags, GroupVersionKind, Name, Node, NodeId, Property, Shape, Span,
+    StaticDefault, Type, TypeId,
 };
 
 /// A schema source that cannot be built into definitions.
@@ -38,7 +38,10 @@ impl Builder {
         Ok(name)
     }
 
-    pub fn names<'t>(&mut self, texts: impl IntoIterator<Item = &'t str>) -> Result<Span, BuildError> {
+    pub fn names<'t>(
+        &mut self,
+        texts: impl IntoIterator<Item = &'t str>,
+    ) -> Result<Span, BuildError> {
         let start = self.definitions.names.len();
         for text in texts {
             let name = self.name(text)?;
@@ -48,7 +51,10 @@ impl Builder {
     }
 
     pub fn node(&mut self, node: Node) -> NodeId {
-        let next = NodeId(u32::try_from(self.definitions.nodes.len()).expect("nodes are bounded by the source's size"));
+        let next = NodeId(
+            u32::try_from(self.definitions.nodes.len())
+                .expect("nodes are bounded by the source's size"),
+        );
         *self.nodes.entry(node).or_insert_with(|| {
             self.definitions.nodes.push(node);
             next
@@ -57,7 +63,13 @@ impl Builder {
 
     /// A node without type name or limits.
     pub fn plain(&mut self, shape: Shape, inner: u32) -> NodeId {
-        self.node(Node { shape, inner, go_name: Name::default(), allowed: Span::default(), wrapped: false })
+        self.node(Node {
+            shape,
+            inner,
+            go_name: Name::default(),
+            allowed: Span::default(),
+            wrapped: false,
+        })
     }
 
     pub fn node_at(&self, id: NodeId) -> Node {
@@ -66,9 +78,17 @@ impl Builder {
 
     /// Makes room for an object type, to be filled later: types refer to each other in circles.
     pub fn declare(&mut self, name: &str, go_name: &str) -> Result<TypeId, BuildError> {
-        let id = TypeId(u32::try_from(self.definitions.types.len()).expect("types are bounded by the source's size"));
+        let id = TypeId(
+            u32::try_from(self.definitions.types.len())
+                .expect("types are bounded by the source's size"),
+        );
         let node = self.plain(Shape::Object, id.0);
-        let declared = Type { name: self.name(name)?, go_name: self.name(go_name)?, node, ..Type::default() };
+        let declared = Type {
+            name: self.name(name)?,
+            go_name: self.name(go_name)?,
+            node,
+            ..Type::default()
+        };
         self.definitions.types.push(declared);
         if !name.is_empty() {
             self.definitions.by_name.insert(name.into(), id);
@@ -76,10 +96,24 @@ impl Builder {
         Ok(id)
     }
 
-    pub fn set_kind(&mut self, id: TypeId, group: &str, version: &str, kind: &str) -> Result<(), BuildError> {
-        let gvk = GroupVersionKind { group: self.name(group)?, version: self.name(version)?, kind: self.name(kind)? };
+    pub fn set_kind(
+        &mut self,
+        id: TypeId,
+        group: &str,
+        version: &str,
+        kind: &str,
+    ) -> Result<(), BuildError> {
+        let gvk = GroupVersionKind {
+            group: self.name(group)?,
+            version: self.name(version)?,
+            kind: self.name(kind)?,
+        };
         self.type_mut(id).kind = Some(gvk);
-        self.definitions.by_kind.entry(kind.into()).or_default().push(id);
+        self.definitions
+            .by_kind
+            .entry(kind.into())
+            .or_default()
+            .push(id);
         Ok(())
     }
 
@@ -109,7 +143,8 @@ impl Builder {
     /// Stores a default and returns what `Field::default` says of it.
     pub fn add_default(&mut self, default: StaticDefault) -> u32 {
         self.definitions.defaults.push(default);
-        u32::try_from(self.definitions.defaults.len()).expect("defaults are bounded by the source's size")
+        u32::try_from(self.definitions.defaults.len())
+            .expect("defaults are bounded by the source's size")
     }
 
     pub fn finish(mut self) -> Result<Definitions, BuildError> {
@@ -138,11 +173,19 @@ impl Builder {
                     continue;
                 }
                 has_protobuf &= field.number != 0;
-                let position = u32::try_from(position).map_err(|_| BuildError::TooLarge("too many fields"))?;
-                properties.push(Property { name: field.name, field: position });
+                let position =
+                    u32::try_from(position).map_err(|_| BuildError::TooLarge("too many fields"))?;
+                properties.push(Property {
+                    name: field.name,
+                    field: position,
+                });
             }
         }
-        properties.sort_by(|left, right| definitions.text(left.name).cmp(definitions.text(right.name)));
+        properties.sort_by(|left, right| {
+            definitions
+                .text(left.name)
+                .cmp(definitions.text(right.name))
+        });
         let start = self.definitions.properties.len();
         self.definitions.properties.append(&mut properties);
         let end = self.definitions.properties.len();
@@ -155,19 +198,33 @@ impl Builder {
 
 fn span(start: usize, end: usize) -> Result<Span, BuildError> {
     let start_row = u32::try_from(start).map_err(|_| BuildError::TooLarge("too many rows"))?;
-    let length = u16::try_from(end - start).map_err(|_| BuildError::TooLarge("more than 65,535 rows in one type"))?;
-    Ok(Span { start: start_row, length })
+    let length = u16::try_from(end - start)
+        .map_err(|_| BuildError::TooLarge("more than 65,535 rows in one type"))?;
+    Ok(Span {
+        start: start_row,
+        length,
+    })
 }
 
-/// Marks each type below which a default applies or a field is disabled, until nothing changes: types refer to each other in circles.
+/// Marks each type below which a default applies or a field is disabled, until nothing changes:
+/// types refer to each other in circles.
 fn mark_types(definitions: &mut Definitions) {
     let mut changed = true;
     while std::mem::take(&mut changed) {
         for index in 0..definitions.types.len() {
             let of = &definitions.types[index];
-            let defaults = has_below(definitions, of, |field| field.default != 0, |of| of.defaults_below);
-            let disabled =
-                has_below(definitions, of, |field| field.flags.has(FieldFlags::DISABLED), |of| of.disabled_below);
+            let defaults = has_below(
+                definitions,
+                of,
+                |field| field.default != 0,
+                |of| of.defaults_below,
+            );
+            let disabled = has_below(
+                definitions,
+                of,
+                |field| field.flags.has(FieldFlags::DISABLED),
+                |of| of.disabled_below,
+            );
             let of = &mut definitions.types[index];
             changed |= (of.defaults_below, of.disabled_below) != (defaults, disabled);
             (of.defaults_below, of.disabled_below) = (defaults, disabled);
@@ -183,8 +240,10 @@ fn has_below(
 ) -> bool {
     let below = |node: NodeId| definitions.innermost_type(node).is_some_and(is_marked);
     of.additional.is_some_and(below)
-        || definitions.properties[of.properties.range()].iter().any(|property| {
-            let field = definitions.field(property.field);
-            is_sought(field) || below(field.node)
-        })
+        || definitions.properties[of.properties.range()]
+            .iter()
+            .any(|property| {
+                let field = definitions.field(property.field);
+                is_sought(field) || below(field.node)
+            })
 }

@@ -1,8 +1,9 @@
 //! Decoding: does a JSON value fit a schema, and what is left of it when unknown fields are gone.
 //!
-//! It behaves as upstream's typed decoder does (sigs.k8s.io/json over Go structs): the first type error in Go's
-//! words, unknown fields as strict errors or warnings, `null` as absence, numbers and times in canonical form.
-//! What it leaves for built-in kinds is what Go would have written again (see `normalize`).
+//! It behaves as upstream's typed decoder does (sigs.k8s.io/json over Go structs): the first type
+//! error in Go's words, unknown fields as strict errors or warnings, `null` as absence, numbers and
+//! times in canonical form. What it leaves for built-in kinds is what Go would have written again
+//! (see `normalize`).
 
 use keelson_formats::durations;
 use keelson_formats::path::Path;
@@ -46,7 +47,8 @@ pub fn decode(
     decode_with(value, schema, validation, &[])
 }
 
-/// Like [`decode`]; `duplicates` is what [`keelson_formats::json::parse_json`] found in the same document.
+/// Like [`decode`]; `duplicates` is what [`keelson_formats::json::parse_json`] found in the same
+/// document.
 pub fn decode_with(
     value: &mut Value,
     schema: SchemaRef<'_>,
@@ -59,8 +61,13 @@ pub fn decode_with(
         strict: duplicates.to_vec(),
         names_strict: validation != FieldValidation::Ignore,
     };
-    let position = Position { owner: None, fields: Fields::Root };
-    decoder.value(value, schema.node_id(), &Path::Root, &position).map_err(DecodeError::Type)?;
+    let position = Position {
+        owner: None,
+        fields: Fields::Root,
+    };
+    decoder
+        .value(value, schema.node_id(), &Path::Root, &position)
+        .map_err(DecodeError::Type)?;
     if let Some(error) = decoder.type_error {
         return Err(DecodeError::Type(error));
     }
@@ -107,7 +114,13 @@ struct Decoder<'d> {
 
 impl Decoder<'_> {
     /// An error from here ends decoding at once: it comes from a type with a decoder of its own.
-    fn value(&mut self, value: &mut Value, id: NodeId, path: &Path<'_>, position: &Position<'_>) -> Result<(), String> {
+    fn value(
+        &mut self,
+        value: &mut Value,
+        id: NodeId,
+        path: &Path<'_>,
+        position: &Position<'_>,
+    ) -> Result<(), String> {
         let node = self.definitions.node(id);
         if value.is_null() {
             *value = normalize::zero(self.definitions, id);
@@ -137,7 +150,12 @@ impl Decoder<'_> {
             Shape::List => match value {
                 Value::Array(items) => {
                     for (index, item) in items.iter_mut().enumerate() {
-                        self.value(item, NodeId(node.inner), &Path::Index(path, index), position)?;
+                        self.value(
+                            item,
+                            NodeId(node.inner),
+                            &Path::Index(path, index),
+                            position,
+                        )?;
                     }
                 }
                 Value::Null => {}
@@ -151,9 +169,13 @@ impl Decoder<'_> {
                 _ => self.mismatch(value, id, position),
             },
             Shape::Integer64 if value.as_i64().is_some() => {}
-            Shape::Bytes => match (value.as_str().and_then(base64_error), canonical_bytes(value)) {
+            Shape::Bytes => match (
+                value.as_str().and_then(base64_error),
+                canonical_bytes(value),
+            ) {
                 (Some(at), _) => {
-                    self.type_error.get_or_insert_with(|| format!("illegal base64 data at input byte {at}"));
+                    self.type_error
+                        .get_or_insert_with(|| format!("illegal base64 data at input byte {at}"));
                 }
                 (None, Some(canonical)) => *value = canonical,
                 (None, None) if value.is_string() => {}
@@ -161,15 +183,26 @@ impl Decoder<'_> {
             },
             Shape::IntOrString => match value {
                 Value::String(_) => {}
-                other if other.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) => {}
+                other
+                    if other
+                        .as_i64()
+                        .is_some_and(|number| i32::try_from(number).is_ok()) => {}
                 other => return Err(unmarshal(other, "value", "int32")),
             },
             Shape::Quantity => return quantity(value, |exact| exact),
             Shape::Duration => {
-                let text = value.as_str().ok_or_else(|| unmarshal(value, "value", "string"))?;
+                let text = value
+                    .as_str()
+                    .ok_or_else(|| unmarshal(value, "value", "string"))?;
                 let nanoseconds = durations::nanoseconds(text)?;
-                let unsigned = durations::text(std::time::Duration::from_nanos(nanoseconds.unsigned_abs()));
-                *value = if nanoseconds < 0 { format!("-{unsigned}") } else { unsigned }.into();
+                let unsigned =
+                    durations::text(std::time::Duration::from_nanos(nanoseconds.unsigned_abs()));
+                *value = if nanoseconds < 0 {
+                    format!("-{unsigned}")
+                } else {
+                    unsigned
+                }
+                .into();
             }
             Shape::Time => return time(value, Layout::Seconds),
             Shape::MicroTime => return time(value, Layout::Micro),
@@ -178,7 +211,12 @@ impl Decoder<'_> {
                 Value::Object(_) => return self.value(value, NodeId(node.inner), path, position),
                 Value::Array(items) => {
                     for (index, item) in items.iter_mut().enumerate() {
-                        self.value(item, NodeId(node.inner), &Path::Index(path, index), position)?;
+                        self.value(
+                            item,
+                            NodeId(node.inner),
+                            &Path::Index(path, index),
+                            position,
+                        )?;
                     }
                 }
                 other => *other = Value::Null,
@@ -193,7 +231,9 @@ impl Decoder<'_> {
                 Value::Array(items) if items.iter().all(Value::is_string) => {}
                 other => *other = Value::Null,
             },
-            Shape::String | Shape::Boolean | Shape::Number | Shape::Integer64 => self.mismatch(value, id, position),
+            Shape::String | Shape::Boolean | Shape::Number | Shape::Integer64 => {
+                self.mismatch(value, id, position)
+            }
         }
         Ok(())
     }
@@ -226,7 +266,10 @@ impl Decoder<'_> {
             if value.is_null() {
                 return normalize::keeps_null(definitions, field);
             }
-            let inside = Position { owner: Some(id), fields: Fields::Field(&position.fields, key) };
+            let inside = Position {
+                owner: Some(id),
+                fields: Fields::Field(&position.fields, key),
+            };
             failed = self.value(value, field.node, &here, &inside).err();
             !value.is_null() && !normalize::is_omitted(definitions, field, value)
         });
@@ -251,7 +294,9 @@ impl Decoder<'_> {
         let target = match position.owner {
             None => "value".to_owned(),
             Some(owner) => {
-                let go_name = self.definitions.text(self.definitions.type_of(owner).go_name);
+                let go_name = self
+                    .definitions
+                    .text(self.definitions.type_of(owner).go_name);
                 let name = go_name.split_once('.').map_or(go_name, |(_, name)| name);
                 let mut fields = String::new();
                 position.fields.write(&mut fields);
@@ -262,7 +307,8 @@ impl Decoder<'_> {
     }
 }
 
-/// `json: cannot unmarshal number 1.5 into Go struct field DeploymentSpec.spec.replicas of type int32`.
+/// `json: cannot unmarshal number 1.5 into Go struct field DeploymentSpec.spec.replicas of type
+/// int32`.
 fn unmarshal(value: &Value, target: &str, wanted: &str) -> String {
     let what = match value {
         Value::Null => "null".to_owned(),
@@ -277,7 +323,9 @@ fn unmarshal(value: &Value, target: &str, wanted: &str) -> String {
 }
 
 fn quantity(value: &mut Value, round: fn(Quantity) -> Quantity) -> Result<(), String> {
-    *value = round(Quantity::from_value(value).map_err(|error| error.to_string())?).to_string().into();
+    *value = round(Quantity::from_value(value).map_err(|error| error.to_string())?)
+        .to_string()
+        .into();
     Ok(())
 }
 
@@ -289,8 +337,15 @@ fn time(value: &mut Value, layout: Layout) -> Result<(), String> {
         other => return Err(unmarshal(other, "value", "string")),
     };
     let canonical = go::canonical_time(text, layout)?;
-    let is_zero = matches!(canonical.as_str(), "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z");
-    *value = if is_zero { Value::Null } else { canonical.into() };
+    let is_zero = matches!(
+        canonical.as_str(),
+        "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z"
+    );
+    *value = if is_zero {
+        Value::Null
+    } else {
+        canonical.into()
+    };
     Ok(())
 }
 
@@ -322,7 +377,9 @@ mod tests {
     use crate::builtin;
 
     fn kind(group: &str, version: &str, kind: &str) -> SchemaRef<'static> {
-        builtin().kind(group, version, kind).expect("a built-in kind")
+        builtin()
+            .kind(group, version, kind)
+            .expect("a built-in kind")
     }
 
     fn deployment(change: impl FnOnce(&mut Value)) -> Value {
@@ -342,18 +399,31 @@ mod tests {
     }
 
     fn error(mut value: Value) -> String {
-        decode(&mut value, kind("apps", "v1", "Deployment"), FieldValidation::Strict).unwrap_err().to_string()
+        decode(
+            &mut value,
+            kind("apps", "v1", "Deployment"),
+            FieldValidation::Strict,
+        )
+        .unwrap_err()
+        .to_string()
     }
 
     #[test]
     fn type_errors_are_worded_as_go_words_them() {
         let container = "/spec/template/spec/containers/0";
         let set = |pointer: &str, key: &str, to: Value| {
-            error(deployment(|value| value.pointer_mut(pointer).unwrap()[key] = to))
+            error(deployment(|value| {
+                value.pointer_mut(pointer).unwrap()[key] = to
+            }))
         };
         let prefix = "json: cannot unmarshal";
         for (pointer, key, to, expected) in [
-            ("/spec", "replicas", json!("3"), "string into Go struct field DeploymentSpec.spec.replicas of type int32"),
+            (
+                "/spec",
+                "replicas",
+                json!("3"),
+                "string into Go struct field DeploymentSpec.spec.replicas of type int32",
+            ),
             (
                 "/spec",
                 "replicas",
@@ -366,7 +436,12 @@ mod tests {
                 json!(3_000_000_000_i64),
                 "number 3000000000 into Go struct field DeploymentSpec.spec.replicas of type int32",
             ),
-            ("/spec", "paused", json!("no"), "string into Go struct field DeploymentSpec.spec.paused of type bool"),
+            (
+                "/spec",
+                "paused",
+                json!("no"),
+                "string into Go struct field DeploymentSpec.spec.paused of type bool",
+            ),
             (
                 "/spec",
                 "template",
@@ -403,11 +478,19 @@ mod tests {
                 json!({}),
                 "object into Go struct field PodSpec.spec.template.spec.containers of type []v1.Container",
             ),
-            ("/metadata", "uid", json!(4), "number into Go struct field ObjectMeta.metadata.uid of type types.UID"),
+            (
+                "/metadata",
+                "uid",
+                json!(4),
+                "number into Go struct field ObjectMeta.metadata.uid of type types.UID",
+            ),
         ] {
             assert_eq!(set(pointer, key, to), format!("{prefix} {expected}"));
         }
-        assert_eq!(error(json!([])), "json: cannot unmarshal array into Go value of type v1.Deployment",);
+        assert_eq!(
+            error(json!([])),
+            "json: cannot unmarshal array into Go value of type v1.Deployment",
+        );
     }
 
     #[test]
@@ -420,10 +503,17 @@ mod tests {
             r#"unknown field "spec.template.spec.containers[0].bar""#.to_owned(),
             r#"unknown field "spec.foo""#.to_owned(),
         ];
-        assert_eq!(error(value.clone()), format!("strict decoding error: {}, {}", names[0], names[1]),);
-        for (validation, expected) in [(FieldValidation::Warn, names), (FieldValidation::Ignore, vec![])] {
+        assert_eq!(
+            error(value.clone()),
+            format!("strict decoding error: {}, {}", names[0], names[1]),
+        );
+        for (validation, expected) in [
+            (FieldValidation::Warn, names),
+            (FieldValidation::Ignore, vec![]),
+        ] {
             let mut value = value.clone();
-            let warnings = decode(&mut value, kind("apps", "v1", "Deployment"), validation).unwrap();
+            let warnings =
+                decode(&mut value, kind("apps", "v1", "Deployment"), validation).unwrap();
             assert_eq!(warnings, expected);
             assert_eq!(value.pointer("/spec/foo"), None);
             assert_eq!(value.pointer("/spec/template/spec/containers/0/bar"), None);
@@ -463,16 +553,27 @@ mod tests {
     #[test]
     fn types_with_own_decoders_fail_in_their_own_words() {
         let mut value = json!({"data": {"a": "####"}});
-        let error = decode(&mut value, kind("", "v1", "Secret"), FieldValidation::Strict).unwrap_err();
+        let error = decode(
+            &mut value,
+            kind("", "v1", "Secret"),
+            FieldValidation::Strict,
+        )
+        .unwrap_err();
         assert_eq!(error.to_string(), "illegal base64 data at input byte 0");
         let bad = error_of(json!({"metadata": {"creationTimestamp": "x"}}));
         assert!(bad.starts_with("parsing time \"x\" as"), "{bad}");
-        let bad = error_of(json!({"spec": {"containers": [{"resources": {"limits": {"cpu": "x"}}}]}}));
-        assert!(bad.starts_with("quantities must match the regular expression"), "{bad}");
+        let bad =
+            error_of(json!({"spec": {"containers": [{"resources": {"limits": {"cpu": "x"}}}]}}));
+        assert!(
+            bad.starts_with("quantities must match the regular expression"),
+            "{bad}"
+        );
     }
 
     fn error_of(mut value: Value) -> String {
-        decode(&mut value, kind("", "v1", "Pod"), FieldValidation::Strict).unwrap_err().to_string()
+        decode(&mut value, kind("", "v1", "Pod"), FieldValidation::Strict)
+            .unwrap_err()
+            .to_string()
     }
 
     #[test]
@@ -497,14 +598,20 @@ mod tests {
             decode(&mut value, kind("", "v1", name), FieldValidation::Strict).unwrap();
             value
         };
-        let data =
-            json!({"wrapped": "YW\r\nJj\nZA==\n", "stray": "QR==", "null": null, "numbers": [97, 98], "plain": "YWI="});
-        let secret =
-            decoded("Secret", json!({"metadata": {"deletionTimestamp": "0001-01-01T00:00:00Z"}, "data": data}));
+        let data = json!({"wrapped": "YW\r\nJj\nZA==\n", "stray": "QR==", "null": null, "numbers": [97, 98], "plain": "YWI="});
+        let secret = decoded(
+            "Secret",
+            json!({"metadata": {"deletionTimestamp": "0001-01-01T00:00:00Z"}, "data": data}),
+        );
         let data = json!({"wrapped": "YWJjZA==", "stray": "QQ==", "null": "", "numbers": "YWI=", "plain": "YWI="});
         assert_eq!(secret, json!({"metadata": {}, "data": data}));
-        let quota =
-            decoded("ResourceQuota", json!({"spec": {"hard": {"cpu": 0.0001, "memory": "1.5Gi", "pods": null}}}));
-        assert_eq!(quota["spec"]["hard"], json!({"cpu": "1m", "memory": "1536Mi", "pods": "0"}));
+        let quota = decoded(
+            "ResourceQuota",
+            json!({"spec": {"hard": {"cpu": 0.0001, "memory": "1.5Gi", "pods": null}}}),
+        );
+        assert_eq!(
+            quota["spec"]["hard"],
+            json!({"cpu": "1m", "memory": "1536Mi", "pods": "0"})
+        );
     }
 }

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 use super::model::{Definitions, NodeId, Shape, StaticDefault, TypeId, When};
 use super::reference::SchemaRef;
 
-/// Sets the defaults of the schema everywhere in `value`, also inside of objects that defaults made.
+/// Sets the defaults of the schema everywhere in `value`, also inside of objects that defaults
+/// made.
 ///
 /// `value` has been decoded by the same schema; what does not fit is left as it is.
 pub fn default(value: &mut Value, schema: SchemaRef<'_>) {
@@ -18,17 +19,22 @@ fn set_below(definitions: &Definitions, id: NodeId, value: &mut Value) {
     match (node.shape, value) {
         (Shape::Object, Value::Object(map)) => set_object(definitions, TypeId(node.inner), map),
         (Shape::Map, Value::Object(map)) if has_below(definitions, NodeId(node.inner)) => {
-            map.values_mut().for_each(|value| set_below(definitions, NodeId(node.inner), value));
+            map.values_mut()
+                .for_each(|value| set_below(definitions, NodeId(node.inner), value));
         }
         (Shape::List, Value::Array(items)) if has_below(definitions, NodeId(node.inner)) => {
-            items.iter_mut().for_each(|item| set_below(definitions, NodeId(node.inner), item));
+            items
+                .iter_mut()
+                .for_each(|item| set_below(definitions, NodeId(node.inner), item));
         }
         _ => {}
     }
 }
 
 fn has_below(definitions: &Definitions, id: NodeId) -> bool {
-    definitions.innermost_type(id).is_some_and(|of| of.defaults_below)
+    definitions
+        .innermost_type(id)
+        .is_some_and(|of| of.defaults_below)
 }
 
 fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value>) {
@@ -39,19 +45,33 @@ fn set_object(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value
     // Conditions look at siblings, so what has no condition comes first.
     for conditional in [false, true] {
         for property in definitions.properties_of(id) {
-            let Some(default) = definitions.default_of(definitions.field(property.field)) else { continue };
+            let Some(default) = definitions.default_of(definitions.field(property.field)) else {
+                continue;
+            };
             if matches!(default.when, When::Absent) == conditional {
                 continue;
             }
             let name = definitions.text(property.name);
             // A declared default of "" only says what an absent field reads as.
-            let is_written = || !super::is_omitted(definitions, definitions.field(property.field), &default.value);
-            if is_missing(find(map, name), default) && is_written() && holds(definitions, &default.when, map) {
+            let is_written = || {
+                !super::is_omitted(
+                    definitions,
+                    definitions.field(property.field),
+                    &default.value,
+                )
+            };
+            if is_missing(find(map, name), default)
+                && is_written()
+                && holds(definitions, &default.when, map)
+            {
                 map.insert(name.to_owned(), default.value.clone());
             }
         }
     }
-    for (key, value) in map.iter_mut().filter(|(_, value)| value.is_object() || value.is_array()) {
+    for (key, value) in map
+        .iter_mut()
+        .filter(|(_, value)| value.is_object() || value.is_array())
+    {
         if let Some(index) = definitions.find_property(id, key) {
             set_below(definitions, definitions.field(index).node, value);
         } else if let Some(additional) = of.additional {
@@ -74,10 +94,13 @@ fn is_missing(value: Option<&Value>, default: &StaticDefault) -> bool {
 fn holds(definitions: &Definitions, when: &When, map: &Map<String, Value>) -> bool {
     match when {
         When::Absent => true,
-        When::Sibling(name, values) => map.get(definitions.text(*name)).is_some_and(|sibling| values.contains(sibling)),
-        When::NoOther(union) => {
-            definitions.properties_of(*union).iter().all(|property| !map.contains_key(definitions.text(property.name)))
-        }
+        When::Sibling(name, values) => map
+            .get(definitions.text(*name))
+            .is_some_and(|sibling| values.contains(sibling)),
+        When::NoOther(union) => definitions
+            .properties_of(*union)
+            .iter()
+            .all(|property| !map.contains_key(definitions.text(property.name))),
     }
 }
 
@@ -89,7 +112,12 @@ mod tests {
     use crate::builtin;
 
     fn defaulted(group: &str, version: &str, kind: &str, mut value: Value) -> Value {
-        default(&mut value, builtin().kind(group, version, kind).expect("a built-in kind"));
+        default(
+            &mut value,
+            builtin()
+                .kind(group, version, kind)
+                .expect("a built-in kind"),
+        );
         value
     }
 
@@ -141,18 +169,34 @@ mod tests {
             ("batch", "v1", "CronJob", "/spec/jobTemplate/spec/template"),
         ] {
             let mut value = template.clone();
-            for step in path.split('/').skip(1).collect::<Vec<_>>().into_iter().rev() {
+            for step in path
+                .split('/')
+                .skip(1)
+                .collect::<Vec<_>>()
+                .into_iter()
+                .rev()
+            {
                 value = json!({step: value});
             }
             let result = defaulted(group, version, kind, value);
-            assert_eq!(result.pointer(&format!("{path}/spec")), Some(&expected), "{kind}");
+            assert_eq!(
+                result.pointer(&format!("{path}/spec")),
+                Some(&expected),
+                "{kind}"
+            );
         }
     }
 
     #[test]
     fn conditional_defaults_follow_their_sibling() {
         let strategy = |strategy: Value| {
-            defaulted("apps", "v1", "Deployment", json!({"spec": {"strategy": strategy}}))["spec"]["strategy"].clone()
+            defaulted(
+                "apps",
+                "v1",
+                "Deployment",
+                json!({"spec": {"strategy": strategy}}),
+            )["spec"]["strategy"]
+                .clone()
         };
         assert_eq!(
             strategy(json!({})),
@@ -162,12 +206,16 @@ mod tests {
             strategy(json!({"rollingUpdate": {"maxSurge": 0}})),
             json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": "25%"}}),
         );
-        assert_eq!(strategy(json!({"type": "Recreate"})), json!({"type": "Recreate"}));
+        assert_eq!(
+            strategy(json!({"type": "Recreate"})),
+            json!({"type": "Recreate"})
+        );
     }
 
     #[test]
     fn services_get_the_policies_of_their_type() {
-        let spec = |spec: Value| defaulted("", "v1", "Service", json!({"spec": spec}))["spec"].clone();
+        let spec =
+            |spec: Value| defaulted("", "v1", "Service", json!({"spec": spec}))["spec"].clone();
         assert_eq!(
             spec(json!({"ports": [{"port": 80}]})),
             json!({
@@ -178,13 +226,23 @@ mod tests {
         let external = spec(json!({"type": "LoadBalancer", "sessionAffinity": "ClientIP"}));
         assert_eq!(external["externalTrafficPolicy"], "Cluster");
         assert_eq!(external["allocateLoadBalancerNodePorts"], true);
-        assert_eq!(external["sessionAffinityConfig"], json!({"clientIP": {"timeoutSeconds": 10800}}));
-        assert_eq!(spec(json!({"type": "ExternalName"})), json!({"type": "ExternalName", "sessionAffinity": "None"}));
+        assert_eq!(
+            external["sessionAffinityConfig"],
+            json!({"clientIP": {"timeoutSeconds": 10800}})
+        );
+        assert_eq!(
+            spec(json!({"type": "ExternalName"})),
+            json!({"type": "ExternalName", "sessionAffinity": "None"})
+        );
     }
 
     #[test]
     fn defaulting_twice_changes_nothing() {
-        for (group, version, kind) in [("apps", "v1", "DaemonSet"), ("batch", "v1", "CronJob"), ("", "v1", "Secret")] {
+        for (group, version, kind) in [
+            ("apps", "v1", "DaemonSet"),
+            ("batch", "v1", "CronJob"),
+            ("", "v1", "Secret"),
+        ] {
             let once = defaulted(group, version, kind, json!({"spec": {}}));
             assert_eq!(defaulted(group, version, kind, once.clone()), once);
         }

@@ -5,7 +5,9 @@ use std::collections::HashMap;
 use serde_json::Value;
 
 use super::builder::{BuildError, Builder};
-use super::model::{Definitions, Field, FieldFlags, Name, Node, NodeId, Shape, Span, StaticDefault, TypeId, When};
+use super::model::{
+    Definitions, Field, FieldFlags, Name, Node, NodeId, Shape, Span, StaticDefault, TypeId, When,
+};
 
 /// Go types with an encoding of their own.
 const SPECIAL: &[(&str, Shape)] = &[
@@ -28,7 +30,8 @@ const SPECIAL: &[(&str, Shape)] = &[
     ("JSONSchemaPropsOrStringArray", Shape::PropsOrStringArray),
 ];
 
-/// Builds definitions from the joined tables of types, the table of defaults and that of disabled fields.
+/// Builds definitions from the joined tables of types, the table of defaults and that of disabled
+/// fields.
 pub(super) fn read(types: &str, defaults: &str, disabled: &str) -> Result<Definitions, BuildError> {
     let mut reader = Reader::default();
     reader.declare(types)?;
@@ -72,10 +75,14 @@ impl Reader {
                         return Err(problem(line, "a named type needs a name and a type"));
                     };
                     let allowed = match words.next() {
-                        Some(list) => serde_json::from_str(list).map_err(|error| problem(line, &error.to_string()))?,
+                        Some(list) => serde_json::from_str(list)
+                            .map_err(|error| problem(line, &error.to_string()))?,
                         None => Vec::new(),
                     };
-                    self.named.insert(format!("{}/{name}", scope.key), (underlying.to_owned(), allowed));
+                    self.named.insert(
+                        format!("{}/{name}", scope.key),
+                        (underlying.to_owned(), allowed),
+                    );
                 }
                 "struct" => {
                     let name = rest.split(' ').next().unwrap_or_default();
@@ -86,7 +93,8 @@ impl Reader {
                         self.builder.type_mut(id).atomic = true;
                     }
                     self.structs.insert(format!("{}/{name}", scope.key), id);
-                    self.packages.insert(scope.key.clone(), scope.package.clone());
+                    self.packages
+                        .insert(scope.key.clone(), scope.package.clone());
                 }
                 _ => {}
             }
@@ -111,7 +119,10 @@ impl Reader {
                     let mut words = rest.split(' ');
                     let name = words.next().unwrap_or_default().to_owned();
                     let is_kind = words.any(|word| word == "kind");
-                    current = self.structs.get(&format!("{}/{name}", scope.key)).map(|id| (*id, name, is_kind));
+                    current = self
+                        .structs
+                        .get(&format!("{}/{name}", scope.key))
+                        .map(|id| (*id, name, is_kind));
                 }
                 _ => {}
             }
@@ -125,18 +136,27 @@ impl Reader {
         current: &mut Option<(TypeId, String, bool)>,
         fields: &mut Vec<Field>,
     ) -> Result<(), BuildError> {
-        let Some((id, name, is_kind)) = current.take() else { return Ok(()) };
-        // An ObjectReference has the kind of what it refers to; only what embeds TypeMeta has one of its own.
-        let embeds_type_meta = fields.iter().any(|field| field.number == 0 && field.flags.has(FieldFlags::INLINE));
+        let Some((id, name, is_kind)) = current.take() else {
+            return Ok(());
+        };
+        // An ObjectReference has the kind of what it refers to; only what embeds TypeMeta has one
+        // of its own.
+        let embeds_type_meta = fields
+            .iter()
+            .any(|field| field.number == 0 && field.flags.has(FieldFlags::INLINE));
         if (is_kind && embeds_type_meta) || name == "WatchEvent" {
-            self.builder.set_kind(id, &scope.group, &scope.version, &name)?;
+            self.builder
+                .set_kind(id, &scope.group, &scope.version, &name)?;
         }
         self.builder.set_fields(id, std::mem::take(fields))
     }
 
     fn field(&mut self, scope: &Scope, line: usize, row: &str) -> Result<Field, BuildError> {
         if row == "+TypeMeta" {
-            let id = self.structs.get("meta.v1/TypeMeta").ok_or_else(|| problem(line, "no TypeMeta"))?;
+            let id = self
+                .structs
+                .get("meta.v1/TypeMeta")
+                .ok_or_else(|| problem(line, "no TypeMeta"))?;
             let node = self.builder.type_mut(*id).node;
             return Ok(blank(Name::default(), node, 0, FieldFlags::INLINE));
         }
@@ -145,10 +165,13 @@ impl Reader {
             None => (row, None),
         };
         let mut words = row.split(' ');
-        let (Some(name), Some(number), Some(go_type)) = (words.next(), words.next(), words.next()) else {
+        let (Some(name), Some(number), Some(go_type)) = (words.next(), words.next(), words.next())
+        else {
             return Err(problem(line, "a field needs a name, a number and a type"));
         };
-        let number = number.parse().map_err(|_| problem(line, "not a field number"))?;
+        let number = number
+            .parse()
+            .map_err(|_| problem(line, "not a field number"))?;
         let pointer = go_type.strip_prefix('*');
         let node = self.node(scope, line, pointer.unwrap_or(go_type))?;
         let name = self.builder.name(if name == "-" { "" } else { name })?;
@@ -174,15 +197,18 @@ impl Reader {
                     if let Some(keys) = word.strip_prefix("list=map:") {
                         field.keys = self.builder.names(keys.split(','))?;
                         FieldFlags::LIST_MAP
-                    } else if let Some((strategy, key)) =
-                        word.strip_prefix("patch=").and_then(|patch| patch.split_once(':'))
+                    } else if let Some((strategy, key)) = word
+                        .strip_prefix("patch=")
+                        .and_then(|patch| patch.split_once(':'))
                     {
                         field.merge_key = self.builder.name(key)?;
-                        strategy.split(',').fold(FieldFlags::default(), |flags, part| match part {
-                            "merge" => flags.with(FieldFlags::PATCH_MERGE),
-                            "retainKeys" => flags.with(FieldFlags::PATCH_RETAIN_KEYS),
-                            _ => flags,
-                        })
+                        strategy
+                            .split(',')
+                            .fold(FieldFlags::default(), |flags, part| match part {
+                                "merge" => flags.with(FieldFlags::PATCH_MERGE),
+                                "retainKeys" => flags.with(FieldFlags::PATCH_RETAIN_KEYS),
+                                _ => flags,
+                            })
                     } else {
                         return Err(problem(line, &format!("unknown word {word:?}")));
                     }
@@ -191,13 +217,22 @@ impl Reader {
             field.flags = field.flags.with(flag);
         }
         let inline = field.flags.has(FieldFlags::INLINE);
-        if !inline && !optional && !field.flags.has(FieldFlags::OMIT_EMPTY) && !field.flags.has(FieldFlags::OMIT_ZERO) {
+        if !inline
+            && !optional
+            && !field.flags.has(FieldFlags::OMIT_EMPTY)
+            && !field.flags.has(FieldFlags::OMIT_ZERO)
+        {
             field.flags = field.flags.with(FieldFlags::REQUIRED);
         }
         if let Some(default) = default {
-            let value = serde_json::from_str(default).map_err(|error| problem(line, &error.to_string()))?;
+            let value =
+                serde_json::from_str(default).map_err(|error| problem(line, &error.to_string()))?;
             let replaces_zero = replaces_zero(&field, &value);
-            field.default = self.builder.add_default(StaticDefault { value, when: When::Absent, replaces_zero });
+            field.default = self.builder.add_default(StaticDefault {
+                value,
+                when: When::Absent,
+                replaces_zero,
+            });
         }
         Ok(field)
     }
@@ -219,7 +254,10 @@ impl Reader {
             let inner = match shape {
                 Shape::PropsOrArray | Shape::PropsOrBool | Shape::PropsOrStringArray => {
                     let id = self.structs.get("apiextensions.v1/JSONSchemaProps");
-                    self.builder.type_mut(*id.ok_or_else(|| problem(line, "no JSONSchemaProps"))?).node.0
+                    self.builder
+                        .type_mut(*id.ok_or_else(|| problem(line, "no JSONSchemaProps"))?)
+                        .node
+                        .0
                 }
                 _ => 0,
             };
@@ -228,10 +266,17 @@ impl Reader {
         if go_type == "UID" || go_type == "NodeName" {
             let go_name = self.builder.name(&format!("types.{go_type}"))?;
             let plain = self.builder.plain(Shape::String, 0);
-            let node = Node { go_name, ..self.builder.node_at(plain) };
+            let node = Node {
+                go_name,
+                ..self.builder.node_at(plain)
+            };
             return Ok(self.builder.node(node));
         }
-        let full = if go_type.contains('/') { go_type.to_owned() } else { format!("{}/{go_type}", scope.key) };
+        let full = if go_type.contains('/') {
+            go_type.to_owned()
+        } else {
+            format!("{}/{go_type}", scope.key)
+        };
         if let Some(id) = self.structs.get(&full) {
             return Ok(self.builder.type_mut(*id).node);
         }
@@ -239,9 +284,14 @@ impl Reader {
             return Err(problem(line, &format!("unknown type {full}")));
         };
         let (key, name) = full.split_once('/').unwrap_or((&scope.key, go_type));
-        let home = Scope { key: key.to_owned(), ..Scope::default() };
+        let home = Scope {
+            key: key.to_owned(),
+            ..Scope::default()
+        };
         let inner = self.node(&home, line, &underlying)?;
-        let is_basic = ["string", "[]", "map["].iter().any(|start| underlying.starts_with(start));
+        let is_basic = ["string", "[]", "map["]
+            .iter()
+            .any(|start| underlying.starts_with(start));
         if !is_basic {
             // `type A = B`: the same type under another name.
             return Ok(inner);
@@ -250,7 +300,12 @@ impl Reader {
         let go_name = self.builder.name(&format!("{version}.{name}"))?;
         let allowed: Span = self.builder.names(allowed.iter().map(String::as_str))?;
         let wrapped = underlying == "[]string";
-        let node = Node { go_name, allowed, wrapped, ..self.builder.node_at(inner) };
+        let node = Node {
+            go_name,
+            allowed,
+            wrapped,
+            ..self.builder.node_at(inner)
+        };
         Ok(self.builder.node(node))
     }
 
@@ -262,21 +317,36 @@ impl Reader {
                 None => row.split_once(" when ").unwrap_or((row, "")),
             };
             let mut words = row.splitn(3, ' ');
-            let (Some(of), Some(field), Some(value)) = (words.next(), words.next(), words.next()) else {
+            let (Some(of), Some(field), Some(value)) = (words.next(), words.next(), words.next())
+            else {
                 return Err(problem(line, "a default needs a type, a field and a value"));
             };
-            let value: Value = serde_json::from_str(value).map_err(|error| problem(line, &error.to_string()))?;
+            let value: Value =
+                serde_json::from_str(value).map_err(|error| problem(line, &error.to_string()))?;
             let full = self.full_name(line, of)?;
             let when = match condition {
                 "" => When::Absent,
-                "-no-other" => When::NoOther(*self.structs.get(of).ok_or_else(|| problem(line, "unknown type"))?),
+                "-no-other" => When::NoOther(
+                    *self
+                        .structs
+                        .get(of)
+                        .ok_or_else(|| problem(line, "unknown type"))?,
+                ),
                 condition => self.condition(line, condition)?,
             };
-            let target = *self.builder.field_mut(&full, field).ok_or_else(|| problem(line, "unknown field"))?;
+            let target = *self
+                .builder
+                .field_mut(&full, field)
+                .ok_or_else(|| problem(line, "unknown field"))?;
             let replaces_zero = replaces_zero(&target, &value);
-            let default = self.builder.add_default(StaticDefault { value, when, replaces_zero });
+            let default = self.builder.add_default(StaticDefault {
+                value,
+                when,
+                replaces_zero,
+            });
             if let Some(target) = self.builder.field_mut(&full, field) {
-                // A default that the type itself declares is published; one that only the server knows is not.
+                // A default that the type itself declares is published; one that only the server
+                // knows is not.
                 if target.default == 0 {
                     target.flags = target.flags.with(FieldFlags::HIDDEN_DEFAULT);
                 }
@@ -291,7 +361,10 @@ impl Reader {
         for (line, row) in rows(text) {
             let (of, name) = row.split_once(' ').unwrap_or((row, ""));
             let full = self.full_name(line, of)?;
-            let field = self.builder.field_mut(&full, name).ok_or_else(|| problem(line, "unknown field"))?;
+            let field = self
+                .builder
+                .field_mut(&full, name)
+                .ok_or_else(|| problem(line, "unknown field"))?;
             field.flags = field.flags.with(FieldFlags::DISABLED);
         }
         Ok(())
@@ -299,13 +372,20 @@ impl Reader {
 
     /// Returns `io.k8s.api.core.v1.Pod` for `core.v1/Pod`.
     fn full_name(&self, line: usize, of: &str) -> Result<String, BuildError> {
-        let full = of.split_once('/').and_then(|(key, name)| Some(format!("{}.{name}", self.packages.get(key)?)));
+        let full = of
+            .split_once('/')
+            .and_then(|(key, name)| Some(format!("{}.{name}", self.packages.get(key)?)));
         full.ok_or_else(|| problem(line, "unknown type"))
     }
 
     fn condition(&mut self, line: usize, text: &str) -> Result<When, BuildError> {
-        let (sibling, values) = text.split_once('=').ok_or_else(|| problem(line, "a condition is FIELD=VALUE"))?;
-        let values: Vec<Value> = values.split(',').map(|value| Value::String(value.to_owned())).collect();
+        let (sibling, values) = text
+            .split_once('=')
+            .ok_or_else(|| problem(line, "a condition is FIELD=VALUE"))?;
+        let values: Vec<Value> = values
+            .split(',')
+            .map(|value| Value::String(value.to_owned()))
+            .collect();
         Ok(When::Sibling(self.builder.name(sibling)?, values))
     }
 }
@@ -319,13 +399,18 @@ impl Scope {
             self.key = format!("{}.{version}", parts.next().unwrap_or_default());
         } else {
             let (group, version) = rest.split_once(' ').unwrap_or((rest, ""));
-            self.group = if group == "-" { String::new() } else { group.to_owned() };
+            self.group = if group == "-" {
+                String::new()
+            } else {
+                group.to_owned()
+            };
             self.version = version.to_owned();
         }
     }
 }
 
-/// A field that is no pointer cannot tell its zero value from absence, so a default that is not zero replaces zero.
+/// A field that is no pointer cannot tell its zero value from absence, so a default that is not
+/// zero replaces zero.
 fn replaces_zero(field: &Field, default: &Value) -> bool {
     let zero = match default {
         Value::Object(_) | Value::Array(_) => true,
@@ -338,7 +423,15 @@ fn replaces_zero(field: &Field, default: &Value) -> bool {
 }
 
 fn blank(name: Name, node: NodeId, number: u16, flags: FieldFlags) -> Field {
-    Field { name, node, number, flags, merge_key: Name::default(), keys: Span::default(), default: 0 }
+    Field {
+        name,
+        node,
+        number,
+        flags,
+        merge_key: Name::default(),
+        keys: Span::default(),
+        default: 0,
+    }
 }
 
 fn rows(text: &str) -> impl Iterator<Item = (usize, &str)> {
@@ -349,5 +442,8 @@ fn rows(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 fn problem(line: usize, problem: &str) -> BuildError {
-    BuildError::Line { line, problem: problem.to_owned() }
+    BuildError::Line {
+        line,
+        problem: problem.to_owned(),
+    }
 }

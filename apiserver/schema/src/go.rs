@@ -12,10 +12,14 @@ pub(super) fn type_name(definitions: &Definitions, id: NodeId) -> String {
         return definitions.text(node.go_name).to_owned();
     }
     match node.shape {
-        Shape::Object => definitions.text(definitions.type_of(TypeId(node.inner)).go_name).to_owned(),
+        Shape::Object => definitions
+            .text(definitions.type_of(TypeId(node.inner)).go_name)
+            .to_owned(),
         Shape::Map => format!("map[string]{}", type_name(definitions, NodeId(node.inner))),
         Shape::List => format!("[]{}", type_name(definitions, NodeId(node.inner))),
-        Shape::String | Shape::Quantity | Shape::Duration | Shape::Time | Shape::MicroTime => "string".to_owned(),
+        Shape::String | Shape::Quantity | Shape::Duration | Shape::Time | Shape::MicroTime => {
+            "string".to_owned()
+        }
         Shape::Bytes => "[]uint8".to_owned(),
         Shape::Boolean => "bool".to_owned(),
         Shape::Integer32 | Shape::IntOrString => "int32".to_owned(),
@@ -47,13 +51,18 @@ impl Layout {
 
     fn elements(self) -> &'static [&'static str] {
         match self {
-            Layout::Seconds => &["2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05", "Z07:00"],
-            Layout::Micro => &["2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05", ".000000", "Z07:00"],
+            Layout::Seconds => &[
+                "2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05", "Z07:00",
+            ],
+            Layout::Micro => &[
+                "2006", "-", "01", "-", "02", "T", "15", ":", "04", ":", "05", ".000000", "Z07:00",
+            ],
         }
     }
 }
 
-/// Reads a time as Go's `time.Parse` does and writes it as upstream stores it: in UTC, in the layout's precision.
+/// Reads a time as Go's `time.Parse` does and writes it as upstream stores it: in UTC, in the
+/// layout's precision.
 pub(super) fn canonical_time(text: &str, layout: Layout) -> Result<String, String> {
     let timestamp = parse_time(text, layout)?;
     Ok(match layout {
@@ -64,7 +73,10 @@ pub(super) fn canonical_time(text: &str, layout: Layout) -> Result<String, Strin
 
 fn parse_time(text: &str, layout: Layout) -> Result<Timestamp, String> {
     let fail = |rest: &str, element: &str| {
-        format!("parsing time {text:?} as {:?}: cannot parse {rest:?} as {element:?}", layout.text())
+        format!(
+            "parsing time {text:?} as {:?}: cannot parse {rest:?} as {element:?}",
+            layout.text()
+        )
     };
     let mut rest = text;
     let mut numbers = [0i64; 6];
@@ -74,7 +86,9 @@ fn parse_time(text: &str, layout: Layout) -> Result<Timestamp, String> {
     for element in layout.elements() {
         match *element {
             "-" | "T" | ":" => {
-                rest = rest.strip_prefix(*element).ok_or_else(|| fail(rest, element))?;
+                rest = rest
+                    .strip_prefix(*element)
+                    .ok_or_else(|| fail(rest, element))?;
             }
             ".000000" => {
                 let digits = rest.strip_prefix('.').unwrap_or_default();
@@ -90,7 +104,9 @@ fn parse_time(text: &str, layout: Layout) -> Result<Timestamp, String> {
             }
             number => {
                 let width = number.len();
-                let digits = rest.get(..width).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+                let digits = rest
+                    .get(..width)
+                    .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
                 let digits = digits.ok_or_else(|| fail(rest, element))?;
                 numbers[next_number] = digits.parse().map_err(|_| fail(rest, element))?;
                 next_number += 1;
@@ -113,22 +129,37 @@ fn parse_time(text: &str, layout: Layout) -> Result<Timestamp, String> {
         return Err(out_of_range("month"));
     }
     let part = |number: i64| i8::try_from(number).unwrap_or(i8::MAX);
-    let date = jiff::civil::Date::new(i16::try_from(year).unwrap_or(i16::MAX), part(month), part(day))
-        .map_err(|_| out_of_range("day"))?;
-    for (value, limit, what) in [(hour, 23, "hour"), (minute, 59, "minute"), (second, 59, "second")] {
+    let date = jiff::civil::Date::new(
+        i16::try_from(year).unwrap_or(i16::MAX),
+        part(month),
+        part(day),
+    )
+    .map_err(|_| out_of_range("day"))?;
+    for (value, limit, what) in [
+        (hour, 23, "hour"),
+        (minute, 59, "minute"),
+        (second, 59, "second"),
+    ] {
         if value > limit {
             return Err(out_of_range(what));
         }
     }
     let time = jiff::civil::Time::new(part(hour), part(minute), part(second), nanoseconds)
         .map_err(|_| out_of_range("second"))?;
-    let offset = Offset::from_seconds(offset_seconds).map_err(|_| out_of_range("time zone offset hour"))?;
-    offset.to_timestamp(date.to_datetime(time)).map_err(|_| out_of_range("year"))
+    let offset =
+        Offset::from_seconds(offset_seconds).map_err(|_| out_of_range("time zone offset hour"))?;
+    offset
+        .to_timestamp(date.to_datetime(time))
+        .map_err(|_| out_of_range("year"))
 }
 
 /// Nanoseconds of a decimal fraction; digits past the ninth are cut.
 fn fraction(digits: &str) -> i32 {
-    digits.bytes().chain(std::iter::repeat(b'0')).take(9).fold(0, |sum, digit| sum * 10 + i32::from(digit - b'0'))
+    digits
+        .bytes()
+        .chain(std::iter::repeat(b'0'))
+        .take(9)
+        .fold(0, |sum, digit| sum * 10 + i32::from(digit - b'0'))
 }
 
 /// Takes `Z`, `+hh:mm` or `-hh:mm` off the front.
@@ -144,7 +175,11 @@ fn zone(rest: &mut &str) -> Option<i32> {
     };
     let digits = rest.get(1..6)?;
     let (hours, minutes) = digits.split_once(':')?;
-    if hours.len() != 2 || !digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') {
+    if hours.len() != 2
+        || !digits
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || byte == b':')
+    {
         return None;
     }
     let seconds = sign * (hours.parse::<i32>().ok()? * 3600 + minutes.parse::<i32>().ok()? * 60);
@@ -159,8 +194,14 @@ mod tests {
     #[test]
     fn times_become_utc_in_the_layouts_precision() {
         let seconds = |text| canonical_time(text, Layout::Seconds);
-        assert_eq!(seconds("2024-02-29T12:00:00+02:30").as_deref(), Ok("2024-02-29T09:30:00Z"));
-        assert_eq!(seconds("2024-02-29T12:00:00.75Z").as_deref(), Ok("2024-02-29T12:00:00Z"));
+        assert_eq!(
+            seconds("2024-02-29T12:00:00+02:30").as_deref(),
+            Ok("2024-02-29T09:30:00Z")
+        );
+        assert_eq!(
+            seconds("2024-02-29T12:00:00.75Z").as_deref(),
+            Ok("2024-02-29T12:00:00Z")
+        );
         let micro = canonical_time("2024-02-29T12:00:00.123456789Z", Layout::Micro);
         assert_eq!(micro.as_deref(), Ok("2024-02-29T12:00:00.123456Z"));
     }
@@ -176,8 +217,17 @@ mod tests {
             error("2024-01-01"),
             r#"parsing time "2024-01-01" as "2006-01-02T15:04:05Z07:00": cannot parse "" as "T""#
         );
-        assert_eq!(error("2024-13-01T00:00:00Z"), r#"parsing time "2024-13-01T00:00:00Z": month out of range"#);
-        assert_eq!(error("2024-02-30T00:00:00Z"), r#"parsing time "2024-02-30T00:00:00Z": day out of range"#);
-        assert_eq!(error("2024-02-03T00:00:00Zz"), r#"parsing time "2024-02-03T00:00:00Zz": extra text: "z""#);
+        assert_eq!(
+            error("2024-13-01T00:00:00Z"),
+            r#"parsing time "2024-13-01T00:00:00Z": month out of range"#
+        );
+        assert_eq!(
+            error("2024-02-30T00:00:00Z"),
+            r#"parsing time "2024-02-30T00:00:00Z": day out of range"#
+        );
+        assert_eq!(
+            error("2024-02-03T00:00:00Zz"),
+            r#"parsing time "2024-02-03T00:00:00Zz": extra text: "z""#
+        );
     }
 }

@@ -8,10 +8,18 @@ const SIZE_LIMIT: usize = 10 << 20;
 
 /// The error says what is wrong with the pattern, in one line.
 pub fn compile(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(&translated(pattern)).size_limit(SIZE_LIMIT).build().map_err(|error| match error {
-        regex::Error::Syntax(text) => text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
-        error => error.to_string(),
-    })
+    RegexBuilder::new(&translated(pattern))
+        .size_limit(SIZE_LIMIT)
+        .build()
+        .map_err(|error| match error {
+            regex::Error::Syntax(text) => text
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_start_matches("error: ")
+                .to_owned(),
+            error => error.to_string(),
+        })
 }
 
 #[cfg(test)]
@@ -36,7 +44,11 @@ mod tests {
             (r"^\Qa.b\E$", "a.b", true),
             (r"^\Qa.b\E$", "axb", false),
             (r"^\/\<\>\-\_$", "/<>-_", true),
-            (r"^(([a-z0-9]|[a-z0-9][a-z0-9-]*[a-z0-9])\.)*[a-z]+$", "x-y.example", true),
+            (
+                r"^(([a-z0-9]|[a-z0-9][a-z0-9-]*[a-z0-9])\.)*[a-z]+$",
+                "x-y.example",
+                true,
+            ),
             (r"^([0-9]+(\.[0-9]+)?(ms|[smhdwy]))$", "1.5h", true),
             ("^a$", "a\n", false),
             (r"^\p{L}+$", "äb", true),

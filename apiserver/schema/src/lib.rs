@@ -1,11 +1,12 @@
 //! Structural schemas: what every kind, built in or custom, looks like, held once and read by all.
 //!
-//! [`builtin`] is the schema of Kubernetes' own kinds, read from the fact tables in `facts/`. Decoding
-//! (type errors, unknown fields, pruning), static defaults, strategic merge, the protobuf transcoder and the
-//! published OpenAPI all walk it through the cheap handle [`SchemaRef`].
+//! [`builtin`] is the schema of Kubernetes' own kinds, read from the fact tables in `facts/`.
+//! Decoding (type errors, unknown fields, pruning), static defaults, strategic merge, the protobuf
+//! transcoder and the published OpenAPI all walk it through the cheap handle [`SchemaRef`].
 //!
-//! The crate promises: small memory (about a megabyte for all built-in kinds, no descriptions in it), no work
-//! per request beyond the fields that the request has, and upstream's wording in every error.
+//! The crate promises: small memory (about a megabyte for all built-in kinds, no descriptions in
+//! it), no work per request beyond the fields that the request has, and upstream's wording in every
+//! error.
 
 #![forbid(unsafe_code)]
 
@@ -43,7 +44,8 @@ pub(crate) use self::normalize::{complete, is_always_written, is_null_when_unset
 pub use self::reference::SchemaRef;
 pub use self::served::{Source, as_served, as_stored};
 
-/// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds), then shared.
+/// The schemas of all built-in kinds. Read from the fact tables on first use (a few milliseconds),
+/// then shared.
 pub fn builtin() -> &'static Definitions {
     static BUILTIN: LazyLock<Definitions> = LazyLock::new(|| {
         facts::read(

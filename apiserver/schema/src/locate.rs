@@ -1,20 +1,26 @@
-//! Finds a value in JSON text without reading what stands behind it, and without building anything of what stands before it.
+//! Finds a value in JSON text without reading what stands behind it, and without building anything
+//! of what stands before it.
 //!
-//! It does not check the syntax. Text that is no JSON gives a wrong position or none, and never a panic.
+//! It does not check the syntax. Text that is no JSON gives a wrong position or none, and never a
+//! panic.
 
 /// Where the value of a member begins. `object` is where its object does.
 pub fn member(json: &[u8], object: usize, name: &str) -> Option<usize> {
-    parts(json, object).find(|(own, _)| *own == Some(name.as_bytes())).map(|(_, start)| start)
+    parts(json, object)
+        .find(|(own, _)| *own == Some(name.as_bytes()))
+        .map(|(_, start)| start)
 }
 
-/// The members of an object or the items of a list: the name as it is written, and where the value begins.
+/// The members of an object or the items of a list: the name as it is written, and where the value
+/// begins.
 fn parts(json: &[u8], container: usize) -> impl Iterator<Item = (Option<&[u8]>, usize)> {
     let opening = after_space(json, container);
     let mut previous = None;
     std::iter::from_fn(move || {
         let separator = match previous {
             None => Some(opening).filter(|at| matches!(json.get(*at), Some(b'{' | b'[')))?,
-            Some(start) => Some(after_space(json, end(json, start)?)).filter(|at| json.get(*at) == Some(&b','))?,
+            Some(start) => Some(after_space(json, end(json, start)?))
+                .filter(|at| json.get(*at) == Some(&b','))?,
         };
         let (mut name, mut start) = (None, after_space(json, separator + 1));
         if matches!(json.get(start)?, b'}' | b']') {
@@ -63,7 +69,8 @@ pub(crate) fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
     }
 }
 
-/// Returns the position of the first quote or backslash. Most strings end within a few words, before a call of `memchr2` has paid off.
+/// Returns the position of the first quote or backslash. Most strings end within a few words,
+/// before a call of `memchr2` has paid off.
 #[inline]
 fn quote_or_backslash(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
@@ -101,21 +108,25 @@ mod tests {
         for (filler, wanted) in (0..=u8::MAX).flat_map(|filler| [(filler, b'"'), (filler, b'\\')]) {
             for (before, after) in (0..42).flat_map(|before| [(before, 0), (before, 9)]) {
                 let text = [vec![filler; before], vec![wanted], vec![filler; after]].concat();
-                assert_eq!(quote_or_backslash(&text), memchr::memchr2(b'"', b'\\', &text), "{text:?}");
+                assert_eq!(
+                    quote_or_backslash(&text),
+                    memchr::memchr2(b'"', b'\\', &text),
+                    "{text:?}"
+                );
             }
         }
     }
 
     #[test]
     fn every_member_is_found_and_no_cut_text_panics() {
-        let object =
-            json!({"a": "\\\"}],", "b": {"c": [1, {"d": "\\"}], "e": {}}, "c": -1.5, "d": [], "": null, "e": true});
+        let object = json!({"a": "\\\"}],", "b": {"c": [1, {"d": "\\"}], "e": {}}, "c": -1.5, "d": [], "": null, "e": true});
         for text in [object.to_string(), format!("{object:#}")] {
             let json = text.as_bytes();
             for (name, expected) in object.as_object().expect("an object") {
                 let start = member(json, 0, name).expect("a member");
                 let found: Value =
-                    serde_json::from_slice(&json[start..end(json, start).expect("an end")]).expect("JSON");
+                    serde_json::from_slice(&json[start..end(json, start).expect("an end")])
+                        .expect("JSON");
                 assert_eq!(&found, expected);
             }
             assert_eq!(member(json, 0, "f"), None);

@@ -1,13 +1,16 @@
-//! The arena that holds schemas: types, fields and nodes are rows of flat tables, names are interned once.
+//! The arena that holds schemas: types, fields and nodes are rows of flat tables, names are
+//! interned once.
 //!
-//! A *node* says what a value is (a string, a list of some node, an object of some type). A *type* is an object's
-//! list of fields. A *field* adds what holds only at its place: name, protobuf number, list keys, default.
+//! A *node* says what a value is (a string, a list of some node, an object of some type). A *type*
+//! is an object's list of fields. A *field* adds what holds only at its place: name, protobuf
+//! number, list keys, default.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 
-/// Among so many, a name is found sooner by its length than by a binary search, which compares text at each step.
+/// Among so many, a name is found sooner by its length than by a binary search, which compares text
+/// at each step.
 const FEW_PROPERTIES: usize = 64;
 
 /// An interned name: its position in the text pool.
@@ -174,7 +177,8 @@ pub(crate) struct Type {
     pub preserve_unknown: bool,
     /// Free keys beside the named properties.
     pub additional: Option<NodeId>,
-    /// Some property's default applies somewhere below; a walk for defaults can skip a type without.
+    /// Some property's default applies somewhere below; a walk for defaults can skip a type
+    /// without.
     pub defaults_below: bool,
     /// Some property here or below is disabled.
     pub disabled_below: bool,
@@ -194,7 +198,8 @@ pub(crate) struct GroupVersionKind {
 pub(crate) struct StaticDefault {
     pub value: Value,
     pub when: When,
-    /// Set in place of Go's zero value too (an empty string, 0), for fields that cannot tell zero from absent.
+    /// Set in place of Go's zero value too (an empty string, 0), for fields that cannot tell zero
+    /// from absent.
     pub replaces_zero: bool,
 }
 
@@ -263,9 +268,13 @@ impl Definitions {
         let properties = self.properties_of(id);
         let text = |property: &Property| &self.pool.as_bytes()[property.name.range()];
         if properties.len() > FEW_PROPERTIES {
-            return properties.binary_search_by(|property| text(property).cmp(name)).ok();
+            return properties
+                .binary_search_by(|property| text(property).cmp(name))
+                .ok();
         }
-        properties.iter().position(|property| usize::from(property.name.length) == name.len() && text(property) == name)
+        properties.iter().position(|property| {
+            usize::from(property.name.length) == name.len() && text(property) == name
+        })
     }
 
     pub(crate) fn field(&self, index: u32) -> &Field {
@@ -281,7 +290,8 @@ impl Name {
     pub(crate) fn new(start: usize, length: usize) -> Name {
         Name {
             start: u32::try_from(start).expect("a pool of names stays below 4 GiB"),
-            length: u16::try_from(length).expect("a name is shorter than 64 KiB, checked when it is added"),
+            length: u16::try_from(length)
+                .expect("a name is shorter than 64 KiB, checked when it is added"),
         }
     }
 

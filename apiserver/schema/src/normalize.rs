@@ -1,8 +1,10 @@
-//! What Go's types do to a value that passes through them: empty optional fields go, struct fields always come.
+//! What Go's types do to a value that passes through them: empty optional fields go, struct fields
+//! always come.
 //!
-//! Built-in kinds are stored as upstream would store them after decoding into Go structs and encoding again. So a
-//! client that sends `paused: false` and one that leaves it out make the same object, and no generation is bumped.
-//! What Go writes as `null` is there as `null`, because clients read such fields by key: `event["lastTimestamp"]`.
+//! Built-in kinds are stored as upstream would store them after decoding into Go structs and
+//! encoding again. So a client that sends `paused: false` and one that leaves it out make the same
+//! object, and no generation is bumped. What Go writes as `null` is there as `null`, because
+//! clients read such fields by key: `event["lastTimestamp"]`.
 
 use serde_json::{Map, Value};
 
@@ -42,7 +44,11 @@ pub(crate) fn is_omitted(definitions: &Definitions, field: &Field, value: &Value
         Value::Object(map) => map.is_empty() && definitions.node(field.node).shape == Shape::Map,
         Value::Array(items) => items.is_empty(),
         Value::String(text) => {
-            text.is_empty() && matches!(definitions.node(field.node).shape, Shape::String | Shape::Bytes)
+            text.is_empty()
+                && matches!(
+                    definitions.node(field.node).shape,
+                    Shape::String | Shape::Bytes
+                )
         }
         Value::Bool(flag) => !flag,
         Value::Number(number) => {
@@ -57,7 +63,10 @@ pub(crate) fn is_always_written(definitions: &Definitions, field: &Field) -> boo
     use Shape::{Duration, IntOrString, MicroTime, Object, Quantity, RawObject, Time};
     let shape = definitions.node(field.node).shape;
     let is_struct = !field.flags.has(FieldFlags::POINTER)
-        && matches!(shape, Object | Quantity | Duration | IntOrString | Time | MicroTime | RawObject);
+        && matches!(
+            shape,
+            Object | Quantity | Duration | IntOrString | Time | MicroTime | RawObject
+        );
     // Without a number it is no field of a stored Go type.
     field.number != 0
         && !field.flags.has(FieldFlags::OMIT_ZERO)
@@ -68,7 +77,8 @@ pub(crate) fn is_null_when_unset(definitions: &Definitions, field: &Field) -> bo
     use Shape::{Bytes, List, Map, MicroTime, RawObject, Time};
     let shape = definitions.node(field.node).shape;
     is_always_written(definitions, field)
-        && (field.flags.has(FieldFlags::POINTER) || matches!(shape, List | Map | Bytes | Time | MicroTime | RawObject))
+        && (field.flags.has(FieldFlags::POINTER)
+            || matches!(shape, List | Map | Bytes | Time | MicroTime | RawObject))
 }
 
 /// What Go writes for a field that [is always written](is_always_written) and is not set.
@@ -78,7 +88,11 @@ pub(super) fn unset(definitions: &Definitions, field: &Field) -> Value {
     }
     let mut value = zero(definitions, field.node);
     if let Value::Object(members) = &mut value {
-        complete(definitions, TypeId(definitions.node(field.node).inner), members);
+        complete(
+            definitions,
+            TypeId(definitions.node(field.node).inner),
+            members,
+        );
     }
     value
 }
@@ -86,8 +100,13 @@ pub(super) fn unset(definitions: &Definitions, field: &Field) -> Value {
 /// Adds the fields that Go writes whether set or not.
 pub(crate) fn complete(definitions: &Definitions, id: TypeId, map: &mut Map<String, Value>) {
     for property in definitions.properties_of(id) {
-        let (field, name) = (definitions.field(property.field), definitions.text(property.name));
-        if is_always_written(definitions, field) && keelson_objects::value::find(map, name).is_none() {
+        let (field, name) = (
+            definitions.field(property.field),
+            definitions.text(property.name),
+        );
+        if is_always_written(definitions, field)
+            && keelson_objects::value::find(map, name).is_none()
+        {
             map.insert(name.to_owned(), unset(definitions, field));
         }
     }

@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use super::model::{Definitions, Field, FieldFlags, ListType, Node, NodeId, PatchStrategy, Shape, TypeId};
+use super::model::{
+    Definitions, Field, FieldFlags, ListType, Node, NodeId, PatchStrategy, Shape, TypeId,
+};
 
 const NO_FIELD: u32 = u32::MAX;
 
@@ -16,15 +18,27 @@ pub struct SchemaRef<'d> {
 
 impl<'d> SchemaRef<'d> {
     pub(crate) fn of_type(definitions: &'d Definitions, id: TypeId) -> SchemaRef<'d> {
-        SchemaRef { definitions, node: definitions.type_of(id).node, field: NO_FIELD }
+        SchemaRef {
+            definitions,
+            node: definitions.type_of(id).node,
+            field: NO_FIELD,
+        }
     }
 
     pub(crate) fn of_node(definitions: &'d Definitions, node: NodeId) -> SchemaRef<'d> {
-        SchemaRef { definitions, node, field: NO_FIELD }
+        SchemaRef {
+            definitions,
+            node,
+            field: NO_FIELD,
+        }
     }
 
     pub(crate) fn of_field(definitions: &'d Definitions, field: u32) -> SchemaRef<'d> {
-        SchemaRef { definitions, node: definitions.field(field).node, field }
+        SchemaRef {
+            definitions,
+            node: definitions.field(field).node,
+            field,
+        }
     }
 
     pub(crate) fn definitions(self) -> &'d Definitions {
@@ -65,16 +79,23 @@ impl<'d> SchemaRef<'d> {
     /// All properties of an object, ordered by name.
     pub fn properties(self) -> impl Iterator<Item = (&'d str, SchemaRef<'d>)> {
         let definitions = self.definitions;
-        let properties = self.type_id().map(|id| definitions.properties_of(id)).unwrap_or_default();
-        properties
-            .iter()
-            .map(move |property| (definitions.text(property.name), SchemaRef::of_field(definitions, property.field)))
+        let properties = self
+            .type_id()
+            .map(|id| definitions.properties_of(id))
+            .unwrap_or_default();
+        properties.iter().map(move |property| {
+            (
+                definitions.text(property.name),
+                SchemaRef::of_field(definitions, property.field),
+            )
+        })
     }
 
     /// The schema of a list's items.
     pub fn items(self) -> Option<SchemaRef<'d>> {
         let node = self.node();
-        (node.shape == Shape::List).then(|| SchemaRef::of_node(self.definitions, NodeId(node.inner)))
+        (node.shape == Shape::List)
+            .then(|| SchemaRef::of_node(self.definitions, NodeId(node.inner)))
     }
 
     /// The schema of the values under free keys.
@@ -94,7 +115,10 @@ impl<'d> SchemaRef<'d> {
     pub fn preserves_unknown(self) -> bool {
         match self.type_id() {
             Some(id) => self.definitions.type_of(id).preserve_unknown,
-            None => matches!(self.shape(), Shape::Json | Shape::RawObject | Shape::FieldsV1),
+            None => matches!(
+                self.shape(),
+                Shape::Json | Shape::RawObject | Shape::FieldsV1
+            ),
         }
     }
 
@@ -123,13 +147,19 @@ impl<'d> SchemaRef<'d> {
 
     pub fn list_map_keys(self) -> impl Iterator<Item = &'d str> {
         let definitions = self.definitions;
-        let keys = self.field().map(|field| &definitions.names[field.keys.range()]).unwrap_or_default();
+        let keys = self
+            .field()
+            .map(|field| &definitions.names[field.keys.range()])
+            .unwrap_or_default();
         keys.iter().map(move |name| definitions.text(*name))
     }
 
     /// A map or object that server-side apply replaces as a whole.
     pub fn map_is_atomic(self) -> bool {
-        self.flag(FieldFlags::ATOMIC) || self.type_id().is_some_and(|id| self.definitions.type_of(id).atomic)
+        self.flag(FieldFlags::ATOMIC)
+            || self
+                .type_id()
+                .is_some_and(|id| self.definitions.type_of(id).atomic)
     }
 
     pub fn is_required(self) -> bool {
@@ -142,18 +172,25 @@ impl<'d> SchemaRef<'d> {
 
     /// The static default of the field.
     pub fn default_value(self) -> Option<&'d Value> {
-        self.definitions.default_of(self.field()?).map(|default| &default.value)
+        self.definitions
+            .default_of(self.field()?)
+            .map(|default| &default.value)
     }
 
     /// The allowed values of a string, none when it is free.
     pub fn enum_values(self) -> impl Iterator<Item = &'d str> {
         let definitions = self.definitions;
-        definitions.names[self.node().allowed.range()].iter().map(move |name| definitions.text(*name))
+        definitions.names[self.node().allowed.range()]
+            .iter()
+            .map(move |name| definitions.text(*name))
     }
 
     /// The OpenAPI name of an object's type.
     pub fn type_name(self) -> Option<&'d str> {
-        Some(self.definitions.text(self.definitions.type_of(self.type_id()?).name))
+        Some(
+            self.definitions
+                .text(self.definitions.type_of(self.type_id()?).name),
+        )
     }
 
     /// Group, version and kind, for the type of a whole object.
@@ -165,8 +202,8 @@ impl<'d> SchemaRef<'d> {
 }
 
 impl Definitions {
-    /// The schema of a kind; the core group is `""`. Kinds of apimachinery itself (`DeleteOptions`, `Status`,
-    /// `WatchEvent`, …) exist in every group, as upstream registers them.
+    /// The schema of a kind; the core group is `""`. Kinds of apimachinery itself (`DeleteOptions`,
+    /// `Status`, `WatchEvent`, …) exist in every group, as upstream registers them.
     pub fn kind(&self, group: &str, version: &str, kind: &str) -> Option<SchemaRef<'_>> {
         let candidates = self.by_kind.get(kind)?;
         let named = |id: &&TypeId, wanted: (&str, &str)| {
@@ -176,7 +213,11 @@ impl Definitions {
         let found = candidates
             .iter()
             .find(|id| named(id, (group, version)))
-            .or_else(|| candidates.iter().find(|id| named(id, ("meta.k8s.io", "v1"))))?;
+            .or_else(|| {
+                candidates
+                    .iter()
+                    .find(|id| named(id, ("meta.k8s.io", "v1")))
+            })?;
         Some(SchemaRef::of_type(self, *found))
     }
 
@@ -188,6 +229,8 @@ impl Definitions {
 
     /// The schema of a definition by its OpenAPI name, such as `io.k8s.api.core.v1.PodSpec`.
     pub fn definition(&self, name: &str) -> Option<SchemaRef<'_>> {
-        self.by_name.get(name).map(|id| SchemaRef::of_type(self, *id))
+        self.by_name
+            .get(name)
+            .map(|id| SchemaRef::of_type(self, *id))
     }
 }

@@ -1,7 +1,9 @@
-//! JSON text as upstream would serve it, whoever wrote it: an earlier release, or the server's own code after decoding.
+//! JSON text as upstream would serve it, whoever wrote it: an earlier release, or the server's own
+//! code after decoding.
 //!
-//! A field that Go always writes is there, one that it leaves out when empty is not, and bytes are in canonical base64. Every write
-//! passes through here, so it copies text in one pass and builds no tree. Values and unknown fields stay as they are.
+//! A field that Go always writes is there, one that it leaves out when empty is not, and bytes are
+//! in canonical base64. Every write passes through here, so it copies text in one pass and builds
+//! no tree. Values and unknown fields stay as they are.
 
 use serde_json::{Map, Value};
 
@@ -21,19 +23,27 @@ pub enum Source {
     Memory,
 }
 
-/// None if the text is no JSON. What lies inside of a value that the schema does not describe is not checked.
+/// None if the text is no JSON. What lies inside of a value that the schema does not describe is
+/// not checked.
 pub fn as_served(json: &[u8], schema: SchemaRef<'_>, source: Source) -> Option<Vec<u8>> {
     rewrite(json, schema, Some(source))
 }
 
-/// Without the fields that are `null`: earlier releases read the store too, during an upgrade, and expect none.
+/// Without the fields that are `null`: earlier releases read the store too, during an upgrade, and
+/// expect none.
 pub fn as_stored(json: &[u8], schema: SchemaRef<'_>) -> Option<Vec<u8>> {
     rewrite(json, schema, None)
 }
 
 fn rewrite(json: &[u8], schema: SchemaRef<'_>, source: Option<Source>) -> Option<Vec<u8>> {
     let out = Vec::with_capacity(json.len() + 128);
-    let mut writer = Writer { definitions: schema.definitions(), source, json, out, depth: 0 };
+    let mut writer = Writer {
+        definitions: schema.definitions(),
+        source,
+        json,
+        out,
+        depth: 0,
+    };
     let end = writer.value(after_space(json, 0), schema.node_id())?;
     (after_space(json, end) == json.len()).then_some(writer.out)
 }
@@ -73,7 +83,8 @@ impl<'a> Writer<'a> {
             b'"' => locate::closing_quote(self.json, at + 1)? + 1,
             _ => locate::end(self.json, at).filter(|end| *end > at)?,
         };
-        self.out.extend_from_slice(self.json[at..end].trim_ascii_end());
+        self.out
+            .extend_from_slice(self.json[at..end].trim_ascii_end());
         Some(end)
     }
 
@@ -100,7 +111,9 @@ impl<'a> Writer<'a> {
         // A bit for each property.
         let mut written = 0_u128;
         let end = self.parts(at, |writer, name, at| {
-            let Some(position) = definitions.position_of(id, name) else { return writer.copy(at).map(Part::Kept) };
+            let Some(position) = definitions.position_of(id, name) else {
+                return writer.copy(at).map(Part::Kept);
+            };
             let field = definitions.field(properties[position].field);
             let start = writer.out.len();
             if writer.json[at..].starts_with(b"null") {
@@ -138,7 +151,10 @@ impl<'a> Writer<'a> {
             b"0" => Value::from(0),
             _ => return false,
         };
-        let is_collection = matches!(self.definitions.node(field.node).shape, Shape::List | Shape::Map);
+        let is_collection = matches!(
+            self.definitions.node(field.node).shape,
+            Shape::List | Shape::Map
+        );
         (is_collection && matches!(text, b"[]" | b"{}") && self.source == Some(Source::Store))
             || normalize::is_omitted(self.definitions, field, &value)
     }
@@ -150,8 +166,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes an object or a list without its closing bracket. `write` gets each value's name and position.
-    fn parts(&mut self, at: usize, mut write: impl FnMut(&mut Self, &'a [u8], usize) -> Option<Part>) -> Option<usize> {
+    /// Writes an object or a list without its closing bracket. `write` gets each value's name and
+    /// position.
+    fn parts(
+        &mut self,
+        at: usize,
+        mut write: impl FnMut(&mut Self, &'a [u8], usize) -> Option<Part>,
+    ) -> Option<usize> {
         let json = self.json;
         let is_object = json[at] == b'{';
         let closing = if is_object { b'}' } else { b']' };
@@ -167,7 +188,8 @@ impl<'a> Writer<'a> {
                 name = &json[at + 1..end - 1];
                 self.out.extend_from_slice(&json[at..end]);
                 self.out.push(b':');
-                let colon = Some(after_space(json, end)).filter(|colon| json.get(*colon) == Some(&b':'))?;
+                let colon =
+                    Some(after_space(json, end)).filter(|colon| json.get(*colon) == Some(&b':'))?;
                 at = after_space(json, colon + 1);
             }
             let end = match write(self, name, at)? {
@@ -196,11 +218,14 @@ mod tests {
     use crate::{FieldValidation, builtin, decode};
 
     fn schema(name: &str) -> SchemaRef<'static> {
-        builtin().definition(&format!("io.k8s.api.{name}")).expect("a built-in type")
+        builtin()
+            .definition(&format!("io.k8s.api.{name}"))
+            .expect("a built-in type")
     }
 
     fn served(text: &str, name: &str, source: Source) -> Option<Value> {
-        as_served(text.as_bytes(), schema(name), source).map(|json| serde_json::from_slice(&json).expect("JSON"))
+        as_served(text.as_bytes(), schema(name), source)
+            .map(|json| serde_json::from_slice(&json).expect("JSON"))
     }
 
     #[test]
@@ -223,7 +248,11 @@ mod tests {
                 json!({"kind": "PersistentVolumeClaim"}),
                 json!({"kind": "PersistentVolumeClaim", "name": "", "apiGroup": null}),
             ),
-            ("rbac.v1.Role", json!({"rules": []}), json!({"metadata": {}, "rules": null})),
+            (
+                "rbac.v1.Role",
+                json!({"rules": []}),
+                json!({"metadata": {}, "rules": null}),
+            ),
             (
                 "core.v1.Secret",
                 json!({"data": {"wrapped": "YW\nJj", "empty": ""}, "immutable": false}),
@@ -231,8 +260,16 @@ mod tests {
             ),
         ];
         for (name, written, expected) in table {
-            for text in [written.to_string(), format!("{written:#}"), expected.to_string()] {
-                assert_eq!(served(&text, name, Source::Store).as_ref(), Some(&expected), "{text}");
+            for text in [
+                written.to_string(),
+                format!("{written:#}"),
+                expected.to_string(),
+            ] {
+                assert_eq!(
+                    served(&text, name, Source::Store).as_ref(),
+                    Some(&expected),
+                    "{text}"
+                );
             }
         }
         let in_memory = served(r#"{"rules":[]}"#, "rbac.v1.Role", Source::Memory);
@@ -242,8 +279,14 @@ mod tests {
     #[test]
     fn no_field_is_stored_as_null() {
         let written = br#"{"metadata":{"name":"a"},"revision":0,"data":{"raw":null}}"#;
-        assert_eq!(as_stored(written, schema("apps.v1.ControllerRevision")).as_deref(), Some(&written[..]));
-        let rule = as_stored(br#"{"verbs":[],"namespaces":null}"#, schema("flowcontrol.v1.ResourcePolicyRule"));
+        assert_eq!(
+            as_stored(written, schema("apps.v1.ControllerRevision")).as_deref(),
+            Some(&written[..])
+        );
+        let rule = as_stored(
+            br#"{"verbs":[],"namespaces":null}"#,
+            schema("flowcontrol.v1.ResourcePolicyRule"),
+        );
         assert_eq!(rule.as_deref(), Some(&br#"{"verbs":[]}"#[..]));
     }
 
@@ -254,20 +297,34 @@ mod tests {
             decode(&mut object, schema, FieldValidation::Strict).expect("an empty object");
             for text in ["{}".to_owned(), object.to_string()] {
                 let served = as_served(text.as_bytes(), schema, Source::Store).expect("JSON");
-                assert_eq!(serde_json::from_slice::<Value>(&served).ok().as_ref(), Some(&object), "{text}");
+                assert_eq!(
+                    serde_json::from_slice::<Value>(&served).ok().as_ref(),
+                    Some(&object),
+                    "{text}"
+                );
             }
         }
-        assert!(builtin().types.iter().all(|of| u32::from(of.properties.length) <= u128::BITS));
+        assert!(
+            builtin()
+                .types
+                .iter()
+                .all(|of| u32::from(of.properties.length) <= u128::BITS)
+        );
     }
 
     #[test]
     fn damaged_text_does_not_become_json() {
-        let whole = r#"{"metadata":{"name":"a","labels":{}},"rules":[{"verbs":["get"]},{"verbs":null}]}"#;
+        let whole =
+            r#"{"metadata":{"name":"a","labels":{}},"rules":[{"verbs":["get"]},{"verbs":null}]}"#;
         for (from, to) in (0..=whole.len()).flat_map(|to| (0..to).map(move |from| (from, to))) {
             let cut = [&whole[..from], &whole[to..]].concat();
             let is_json = |text: &[u8]| serde_json::from_slice::<Value>(text).is_ok();
             let served = as_served(cut.as_bytes(), schema("rbac.v1.Role"), Source::Store);
-            assert_eq!(served.is_some_and(|json| is_json(&json)), is_json(cut.as_bytes()), "{cut}");
+            assert_eq!(
+                served.is_some_and(|json| is_json(&json)),
+                is_json(cut.as_bytes()),
+                "{cut}"
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The objects that a cluster has from its first second: the system namespaces, the `kubernetes` Service,
-//! the Service at whose address the cluster's DNS responds, and the built-in StorageClasses.
+//! The objects that a cluster has from its first second: the system namespaces, the `kubernetes`
+//! Service, the Service at whose address the cluster's DNS responds, and the built-in
+//! StorageClasses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Somebody may delete what every pod relies on (upstream syncs as often).
 const POLL_EVERY: Duration = Duration::from_secs(10);
 
-/// Makes what is missing, says so by `made`, and puts back what goes missing until the future is dropped.
+/// Makes what is missing, says so by `made`, and puts back what goes missing until the future is
+/// dropped.
 pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
     begin(pipeline).await;
     ensure(pipeline).await;
@@ -30,7 +32,8 @@ pub async fn keep(pipeline: &Arc<Pipeline>, made: impl FnOnce()) {
     }
 }
 
-/// What only a new cluster is given, because people may want to do without: one that has no namespaces yet.
+/// What only a new cluster is given, because people may want to do without: one that has no
+/// namespaces yet.
 async fn begin(pipeline: &Arc<Pipeline>) {
     let namespaces = pipeline.registry.served("", "v1", "namespaces");
     if namespaces.is_some_and(|kind| pipeline.cache.get(&kind, "", NAMESPACES[0]).is_none()) {
@@ -41,15 +44,24 @@ async fn begin(pipeline: &Arc<Pipeline>) {
     }
 }
 
-/// Returns the StorageClasses and the IngressClass of a new cluster, each with its group and resource.
+/// Returns the StorageClasses and the IngressClass of a new cluster, each with its group and
+/// resource.
 pub fn classes() -> [(&'static str, &'static str, Value); 3] {
     let ingress_class = json!({
         "metadata": { "name": "keelson", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } },
         "spec": { "controller": keys::GATEWAY },
     });
     [
-        ("storage.k8s.io", "storageclasses", storage_class(directories::CLASS, directories::PROVISIONER)),
-        ("storage.k8s.io", "storageclasses", storage_class(sized::CLASS, sized::PROVISIONER)),
+        (
+            "storage.k8s.io",
+            "storageclasses",
+            storage_class(directories::CLASS, directories::PROVISIONER),
+        ),
+        (
+            "storage.k8s.io",
+            "storageclasses",
+            storage_class(sized::CLASS, sized::PROVISIONER),
+        ),
         ("networking.k8s.io", "ingressclasses", ingress_class),
     ]
 }
@@ -72,15 +84,32 @@ fn storage_class(name: &str, provisioner: &str) -> Value {
 /// Comes back when all of it is there.
 async fn ensure(pipeline: &Arc<Pipeline>) {
     for namespace in NAMESPACES {
-        let object =
-            json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
+        let object = json!({ "metadata": { "name": namespace, "labels": { "kubernetes.io/metadata.name": namespace } } });
         persist(pipeline, "", "v1", "namespaces", "", namespace, object).await;
     }
     let address = apiserver_kinds::service::addresses::first(pipeline.settings.service_cidr);
     let port = pipeline.settings.secure_port;
-    persist(pipeline, "", "v1", "services", "default", "kubernetes", service(address, port)).await;
+    persist(
+        pipeline,
+        "",
+        "v1",
+        "services",
+        "default",
+        "kubernetes",
+        service(address, port),
+    )
+    .await;
     if let Some(address) = pipeline.settings.cluster_dns {
-        persist(pipeline, "", "v1", "services", "kube-system", "kube-dns", dns_service(address)).await;
+        persist(
+            pipeline,
+            "",
+            "v1",
+            "services",
+            "kube-system",
+            "kube-dns",
+            dns_service(address),
+        )
+        .await;
     }
 }
 
@@ -101,8 +130,8 @@ fn service(address: IpAddr, port: u16) -> Value {
     })
 }
 
-/// As upstream's add-on has it, since clients look for the cluster's DNS by its name and labels. Each node responds at this
-/// address itself, so the selector finds nobody.
+/// As upstream's add-on has it, since clients look for the cluster's DNS by its name and labels.
+/// Each node responds at this address itself, so the selector finds nobody.
 fn dns_service(address: IpAddr) -> Value {
     json!({
         "metadata": {
@@ -149,7 +178,9 @@ async fn persist(
     name: &str,
     object: Value,
 ) {
-    let Some(mut request) = request(pipeline, group, version, resource, namespace, name) else { return };
+    let Some(mut request) = request(pipeline, group, version, resource, namespace, name) else {
+        return;
+    };
     if pipeline.cache.get(&request.kind, namespace, name).is_some() {
         return;
     }

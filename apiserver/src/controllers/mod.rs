@@ -1,4 +1,5 @@
-//! The loops that run inside the API server, because it cannot serve without them or nobody else has the keys.
+//! The loops that run inside the API server, because it cannot serve without them or nobody else
+//! has the keys.
 
 pub(crate) mod basics;
 pub(crate) mod bootstrap;

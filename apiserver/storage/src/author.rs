@@ -1,7 +1,8 @@
 //! Records the author and the time of a write, as an extra put in the write's own transaction.
 //!
-//! All writes put the same key, so the store holds one author, and its watch brings each one with the revision that it belongs to.
-//! That way it reaches every server, also for a delete, and stored objects stay as earlier releases read them.
+//! All writes put the same key, so the store holds one author, and its watch brings each one with
+//! the revision that it belongs to. That way it reaches every server, also for a delete, and stored
+//! objects stay as earlier releases read them.
 
 use bytes::Bytes;
 use keelson_grpc::etcdserverpb::request_op::Request;
@@ -44,9 +45,18 @@ pub struct Author {
 /// The transaction with its author as the last operation, if it has one.
 pub(super) fn stamped(mut transaction: TxnRequest, author: Option<&Author>) -> TxnRequest {
     if let Some(author) = author {
-        let stamp = Stamp { time: jiff::Timestamp::now().as_microsecond(), author: author.encode_to_vec().into() };
-        let put = PutRequest { key: KEY.into(), value: stamp.encode_to_vec().into(), ..PutRequest::default() };
-        transaction.success.push(RequestOp { request: Some(Request::RequestPut(put)) });
+        let stamp = Stamp {
+            time: jiff::Timestamp::now().as_microsecond(),
+            author: author.encode_to_vec().into(),
+        };
+        let put = PutRequest {
+            key: KEY.into(),
+            value: stamp.encode_to_vec().into(),
+            ..PutRequest::default()
+        };
+        transaction.success.push(RequestOp {
+            request: Some(Request::RequestPut(put)),
+        });
     }
     transaction
 }

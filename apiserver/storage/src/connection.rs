@@ -1,8 +1,10 @@
-//! The task through which a thread's calls go: one connection, batches by draining, responses in any order.
+//! The task through which a thread's calls go: one connection, batches by draining, responses in
+//! any order.
 //!
-//! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine ([`keelson_grpc::line`]); a store
-//! that does not know it (an etcd) gets unary calls instead. When the connection is lost, the calls under way fail as
-//! `Lost` (their outcome is unknown) and the next endpoint is tried.
+//! It opens raftstore's pipelined stream, without HTTP/2 where both are on one machine
+//! ([`keelson_grpc::line`]); a store that does not know it (an etcd) gets unary calls instead. When
+//! the connection is lost, the calls under way fail as `Lost` (their outcome is unknown) and the
+//! next endpoint is tried.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -36,7 +38,8 @@ use super::{Error, Pending, unary};
 const BATCH: usize = 128;
 /// How long a write may wait for others while its thread is busy making them.
 const GATHERING: Duration = Duration::from_millis(2);
-/// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that is still wanted would be cut off.
+/// A store that says nothing for so long while calls wait has stopped. Sooner, a slow response that
+/// is still wanted would be cut off.
 const SILENCE: Duration = super::DEADLINE;
 const GREETING: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
@@ -62,10 +65,13 @@ impl InFlight {
         if self.bytes >= MAX_BYTES_IN_FLIGHT {
             return 0;
         }
-        MAX_CALLS_IN_FLIGHT.saturating_sub(self.calls.len()).min(BATCH)
+        MAX_CALLS_IN_FLIGHT
+            .saturating_sub(self.calls.len())
+            .min(BATCH)
     }
 
-    /// Makes a message of the first calls of `batch`: of as many as fit into [`BATCH_BYTES`], and of at least one.
+    /// Makes a message of the first calls of `batch`: of as many as fit into [`BATCH_BYTES`], and
+    /// of at least one.
     fn next_message(&mut self, batch: &mut Vec<Pending>) -> PipelineRequest {
         let mut bytes = 0;
         let fitting = batch.iter().take_while(|pending| {
@@ -74,11 +80,21 @@ impl InFlight {
         });
         let count = fitting.count().max(1);
         let mut calls = Vec::with_capacity(count);
-        for Pending { request, traceparent, bytes, reply } in batch.drain(..count) {
+        for Pending {
+            request,
+            traceparent,
+            bytes,
+            reply,
+        } in batch.drain(..count)
+        {
             self.last_id += 1;
             self.bytes += bytes;
             self.calls.insert(self.last_id, (reply, bytes));
-            calls.push(Call { id: self.last_id, request: Some(request), traceparent });
+            calls.push(Call {
+                id: self.last_id,
+                request: Some(request),
+                traceparent,
+            });
         }
         PipelineRequest { calls }
     }
@@ -136,7 +152,8 @@ async fn serve(calls: &mut mpsc::Receiver<Pending>, endpoints: &Endpoints) {
                 Line::Unary(channel) => unary_calls(calls, channel).await,
             }
         };
-        // Calls that are under way go with their line, and their callers take that as a lost response.
+        // Calls that are under way go with their line, and their callers take that as a lost
+        // response.
         let end = tokio::select! {
             biased;
             end = spoken => end,
@@ -198,7 +215,10 @@ async fn open_direct(path: &Path) -> io::Result<Direct> {
     let mut response = [0; PREFACE.len()];
     stream.read_exact(&mut response).await?;
     if response != *PREFACE {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the store does not know it"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the store does not know it",
+        ));
     }
     Ok(Framed::new(stream, Messages::up_to(unary::MESSAGE_LIMIT)))
 }
@@ -210,9 +230,11 @@ async fn pipelined<Failed: Display>(
     is_current: impl Fn() -> bool,
 ) -> End {
     let mut waiting = InFlight::default();
-    // The calls that were taken from the queue. Those that did not fit into the last message are still here.
+    // The calls that were taken from the queue. Those that did not fit into the last message are
+    // still here.
     let mut batch = Vec::with_capacity(BATCH);
-    // What was sent has gone, and there is a room for more: what is drained can be sent without waiting.
+    // What was sent has gone, and there is a room for more: what is drained can be sent without
+    // waiting.
     let mut is_clear = false;
     let mut was_alone = true;
     let mut heard = Instant::now();
@@ -269,19 +291,24 @@ async fn pipelined<Failed: Display>(
     }
 }
 
-/// Waits for up to `room` calls, unless some are left from the last message. The batch stays empty if the queue is closed.
+/// Waits for up to `room` calls, unless some are left from the last message. The batch stays empty
+/// if the queue is closed.
 async fn refill(calls: &mut mpsc::Receiver<Pending>, batch: &mut Vec<Pending>, room: usize) {
     if batch.is_empty() {
         calls.recv_many(batch, room).await;
     }
 }
 
-/// Adds the calls that the thread's other tasks make before they all wait. A message of writes costs the store a round of Raft and a
-/// sync, and every watcher a wake-up, however few it carries. A read is not held up.
+/// Adds the calls that the thread's other tasks make before they all wait. A message of writes
+/// costs the store a round of Raft and a sync, and every watcher a wake-up, however few it carries.
+/// A read is not held up.
 async fn gather(calls: &mut mpsc::Receiver<Pending>, batch: &mut Vec<Pending>, room: usize) {
     let (until, mut seen) = (Instant::now() + GATHERING, 0);
     let is_write = |pending: &Pending| matches!(pending.request, call::Request::Txn(_));
-    while (seen + 1..room).contains(&batch.len()) && batch[seen..].iter().all(is_write) && Instant::now() < until {
+    while (seen + 1..room).contains(&batch.len())
+        && batch[seen..].iter().all(is_write)
+        && Instant::now() < until
+    {
         seen = batch.len();
         tokio::task::yield_now().await;
         batch.extend(std::iter::from_fn(|| calls.try_recv().ok()).take(room - seen));
@@ -298,11 +325,14 @@ fn poll_clear<Requests: Sink<PipelineRequest> + Unpin>(
 
 fn resolve(waiting: &mut InFlight, response: PipelineResponse) {
     for received in response.answers {
-        let Some(reply) = waiting.remove(received.id) else { continue };
+        let Some(reply) = waiting.remove(received.id) else {
+            continue;
+        };
         let result = match received.response {
-            Some(answer::Response::Failure(failure)) => {
-                Err(Error::from_code(Code::from_i32(failure.code), failure.message))
-            }
+            Some(answer::Response::Failure(failure)) => Err(Error::from_code(
+                Code::from_i32(failure.code),
+                failure.message,
+            )),
             Some(response) => Ok(response),
             None => Err(Error::Protocol("an empty response")),
         };
@@ -312,7 +342,11 @@ fn resolve(waiting: &mut InFlight, response: PipelineResponse) {
 }
 
 fn lose(waiting: InFlight, reason: &str) -> End {
-    tracing::warn!(reason, calls = waiting.calls.len(), "the store's stream is lost");
+    tracing::warn!(
+        reason,
+        calls = waiting.calls.len(),
+        "the store's stream is lost"
+    );
     for (reply, _) in waiting.calls.into_values() {
         let _ = reply.send(Err(Error::Lost(reason.to_owned())));
     }
@@ -329,8 +363,12 @@ async fn unary_calls(calls: &mut mpsc::Receiver<Pending>, channel: Channel) -> E
             pending = calls.recv() => pending,
             _ = losses.recv() => return End::Lost,
         };
-        let Some(pending) = pending else { return End::Finished };
-        let reserving = free_bytes.clone().acquire_many_owned(pending.bytes.max(MIN_CALL_BYTES) as u32);
+        let Some(pending) = pending else {
+            return End::Finished;
+        };
+        let reserving = free_bytes
+            .clone()
+            .acquire_many_owned(pending.bytes.max(MIN_CALL_BYTES) as u32);
         let slot = reserving.await.expect("the semaphore is never closed");
         let (channel, lost) = (channel.clone(), lost.clone());
         keelson_process::spawn(async move {
@@ -363,19 +401,33 @@ mod tests {
         serve: impl AsyncFn(&mut Store),
     ) -> Vec<Result<answer::Response, Error>> {
         // Less than a message: who writes has to wait for who reads.
-        let (ours, theirs) = tokio::io::duplex(if calls[0].encoded_len() < 16 { 16 } else { 64 << 10 });
+        let (ours, theirs) = tokio::io::duplex(if calls[0].encoded_len() < 16 {
+            16
+        } else {
+            64 << 10
+        });
         let (sender, mut queue) = mpsc::channel(calls.len());
         let mut replies = Vec::new();
         for request in calls {
             let (reply, outcome) = oneshot::channel();
             let traceparent = "x".repeat(100);
-            sender.try_send(Pending::new(request, traceparent, reply).expect("small enough")).expect("room");
+            sender
+                .try_send(Pending::new(request, traceparent, reply).expect("small enough"))
+                .expect("room");
             replies.push(outcome);
         }
-        let line = Framed::new(ours, Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20));
+        let line = Framed::new(
+            ours,
+            Messages::<PipelineRequest, PipelineResponse>::up_to(1 << 20),
+        );
         let (requests, answers) = line.split();
         let mut store = Framed::new(theirs, Messages::up_to(2 << 20));
-        let both = async { tokio::join!(pipelined(&mut queue, requests, answers, || true), serve(&mut store)) };
+        let both = async {
+            tokio::join!(
+                pipelined(&mut queue, requests, answers, || true),
+                serve(&mut store)
+            )
+        };
         tokio::select! {
             outcome = join_all(replies) => outcome.into_iter().map(|reply| reply.expect("an answer")).collect(),
             _ = both => panic!("somebody was not answered"),
@@ -401,16 +453,27 @@ mod tests {
             loop {
                 // The store answers only when the client has stopped sending.
                 let (mut answers, mut unanswered_bytes) = (Vec::new(), 0);
-                while let Ok(Some(request)) = tokio::time::timeout(Duration::from_secs(1), store.next()).await {
+                while let Ok(Some(request)) =
+                    tokio::time::timeout(Duration::from_secs(1), store.next()).await
+                {
                     let request = request.expect("within the store's limit");
                     let bytes = prost::Message::encoded_len(&request);
-                    assert!(bytes <= BATCH_BYTES || request.calls.len() == 1, "a message of {bytes} bytes");
+                    assert!(
+                        bytes <= BATCH_BYTES || request.calls.len() == 1,
+                        "a message of {bytes} bytes"
+                    );
                     assert!(unanswered_bytes < MAX_BYTES_IN_FLIGHT);
                     unanswered_bytes += bytes;
                     let response = || Some(answer::Response::Put(Default::default()));
-                    answers.extend(request.calls.iter().map(|call| Answer { id: call.id, response: response() }));
+                    answers.extend(request.calls.iter().map(|call| Answer {
+                        id: call.id,
+                        response: response(),
+                    }));
                 }
-                store.send(PipelineResponse { answers }).await.expect("sent");
+                store
+                    .send(PipelineResponse { answers })
+                    .await
+                    .expect("sent");
             }
         });
         assert!(outcome.await.iter().all(Result::is_ok));
@@ -418,8 +481,16 @@ mod tests {
 
     #[test]
     fn a_call_that_would_end_the_stream_is_not_sent() {
-        let error = Pending::new(put(5 << 20), String::new(), oneshot::channel().0).err().expect("too large");
-        assert!(!error.is_transient() && error.to_string().contains("etcdserver: request is too large"), "{error}");
+        let error = Pending::new(put(5 << 20), String::new(), oneshot::channel().0)
+            .err()
+            .expect("too large");
+        assert!(
+            !error.is_transient()
+                && error
+                    .to_string()
+                    .contains("etcdserver: request is too large"),
+            "{error}"
+        );
     }
 
     #[tokio::test]
@@ -428,8 +499,17 @@ mod tests {
             while let Some(request) = store.next().await {
                 let response = || Some(answer::Response::ReadIndex(ReadIndexResponse::default()));
                 let calls = request.expect("well-formed").calls;
-                let answers = calls.iter().map(|call| Answer { id: call.id, response: response() }).collect();
-                store.send(PipelineResponse { answers }).await.expect("sent");
+                let answers = calls
+                    .iter()
+                    .map(|call| Answer {
+                        id: call.id,
+                        response: response(),
+                    })
+                    .collect();
+                store
+                    .send(PipelineResponse { answers })
+                    .await
+                    .expect("sent");
             }
         });
         assert!(outcome.await.iter().all(Result::is_ok));
@@ -445,7 +525,9 @@ mod tests {
             };
             Pending::new(request, String::new(), oneshot::channel().0).expect("small enough")
         };
-        for (following, room, expected) in [("", 9, 1), ("wwww", 9, 5), ("wwww", 3, 3), ("wrww", 9, 3)] {
+        for (following, room, expected) in
+            [("", 9, 1), ("wwww", 9, 5), ("wwww", 3, 3), ("wrww", 9, 3)]
+        {
             let (sender, mut queue) = mpsc::channel(9);
             let mut batch = vec![pending(true)];
             let making = async {
@@ -462,6 +544,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_store_that_has_stopped_is_given_up() {
         let outcome = conversation(reads(1), async |_| std::future::pending().await).await;
-        assert!(matches!(&outcome[..], [Err(Error::Lost(reason))] if reason == "the store is silent"), "{outcome:?}");
+        assert!(
+            matches!(&outcome[..], [Err(Error::Lost(reason))] if reason == "the store is silent"),
+            "{outcome:?}"
+        );
     }
 }

@@ -1,6 +1,8 @@
-//! Learns all members of the store, and has the API server leave one that hangs or is cut off from the others.
+//! Learns all members of the store, and has the API server leave one that hangs or is cut off from
+//! the others.
 //!
-//! The question is the linearizable list of members: to serve it, a member must hear from a leader and apply what is committed.
+//! The question is the linearizable list of members: to serve it, a member must hear from a leader
+//! and apply what is committed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -32,10 +34,22 @@ pub(super) async fn run(endpoints: Weak<Endpoints>) {
 async fn follow_members(endpoints: &Weak<Endpoints>) {
     let discovery = Discovery::default();
     while let Some(endpoints) = endpoints.upgrade() {
-        endpoints.choice().look(&|url| Box::pin(discovery.responds(&endpoints, url))).await;
+        endpoints
+            .choice()
+            .look(&|url| Box::pin(discovery.responds(&endpoints, url)))
+            .await;
         let members = discovery.newest.lock().members.clone();
-        let pause = if members.len() == 1 { ALONE } else { AMONG_SEVERAL };
-        endpoints.learn(members.into_iter().filter(|member| !member.is_learner).flat_map(|member| member.client_ur_ls));
+        let pause = if members.len() == 1 {
+            ALONE
+        } else {
+            AMONG_SEVERAL
+        };
+        endpoints.learn(
+            members
+                .into_iter()
+                .filter(|member| !member.is_learner)
+                .flat_map(|member| member.client_ur_ls),
+        );
         let all = endpoints.choice().all();
         discovery.channels.lock().retain(|url, _| all.contains(url));
         keelson_process::next_poll(pause).await;
@@ -50,7 +64,9 @@ impl Discovery {
             None => endpoints.dial(&url).await,
         };
         let Ok(channel) = channel else { return false };
-        let listed = ClusterClient::new(channel.clone()).member_list(MemberListRequest { linearizable: true }).await;
+        let listed = ClusterClient::new(channel.clone())
+            .member_list(MemberListRequest { linearizable: true })
+            .await;
         let Ok(listed) = listed else { return false };
         *self.newest.lock() = listed.into_inner();
         self.channels.lock().insert(url, channel);

@@ -1,4 +1,5 @@
-//! Where the store is: the endpoints that were given and the members that they know, tried in turn from the one that worked last.
+//! Where the store is: the endpoints that were given and the members that they know, tried in turn
+//! from the one that worked last.
 
 use std::path::{Path, PathBuf};
 use std::{sync::Arc, time::Duration};
@@ -52,20 +53,36 @@ pub enum ConfigurationError {
 }
 
 impl Endpoints {
-    /// `servers` are URLs: `http://`, `https://` or, for a socket in the file system, `unix:///path`.
+    /// `servers` are URLs: `http://`, `https://` or, for a socket in the file system,
+    /// `unix:///path`.
     pub fn new(servers: &[String], tls: &StoreTls) -> Result<Endpoints, ConfigurationError> {
-        let given: Vec<_> = servers.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect();
-        given.iter().try_for_each(|url| target(url, tls).map(drop))?;
+        let given: Vec<_> = servers
+            .iter()
+            .map(|url| url.trim().to_owned())
+            .filter(|url| !url.is_empty())
+            .collect();
+        given
+            .iter()
+            .try_for_each(|url| target(url, tls).map(drop))?;
         let choice = Choice::new(&given).ok_or(ConfigurationError::Empty)?;
-        Ok(Endpoints { given, tls: tls.clone(), choice, connector: None })
+        Ok(Endpoints {
+            given,
+            tls: tls.clone(),
+            choice,
+            connector: None,
+        })
     }
 
     /// Replaces the network.
     pub fn through(self, connector: Connector) -> Endpoints {
-        Endpoints { connector: Some(connector), ..self }
+        Endpoints {
+            connector: Some(connector),
+            ..self
+        }
     }
 
-    /// A fresh connection to the first endpoint that accepts one, beginning with the one that worked last.
+    /// A fresh connection to the first endpoint that accepts one, beginning with the one that
+    /// worked last.
     #[keelson_process::boxed]
     pub async fn connect(&self) -> Result<Connection, Error> {
         let mut reasons = Vec::new();
@@ -81,8 +98,10 @@ impl Endpoints {
             }
             self.pass_on(&endpoint);
         }
-        // All are gone, and most likely come back together: then the nearest, which is named first, is the best again.
-        self.choice.change(&self.choice.current(), &self.choice.first());
+        // All are gone, and most likely come back together: then the nearest, which is named first,
+        // is the best again.
+        self.choice
+            .change(&self.choice.current(), &self.choice.first());
         Err(Error::Unreachable(reasons.join("; ")))
     }
 
@@ -115,11 +134,12 @@ impl Endpoints {
         &self.choice
     }
 
-    /// Adds the members' own URLs to those that were given. Without TLS nothing would show that the same store is behind them:
-    /// a member that was told nothing else names localhost.
+    /// Adds the members' own URLs to those that were given. Without TLS nothing would show that the
+    /// same store is behind them: a member that was told nothing else names localhost.
     pub(super) fn learn(&self, urls: impl Iterator<Item = String>) {
         let secure = urls.filter(|url| self.tls.ca.is_some() && url.starts_with("https://"));
-        self.choice.replace(&self.given.iter().cloned().chain(secure).collect::<Vec<_>>());
+        self.choice
+            .replace(&self.given.iter().cloned().chain(secure).collect::<Vec<_>>());
     }
 }
 
@@ -137,10 +157,16 @@ fn target(url: &str, tls: &StoreTls) -> Result<Endpoint, ConfigurationError> {
         return Ok(endpoint);
     }
     let config = client_tls(tls)?.timeout(CONNECT);
-    let Some(path) = &tls.ca else { return with_tls(endpoint, config).map_err(ConfigurationError::Tls) };
+    let Some(path) = &tls.ca else {
+        return with_tls(endpoint, config).map_err(ConfigurationError::Tls);
+    };
     let unusable = |error| ConfigurationError::Read(path.clone(), std::io::Error::other(error));
-    with_tls_trusting(endpoint, config, Bundle::of_cluster(&read(path)?).map_err(unusable)?)
-        .map_err(ConfigurationError::Tls)
+    with_tls_trusting(
+        endpoint,
+        config,
+        Bundle::of_cluster(&read(path)?).map_err(unusable)?,
+    )
+    .map_err(ConfigurationError::Tls)
 }
 
 /// tonic would take the brackets around an IPv6 address for a part of the server's name.
@@ -149,7 +175,10 @@ fn server_name(endpoint: &Endpoint) -> &str {
 }
 
 /// Adds TLS, with the endpoint's host as the server's name.
-pub fn with_tls(endpoint: Endpoint, tls: ClientTlsConfig) -> Result<Endpoint, tonic::transport::Error> {
+pub fn with_tls(
+    endpoint: Endpoint,
+    tls: ClientTlsConfig,
+) -> Result<Endpoint, tonic::transport::Error> {
     let tls = tls.domain_name(server_name(&endpoint));
     endpoint.tls_config(tls)
 }
@@ -164,8 +193,9 @@ pub fn with_tls_trusting(
     endpoint.tls_config_with_verifier(tls, trusted.server_verifier())
 }
 
-/// An async function is compiled in each crate that awaits it, and these bring HTTP/2 and TLS with them, 600 kB each time. Behind
-/// a box and a function that is not inlined, they are compiled here alone.
+/// An async function is compiled in each crate that awaits it, and these bring HTTP/2 and TLS with
+/// them, 600 kB each time. Behind a box and a function that is not inlined, they are compiled here
+/// alone.
 pub(crate) type Connecting<'a> = BoxFuture<'a, Result<Channel, tonic::transport::Error>>;
 
 #[inline(never)]
@@ -175,7 +205,9 @@ pub fn connect_by_tcp(target: &Endpoint) -> Connecting<'_> {
 
 #[inline(never)]
 fn connect<'a>(url: &str, target: &'a Endpoint) -> Connecting<'a> {
-    let Some(path) = url.strip_prefix(FILE_SCHEME) else { return connect_by_tcp(target) };
+    let Some(path) = url.strip_prefix(FILE_SCHEME) else {
+        return connect_by_tcp(target);
+    };
     let path = PathBuf::from(path);
     let connector = service_fn(move |_| {
         let path = path.clone();
@@ -185,7 +217,8 @@ fn connect<'a>(url: &str, target: &'a Endpoint) -> Connecting<'a> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, ConfigurationError> {
-    keelson_formats::text::read_bytes(path).map_err(|error| ConfigurationError::Read(path.to_owned(), error))
+    keelson_formats::text::read_bytes(path)
+        .map_err(|error| ConfigurationError::Read(path.to_owned(), error))
 }
 
 fn client_tls(tls: &StoreTls) -> Result<ClientTlsConfig, ConfigurationError> {
@@ -215,7 +248,8 @@ mod tests {
     async fn after_all_were_gone_the_first_is_tried_first_again() {
         let directory = tempfile::tempdir().expect("a directory");
         let url = |name: &str| format!("unix://{}", directory.path().join(name).display());
-        let endpoints = Endpoints::new(&[url("near"), url("other")], &StoreTls::default()).expect("two");
+        let endpoints =
+            Endpoints::new(&[url("near"), url("other")], &StoreTls::default()).expect("two");
         let next = || endpoints.file().map(|(_, endpoint)| endpoint);
         endpoints.pass_on(url("near"));
         assert_eq!(next(), Some(url("other").into()));

@@ -33,11 +33,14 @@ impl Error {
         Error::from_code(status.code(), status.message().to_owned())
     }
 
-    /// A transport failure reaches us as Unavailable, Unknown or Cancelled with the transport's words.
+    /// A transport failure reaches us as Unavailable, Unknown or Cancelled with the transport's
+    /// words.
     pub(crate) fn from_code(code: Code, message: String) -> Error {
         let from_store = message.starts_with("etcdserver:");
         match code {
-            Code::Unavailable | Code::Unknown | Code::Cancelled if !from_store => Error::Lost(message),
+            Code::Unavailable | Code::Unknown | Code::Cancelled if !from_store => {
+                Error::Lost(message)
+            }
             _ => Error::Refused { code, message },
         }
     }
@@ -63,8 +66,12 @@ impl Error {
 impl From<Error> for StatusError {
     fn from(error: Error) -> StatusError {
         match &error {
-            Error::TimedOut => StatusError::timeout("request did not complete within the allotted timeout", 1),
-            Error::Unreachable(_) | Error::Lost(_) => StatusError::service_unavailable(error.to_string()),
+            Error::TimedOut => {
+                StatusError::timeout("request did not complete within the allotted timeout", 1)
+            }
+            Error::Unreachable(_) | Error::Lost(_) => {
+                StatusError::service_unavailable(error.to_string())
+            }
             // Upstream hands etcd's words through.
             Error::Refused { message, .. } if message.starts_with(NO_SPACE) => {
                 StatusError::internal(format!("{message}. {NO_SPACE_ADVICE}"))

@@ -1,4 +1,5 @@
-//! Store leases for what expires by itself (Events): one lease serves all writes of a while, as upstream's does.
+//! Store leases for what expires by itself (Events): one lease serves all writes of a while, as
+//! upstream's does.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,10 @@ impl Leases {
         let Connection { channel, endpoint } = endpoints.connect().await?;
         let mut client = LeaseClient::new(channel);
         let seconds = (time_to_live + REUSE).as_secs();
-        let request = LeaseGrantRequest { ttl: i64::try_from(seconds).unwrap_or(i64::MAX), id: 0 };
+        let request = LeaseGrantRequest {
+            ttl: i64::try_from(seconds).unwrap_or(i64::MAX),
+            id: 0,
+        };
         let granted = tokio::select! {
             granted = client.lease_grant(request) => granted.map_err(|status| Error::from_status(&status))?.into_inner(),
             () = endpoints.left(&endpoint) => return Err(Error::left()),

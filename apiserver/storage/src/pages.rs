@@ -16,23 +16,39 @@ pub struct Pages {
 impl Store {
     /// Reads the keys from `key` up to, but without, `range_end`. Revision 0 means the newest.
     pub fn pages(&self, key: Bytes, range_end: Bytes, revision: i64) -> Pages {
-        let pager = Pager::new(RangeRequest { key, range_end, revision, ..RangeRequest::default() });
-        Pages { store: self.clone(), pager }
+        let pager = Pager::new(RangeRequest {
+            key,
+            range_end,
+            revision,
+            ..RangeRequest::default()
+        });
+        Pages {
+            store: self.clone(),
+            pager,
+        }
     }
 
     /// Reads the keys that begin with `prefix`. Revision 0 means the newest.
     pub fn pages_with_prefix(&self, prefix: &str, revision: i64) -> Pages {
-        self.pages(Bytes::copy_from_slice(prefix.as_bytes()), prefix_end(prefix.as_bytes()), revision)
+        self.pages(
+            Bytes::copy_from_slice(prefix.as_bytes()),
+            prefix_end(prefix.as_bytes()),
+            revision,
+        )
     }
 }
 
 impl Pages {
-    /// Returns the next pairs in key order, decrypted as by [`Store::range`], or `None` at the end. No page is empty.
+    /// Returns the next pairs in key order, decrypted as by [`Store::range`], or `None` at the end.
+    /// No page is empty.
     ///
-    /// After an error, the next call asks for the same page again. That is futile if [`Error::is_compacted`].
+    /// After an error, the next call asks for the same page again. That is futile if
+    /// [`Error::is_compacted`].
     #[keelson_process::boxed]
     pub async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
-        let Some(request) = self.pager.request() else { return Ok(None) };
+        let Some(request) = self.pager.request() else {
+            return Ok(None);
+        };
         let page = self.pager.advance(self.store.range(request).await?);
         Ok((!page.is_empty()).then_some(page))
     }
@@ -45,7 +61,8 @@ impl Pages {
         Ok(self.revision())
     }
 
-    /// The revision of all pages. If the newest one was asked for, this is 0 until [`next`](Self::next) has succeeded once.
+    /// The revision of all pages. If the newest one was asked for, this is 0 until
+    /// [`next`](Self::next) has succeeded once.
     pub fn revision(&self) -> i64 {
         self.pager.revision()
     }

@@ -1,7 +1,8 @@
-//! One of something for each thread that runs a runtime of its own, and a common one for all others.
+//! One of something for each thread that runs a runtime of its own, and a common one for all
+//! others.
 //!
-//! A worker of the REST listener then speaks with the store itself: a request crosses to no other thread on its way, which at
-//! one client is most of what a read costs.
+//! A worker of the REST listener then speaks with the store itself: a request crosses to no other
+//! thread on its way, which at one client is most of what a read costs.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -48,14 +49,19 @@ thread_local! {
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 impl<T: Lane> PerThread<T> {
-    /// `make` spawns onto the runtime that is present; it is called now, for the common one, and once for each thread.
+    /// `make` spawns onto the runtime that is present; it is called now, for the common one, and
+    /// once for each thread.
     pub fn new(make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         Self::beside(make(), make)
     }
 
     /// The same beside a common one that is there already.
     pub fn beside(common: T, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
-        Self { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), common, make: Box::new(make) }
+        Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            common,
+            make: Box::new(make),
+        }
     }
 
     /// This thread's; must be called within a runtime.
@@ -64,7 +70,9 @@ impl<T: Lane> PerThread<T> {
             return self.common.clone();
         }
         OWN.with_borrow_mut(|own| {
-            let known = own.get(&self.id).and_then(|own| (**own).as_any().downcast_ref::<T>());
+            let known = own
+                .get(&self.id)
+                .and_then(|own| (**own).as_any().downcast_ref::<T>());
             if let Some(lane) = known.filter(|lane| !lane.has_ended()) {
                 return lane.clone();
             }
@@ -93,7 +101,12 @@ mod tests {
     }
 
     fn lanes() -> PerThread<Task> {
-        PerThread::new(|| Task(Arc::new(tokio::spawn(std::future::pending())), std::thread::current().id()))
+        PerThread::new(|| {
+            Task(
+                Arc::new(tokio::spawn(std::future::pending())),
+                std::thread::current().id(),
+            )
+        })
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -102,7 +115,11 @@ mod tests {
         let common = lanes.get();
         let shared = lanes.clone();
         let own = std::thread::spawn(move || {
-            let runtime = || tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+            let runtime = || {
+                tokio::runtime::Builder::new_current_thread()
+                    .build()
+                    .expect("a runtime")
+            };
             let first = runtime().block_on(async { (shared.get(), shared.get()) });
             assert!(Arc::ptr_eq(&first.0.0, &first.1.0), "made once");
             // The first runtime is gone and its tasks with it.

@@ -1,9 +1,11 @@
-//! The one transaction that the API server makes: write a key if it is still at the revision that was read.
+//! The one transaction that the API server makes: write a key if it is still at the revision that
+//! was read.
 
 use bytes::Bytes;
 use keelson_grpc::etcdserverpb::request_op::Request;
 use keelson_grpc::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, response_op,
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+    compare, response_op,
 };
 use keelson_grpc::mvccpb::KeyValue;
 
@@ -20,7 +22,11 @@ pub struct Stored {
 
 impl From<KeyValue> for Stored {
     fn from(pair: KeyValue) -> Stored {
-        Stored { value: pair.value, create_revision: pair.create_revision, revision: pair.mod_revision }
+        Stored {
+            value: pair.value,
+            create_revision: pair.create_revision,
+            revision: pair.mod_revision,
+        }
     }
 }
 
@@ -31,7 +37,8 @@ pub struct Condition {
     pub revision: i64,
 }
 
-/// A compare-and-swap that puts or deletes one key, with other conditions and operations in the same transaction.
+/// A compare-and-swap that puts or deletes one key, with other conditions and operations in the
+/// same transaction.
 #[derive(Debug, Clone)]
 pub struct Write {
     pub key: String,
@@ -39,7 +46,8 @@ pub struct Write {
     pub expected: i64,
     /// None deletes the key.
     pub value: Option<Bytes>,
-    /// The writer's leader-election Lease, which must be unchanged. This fences off a deposed leader.
+    /// The writer's leader-election Lease, which must be unchanged. This fences off a deposed
+    /// leader.
     pub guard: Option<Condition>,
     /// Operations on other keys that commit together with this write.
     pub extra_operations: Vec<ExtraOperation>,
@@ -52,16 +60,22 @@ pub struct Write {
 pub enum Outcome {
     Committed {
         revision: i64,
-        /// True if the store confirmed the commit. False if it is inferred that an earlier attempt, whose response was
-        /// lost, committed. For such a delete, `revision` is only a lower bound.
+        /// True if the store confirmed the commit. False if it is inferred that an earlier attempt,
+        /// whose response was lost, committed. For such a delete, `revision` is only a lower bound.
         is_certain: bool,
     },
-    /// Nothing was written. `current` is what the key holds, `guard_failed` and `companion_failed` say what else was not as expected.
-    Refused { current: Option<Stored>, guard_failed: bool, companion_failed: bool },
+    /// Nothing was written. `current` is what the key holds, `guard_failed` and `companion_failed`
+    /// say what else was not as expected.
+    Refused {
+        current: Option<Stored>,
+        guard_failed: bool,
+        companion_failed: bool,
+    },
 }
 
 impl Write {
-    /// Builds the store transaction. If a comparison fails, it reads every compared key, which shows which one failed.
+    /// Builds the store transaction. If a comparison fails, it reads every compared key, which
+    /// shows which one failed.
     pub(crate) fn to_request(&self) -> TxnRequest {
         let key = Bytes::copy_from_slice(self.key.as_bytes());
         let mut compare = vec![at_revision(key.clone(), self.expected)];
@@ -84,13 +98,19 @@ impl Write {
                     failure.push(read(key.clone()));
                     success.push(put(key, value.clone(), 0));
                 }
-                ExtraOperation::Update { key, revision, value } => {
+                ExtraOperation::Update {
+                    key,
+                    revision,
+                    value,
+                } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
                     compare.push(at_revision(key.clone(), *revision));
                     failure.push(read(key.clone()));
                     success.push(put(key, value.clone(), 0));
                 }
-                ExtraOperation::Delete { key } => success.push(delete(Bytes::copy_from_slice(key.as_bytes()))),
+                ExtraOperation::Delete { key } => {
+                    success.push(delete(Bytes::copy_from_slice(key.as_bytes())))
+                }
                 ExtraOperation::Unchanged { key, revision } => {
                     let key = Bytes::copy_from_slice(key.as_bytes());
                     compare.push(at_revision(key.clone(), *revision));
@@ -98,37 +118,70 @@ impl Write {
                 }
             }
         }
-        TxnRequest { compare, success, failure }
+        TxnRequest {
+            compare,
+            success,
+            failure,
+        }
     }
 
-    /// Builds the transaction with an extra read of the key `mark` in its failure branch, by which the store recognizes
-    /// a special write such as a Lease renewal.
+    /// Builds the transaction with an extra read of the key `mark` in its failure branch, by which
+    /// the store recognizes a special write such as a Lease renewal.
     pub(crate) fn to_marked(&self, mark: &'static str) -> TxnRequest {
         let mut request = self.to_request();
-        request.failure.push(read(Bytes::from_static(mark.as_bytes())));
+        request
+            .failure
+            .push(read(Bytes::from_static(mark.as_bytes())));
         request
     }
 
-    /// Interprets the transaction's response. With `may_have_committed`, the response to an earlier attempt was lost,
-    /// so finding this write's own value (or no value, for a delete) counts as a commit.
-    pub(crate) fn outcome(&self, response: TxnResponse, may_have_committed: bool) -> Result<Outcome, Error> {
+    /// Interprets the transaction's response. With `may_have_committed`, the response to an earlier
+    /// attempt was lost, so finding this write's own value (or no value, for a delete) counts as a
+    /// commit.
+    pub(crate) fn outcome(
+        &self,
+        response: TxnResponse,
+        may_have_committed: bool,
+    ) -> Result<Outcome, Error> {
         if response.succeeded {
-            let revision = response.header.map(|header| header.revision).ok_or(Error::Protocol("no header"))?;
-            return Ok(Outcome::Committed { revision, is_certain: true });
+            let revision = response
+                .header
+                .map(|header| header.revision)
+                .ok_or(Error::Protocol("no header"))?;
+            return Ok(Outcome::Committed {
+                revision,
+                is_certain: true,
+            });
         }
-        let mut ranges = response.responses.into_iter().map(|response| match response.response {
-            Some(response_op::Response::ResponseRange(range)) => Ok(range.kvs.into_iter().next().map(Stored::from)),
-            _ => Err(Error::Protocol("the response to a range in a transaction is of another type")),
-        });
-        let mut next = || ranges.next().unwrap_or(Err(Error::Protocol("the response to a transaction is too short")));
+        let mut ranges = response
+            .responses
+            .into_iter()
+            .map(|response| match response.response {
+                Some(response_op::Response::ResponseRange(range)) => {
+                    Ok(range.kvs.into_iter().next().map(Stored::from))
+                }
+                _ => Err(Error::Protocol(
+                    "the response to a range in a transaction is of another type",
+                )),
+            });
+        let mut next = || {
+            ranges.next().unwrap_or(Err(Error::Protocol(
+                "the response to a transaction is too short",
+            )))
+        };
         let current = next()?;
         if let Some(current) = &current {
             require_decrypted(&self.key, &current.value)?;
         }
         if may_have_committed && let Some(revision) = self.committed_before(current.as_ref()) {
-            return Ok(Outcome::Committed { revision, is_certain: false });
+            return Ok(Outcome::Committed {
+                revision,
+                is_certain: false,
+            });
         }
-        let differs = |stored: Option<Stored>, revision: i64| stored.map_or(0, |stored| stored.revision) != revision;
+        let differs = |stored: Option<Stored>, revision: i64| {
+            stored.map_or(0, |stored| stored.revision) != revision
+        };
         let guard_failed = match &self.guard {
             Some(guard) => differs(next()?, guard.revision),
             None => false,
@@ -137,28 +190,37 @@ impl Write {
         for extra in &self.extra_operations {
             companion_failed |= match extra {
                 ExtraOperation::Create { .. } => differs(next()?, 0),
-                ExtraOperation::Update { revision, .. } | ExtraOperation::Unchanged { revision, .. } => {
-                    differs(next()?, *revision)
-                }
+                ExtraOperation::Update { revision, .. }
+                | ExtraOperation::Unchanged { revision, .. } => differs(next()?, *revision),
                 ExtraOperation::Delete { .. } => false,
             };
         }
-        Ok(Outcome::Refused { current, guard_failed, companion_failed })
+        Ok(Outcome::Refused {
+            current,
+            guard_failed,
+            companion_failed,
+        })
     }
 
-    /// Returns the revision of the commit if the key's `current` value shows that an earlier attempt of this write succeeded.
+    /// Returns the revision of the commit if the key's `current` value shows that an earlier
+    /// attempt of this write succeeded.
     fn committed_before(&self, current: Option<&Stored>) -> Option<i64> {
         match (&self.value, current) {
-            (Some(ours), Some(stored)) if stored.value == *ours && stored.revision > self.expected => {
+            (Some(ours), Some(stored))
+                if stored.value == *ours && stored.revision > self.expected =>
+            {
                 Some(stored.revision)
             }
-            // The UID shows that the create succeeded, and the object was modified since through another server.
+            // The UID shows that the create succeeded, and the object was modified since through
+            // another server.
             (Some(ours), Some(stored))
-                if self.expected == 0 && uid(ours).is_some_and(|own| uid(&stored.value) == Some(own)) =>
+                if self.expected == 0
+                    && uid(ours).is_some_and(|own| uid(&stored.value) == Some(own)) =>
             {
                 Some(stored.create_revision)
             }
-            // The delete's own revision is unknown, so the last revision before it serves as a lower bound.
+            // The delete's own revision is unknown, so the last revision before it serves as a
+            // lower bound.
             (None, None) => Some(self.expected),
             _ => None,
         }
@@ -167,10 +229,13 @@ impl Write {
 
 /// Reads `metadata.uid` from an object's JSON.
 fn uid(object: &[u8]) -> Option<String> {
-    serde_json::from_slice::<serde_json::Value>(object).ok()?["metadata"]["uid"].as_str().map(str::to_owned)
+    serde_json::from_slice::<serde_json::Value>(object).ok()?["metadata"]["uid"]
+        .as_str()
+        .map(str::to_owned)
 }
 
-/// Builds the condition that `key` was last modified at `revision`. Revision 0 means that the key does not exist.
+/// Builds the condition that `key` was last modified at `revision`. Revision 0 means that the key
+/// does not exist.
 fn at_revision(key: Bytes, revision: i64) -> Compare {
     Compare {
         result: compare::CompareResult::Equal.into(),
@@ -182,15 +247,32 @@ fn at_revision(key: Bytes, revision: i64) -> Compare {
 }
 
 fn put(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
-    RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, lease, ..Default::default() })) }
+    RequestOp {
+        request: Some(Request::RequestPut(PutRequest {
+            key,
+            value,
+            lease,
+            ..Default::default()
+        })),
+    }
 }
 
 fn delete(key: Bytes) -> RequestOp {
-    RequestOp { request: Some(Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })) }
+    RequestOp {
+        request: Some(Request::RequestDeleteRange(DeleteRangeRequest {
+            key,
+            ..Default::default()
+        })),
+    }
 }
 
 fn read(key: Bytes) -> RequestOp {
-    RequestOp { request: Some(Request::RequestRange(RangeRequest { key, ..Default::default() })) }
+    RequestOp {
+        request: Some(Request::RequestRange(RangeRequest {
+            key,
+            ..Default::default()
+        })),
+    }
 }
 
 #[cfg(test)]
@@ -218,21 +300,46 @@ mod tests {
                 mod_revision: revision,
                 ..Default::default()
             };
-            let range = RangeResponse { kvs: found.map(pair).into_iter().collect(), ..Default::default() };
-            ResponseOp { response: Some(response_op::Response::ResponseRange(range)) }
+            let range = RangeResponse {
+                kvs: found.map(pair).into_iter().collect(),
+                ..Default::default()
+            };
+            ResponseOp {
+                response: Some(response_op::Response::ResponseRange(range)),
+            }
         };
-        let header = Some(ResponseHeader { revision: 99, ..Default::default() });
-        TxnResponse { header, succeeded: false, responses: found.iter().map(range).collect() }
+        let header = Some(ResponseHeader {
+            revision: 99,
+            ..Default::default()
+        });
+        TxnResponse {
+            header,
+            succeeded: false,
+            responses: found.iter().map(range).collect(),
+        }
     }
 
     #[test]
     fn a_lost_response_is_told_from_a_lost_race() {
         let ours = Some(("new", 9));
         let theirs = Some(("other", 9));
-        let committed = |revision| Ok::<_, ()>(Outcome::Committed { revision, is_certain: false });
+        let committed = |revision| {
+            Ok::<_, ()>(Outcome::Committed {
+                revision,
+                is_certain: false,
+            })
+        };
         let lost = |found: Option<(&'static str, i64)>| {
-            let current = found.map(|(value, revision)| Stored { value: value.into(), create_revision: 0, revision });
-            Ok::<_, ()>(Outcome::Refused { current, guard_failed: false, companion_failed: false })
+            let current = found.map(|(value, revision)| Stored {
+                value: value.into(),
+                create_revision: 0,
+                revision,
+            });
+            Ok::<_, ()>(Outcome::Refused {
+                current,
+                guard_failed: false,
+                companion_failed: false,
+            })
         };
         let table = [
             (Some("new"), ours, true, committed(9)),
@@ -243,42 +350,81 @@ mod tests {
             (None, theirs, true, lost(theirs)),
         ];
         for (value, found, may_have_committed, expected) in table {
-            let outcome = write(value).outcome(refused(&[found]), may_have_committed).map_err(|_| ());
-            assert_eq!(outcome, expected, "{value:?} {found:?} {may_have_committed}");
+            let outcome = write(value)
+                .outcome(refused(&[found]), may_have_committed)
+                .map_err(|_| ());
+            assert_eq!(
+                outcome, expected,
+                "{value:?} {found:?} {may_have_committed}"
+            );
         }
     }
 
     #[test]
     fn a_creation_whose_response_was_lost_is_known_by_its_uid() {
-        let creation = Write { expected: 0, ..write(Some(r#"{"metadata":{"uid":"a"}}"#)) };
-        for (found, is_ours) in
-            [(r#"{"metadata":{"uid":"a"},"status":{}}"#, true), (r#"{"metadata":{"uid":"b"}}"#, false)]
-        {
+        let creation = Write {
+            expected: 0,
+            ..write(Some(r#"{"metadata":{"uid":"a"}}"#))
+        };
+        for (found, is_ours) in [
+            (r#"{"metadata":{"uid":"a"},"status":{}}"#, true),
+            (r#"{"metadata":{"uid":"b"}}"#, false),
+        ] {
             let outcome = creation.outcome(refused(&[Some((found, 9))]), true);
-            assert_eq!(matches!(outcome, Ok(Outcome::Committed { .. })), is_ours, "{found}");
+            assert_eq!(
+                matches!(outcome, Ok(Outcome::Committed { .. })),
+                is_ours,
+                "{found}"
+            );
         }
     }
 
     #[test]
     fn a_rejection_names_the_condition_that_failed() {
         let mut guarded = write(Some("new"));
-        guarded.guard = Some(Condition { key: "/registry/leases/x".into(), revision: 5 });
+        guarded.guard = Some(Condition {
+            key: "/registry/leases/x".into(),
+            revision: 5,
+        });
         guarded.extra_operations = vec![
             ExtraOperation::Delete { key: "gone".into() },
-            ExtraOperation::Create { key: "ip".into(), value: "{}".into() },
+            ExtraOperation::Create {
+                key: "ip".into(),
+                value: "{}".into(),
+            },
         ];
-        guarded.extra_operations.push(ExtraOperation::Update { key: "quota".into(), revision: 4, value: "{}".into() });
+        guarded.extra_operations.push(ExtraOperation::Update {
+            key: "quota".into(),
+            revision: 4,
+            value: "{}".into(),
+        });
         let request = guarded.to_request();
-        assert_eq!((request.compare.len(), request.success.len(), request.failure.len()), (4, 4, 4));
+        assert_eq!(
+            (
+                request.compare.len(),
+                request.success.len(),
+                request.failure.len()
+            ),
+            (4, 4, 4)
+        );
         for (guard, ip, quota, expected) in [
             (5, None, 4, (false, false)),
             (6, None, 4, (true, false)),
             (5, Some(("x", 3)), 4, (false, true)),
             (5, None, 8, (false, true)),
         ] {
-            let response = refused(&[Some(("old", 7)), Some(("lease", guard)), ip, Some(("quota", quota))]);
+            let response = refused(&[
+                Some(("old", 7)),
+                Some(("lease", guard)),
+                ip,
+                Some(("quota", quota)),
+            ]);
             match guarded.outcome(response, false) {
-                Ok(Outcome::Refused { guard_failed, companion_failed, .. }) => {
+                Ok(Outcome::Refused {
+                    guard_failed,
+                    companion_failed,
+                    ..
+                }) => {
                     assert_eq!((guard_failed, companion_failed), expected);
                 }
                 other => panic!("{other:?}"),

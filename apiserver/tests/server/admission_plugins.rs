@@ -1,4 +1,5 @@
-//! The admission plugins that flags turn on and configure, and the published vulnerabilities of admission.
+//! The admission plugins that flags turn on and configure, and the published vulnerabilities of
+//! admission.
 
 mod annotations;
 mod optional;

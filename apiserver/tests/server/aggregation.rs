@@ -21,13 +21,17 @@ const THINGS: &str = "/apis/things.example.com/v1/things";
 async fn things(cluster: &Cluster) -> SocketAddr {
     let response = |head: &Parts, body: Value| {
         if head.headers.contains_key("upgrade") {
-            let upgrade =
-                Response::builder().status(101).header("connection", "upgrade").header("upgrade", "websocket");
+            let upgrade = Response::builder()
+                .status(101)
+                .header("connection", "upgrade")
+                .header("upgrade", "websocket");
             return Some(upgrade.body(String::new()).expect("a response"));
         }
         let headers = |name: &str| -> Vec<String> {
             let values = head.headers.get_all(name).iter();
-            values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
+            values
+                .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+                .collect()
         };
         let seen = json!({
             "method": head.method.as_str(),
@@ -38,7 +42,13 @@ async fn things(cluster: &Cluster) -> SocketAddr {
             "host": headers("host"),
             "body": body,
         });
-        Some(Response::builder().status(202).header("x-own", "1").body(seen.to_string()).expect("a response"))
+        Some(
+            Response::builder()
+                .status(202)
+                .header("x-own", "1")
+                .body(seen.to_string())
+                .expect("a response"),
+        )
     };
     listen(cluster, response).await
 }
@@ -46,9 +56,15 @@ async fn things(cluster: &Cluster) -> SocketAddr {
 /// A Service of another name for this machine, and an APIService that leads there.
 pub async fn register(client: &mut Rest, address: SocketAddr) {
     let ports = json!([{ "port": address.port() }]);
-    let spec = json!({ "type": "ExternalName", "externalName": address.ip().to_string(), "ports": ports });
+    let spec =
+        json!({ "type": "ExternalName", "externalName": address.ip().to_string(), "ports": ports });
     let path = "/api/v1/namespaces/default/services";
-    client.create(path, json!({ "metadata": { "name": "things" }, "spec": spec })).await;
+    client
+        .create(
+            path,
+            json!({ "metadata": { "name": "things" }, "spec": spec }),
+        )
+        .await;
     let spec = json!({
         "group": "things.example.com", "version": "v1", "groupPriorityMinimum": 1000, "versionPriority": 10,
         "insecureSkipTLSVerify": true,
@@ -60,7 +76,10 @@ pub async fn register(client: &mut Rest, address: SocketAddr) {
 
 async fn until(client: &mut Rest, status: &str) -> Value {
     let has_status = |service: &Value| service["status"]["conditions"][0]["status"] == status;
-    client.once(&format!("{SERVICES}/v1.things.example.com"), has_status).await["status"]["conditions"][0].take()
+    client
+        .once(&format!("{SERVICES}/v1.things.example.com"), has_status)
+        .await["status"]["conditions"][0]
+        .take()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -70,12 +89,24 @@ async fn an_extension_api_server_serves_its_group() {
     assert_eq!(code, 404);
     register(&mut client, things(&cluster).await).await;
     let condition = until(&mut client, "True").await;
-    assert_eq!((&condition["reason"], &condition["message"]), (&json!("Passed"), &json!("all checks passed")));
+    assert_eq!(
+        (&condition["reason"], &condition["message"]),
+        (&json!("Passed"), &json!("all checks passed"))
+    );
 
-    let (code, headers, seen) =
-        client.send(Method::POST, &format!("{THINGS}?dryRun=All"), &[("x-remote-user", "root")], r#"{"a":1}"#).await;
+    let (code, headers, seen) = client
+        .send(
+            Method::POST,
+            &format!("{THINGS}?dryRun=All"),
+            &[("x-remote-user", "root")],
+            r#"{"a":1}"#,
+        )
+        .await;
     let seen: Value = serde_json::from_slice(&seen).expect("JSON");
-    assert_eq!((code, &headers["x-own"]), (StatusCode::ACCEPTED, &"1".parse().expect("a value")));
+    assert_eq!(
+        (code, &headers["x-own"]),
+        (StatusCode::ACCEPTED, &"1".parse().expect("a value"))
+    );
     let expected = json!({
         "method": "POST",
         "path": format!("{THINGS}?dryRun=All"),
@@ -87,10 +118,17 @@ async fn an_extension_api_server_serves_its_group() {
     });
     assert_eq!(seen, expected);
 
-    let (code, refused) = cluster.rest(NOBODY).await.json(Method::GET, THINGS, Value::Null).await;
+    let (code, refused) = cluster
+        .rest(NOBODY)
+        .await
+        .json(Method::GET, THINGS, Value::Null)
+        .await;
     assert_eq!(code, 403);
     let message = refused["message"].as_str().unwrap_or_default();
-    assert!(message.contains("cannot list resource \"things\" in API group \"things.example.com\""), "{message}");
+    assert!(
+        message.contains("cannot list resource \"things\" in API group \"things.example.com\""),
+        "{message}"
+    );
 
     let upgrade = [("connection", "upgrade"), ("upgrade", "websocket")];
     let mut response = client.open(Method::GET, THINGS, &upgrade, "").await;
@@ -113,11 +151,26 @@ async fn a_server_that_is_gone_is_told_of() {
     let condition = until(&mut client, "False").await;
     assert_eq!(condition["reason"], "FailedDiscoveryCheck");
     let message = condition["message"].as_str().unwrap_or_default();
-    assert!(message.ends_with("connect: connection refused"), "{message}");
+    assert!(
+        message.ends_with("connect: connection refused"),
+        "{message}"
+    );
     let (code, _, body) = client.send(Method::GET, THINGS, &[], "").await;
-    assert_eq!((code, &body[..]), (StatusCode::SERVICE_UNAVAILABLE, &b"service unavailable\n"[..]));
+    assert_eq!(
+        (code, &body[..]),
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            &b"service unavailable\n"[..]
+        )
+    );
 
-    client.json(Method::DELETE, "/api/v1/namespaces/default/services/things", Value::Null).await;
+    client
+        .json(
+            Method::DELETE,
+            "/api/v1/namespaces/default/services/things",
+            Value::Null,
+        )
+        .await;
     eventually("the missing Service is noticed", async || {
         until(&mut client, "False").await["reason"] == "ServiceNotFound"
     })
@@ -129,16 +182,33 @@ async fn a_server_that_is_gone_is_told_of() {
     let table = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
     let (_, _, listed) = client.send(Method::GET, SERVICES, &table, "").await;
     let listed: Value = serde_json::from_slice(&listed).expect("JSON");
-    let rows: Vec<&Value> = listed["rows"].as_array().into_iter().flatten().map(|row| &row["cells"]).collect();
-    let row = |name: &str| rows.iter().find(|cells| cells[0] == name).map(|cells| (cells[1].clone(), cells[2].clone()));
+    let rows: Vec<&Value> = listed["rows"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|row| &row["cells"])
+        .collect();
+    let row = |name: &str| {
+        rows.iter()
+            .find(|cells| cells[0] == name)
+            .map(|cells| (cells[1].clone(), cells[2].clone()))
+    };
     assert_eq!(row("v1."), Some((json!("Local"), json!("True"))));
     assert_eq!(row("v1.apps"), Some((json!("Local"), json!("True"))));
     let own = Some((json!("default/things"), json!("False (ServiceNotFound)")));
     assert_eq!(row("v1.things.example.com"), own);
 
     let (_, trust) = client.json(Method::GET, path, Value::Null).await;
-    assert_eq!(trust["data"]["requestheader-allowed-names"], "[\"front-proxy-client\"]");
-    assert!(trust["data"]["client-ca-file"].as_str().is_some_and(|pem| pem.starts_with("-----BEGIN")), "{trust}");
+    assert_eq!(
+        trust["data"]["requestheader-allowed-names"],
+        "[\"front-proxy-client\"]"
+    );
+    assert!(
+        trust["data"]["client-ca-file"]
+            .as_str()
+            .is_some_and(|pem| pem.starts_with("-----BEGIN")),
+        "{trust}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,7 +223,9 @@ async fn what_an_extension_api_server_serves_is_discovered_and_described() {
                 "paths": {THINGS: {"parameters": [{"$ref": "#/parameters/body"}]}, "/api/v1/pods": {"x-its": 1}},
                 "parameters": {"body": {"in": "body", "schema": {"$ref": "#/definitions/Thing"}}},
                 "definitions": {"Thing": {"type": "object"}, "Unused": {}}}),
-            "/openapi/v3" => json!({"paths": {"apis/things.example.com/v1": {"serverRelativeURL": "/any?hash=1"}}}),
+            "/openapi/v3" => {
+                json!({"paths": {"apis/things.example.com/v1": {"serverRelativeURL": "/any?hash=1"}}})
+            }
             _ => json!({"asked": head.uri.to_string()}),
         };
         Some(Response::new(document.to_string()))
@@ -161,13 +233,24 @@ async fn what_an_extension_api_server_serves_is_discovered_and_described() {
     register(&mut client, listen(&cluster, response).await).await;
     until(&mut client, "True").await;
     let things = &discovered(&mut client).await["resources"][0];
-    assert_eq!(json!([things["categories"], things["subresources"][0]["subresource"]]), json!([["all"], "status"]));
-    assert_eq!(get(&mut client, "/apis/things.example.com").await.1["preferredVersion"]["version"], "v1");
+    assert_eq!(
+        json!([
+            things["categories"],
+            things["subresources"][0]["subresource"]
+        ]),
+        json!([["all"], "status"])
+    );
+    assert_eq!(
+        get(&mut client, "/apis/things.example.com").await.1["preferredVersion"]["version"],
+        "v1"
+    );
 
     let (_, v2) = get(&mut client, "/openapi/v2").await;
     assert_eq!(v2["paths"][THINGS]["parameters"][0]["in"], "body");
     assert_eq!(v2["definitions"]["Thing"]["type"], "object");
-    assert!(v2["definitions"]["Unused"].is_null() && v2["paths"]["/api/v1/pods"]["x-its"].is_null());
+    assert!(
+        v2["definitions"]["Unused"].is_null() && v2["paths"]["/api/v1/pods"]["x-its"].is_null()
+    );
     let address = "/openapi/v3/apis/things.example.com/v1?hash=1";
     assert_eq!(
         get(&mut client, "/openapi/v3").await.1["paths"]["apis/things.example.com/v1"]["serverRelativeURL"],
@@ -175,15 +258,29 @@ async fn what_an_extension_api_server_serves_is_discovered_and_described() {
     );
     assert_eq!(get(&mut client, address).await.1["asked"], address);
 
-    client.json(Method::DELETE, "/api/v1/namespaces/default/services/things", Value::Null).await;
+    client
+        .json(
+            Method::DELETE,
+            "/api/v1/namespaces/default/services/things",
+            Value::Null,
+        )
+        .await;
     until(&mut client, "False").await;
     assert_eq!(discovered(&mut client).await["freshness"], "Stale");
 }
 
 /// The extension server's version in aggregated discovery.
 async fn discovered(client: &mut Rest) -> Value {
-    let accept = [("accept", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")];
-    let all: Value = serde_json::from_slice(&client.send(Method::GET, "/apis", &accept, "").await.2).expect("JSON");
+    let accept = [(
+        "accept",
+        "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+    )];
+    let all: Value =
+        serde_json::from_slice(&client.send(Method::GET, "/apis", &accept, "").await.2)
+            .expect("JSON");
     let mut groups = all["items"].as_array().into_iter().flatten();
-    groups.find(|group| group["metadata"]["name"] == "things.example.com").expect("the group")["versions"][0].clone()
+    groups
+        .find(|group| group["metadata"]["name"] == "things.example.com")
+        .expect("the group")["versions"][0]
+        .clone()
 }

@@ -19,7 +19,8 @@ use crate::harness::{ADMIN, Cluster, Events, Rest};
 
 const DEFAULT: &str = "/api/v1/namespaces/default";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n";
+const HEAD: &str =
+    "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n";
 const KEY_1: &str = "{name: key1, secret: c2VjcmV0IGlzIHNlY3VyZQ==}";
 const KEY_2: &str = "{name: key2, secret: dGhpcyBpcyBwYXNzd29yZA==}";
 const LONG_KEY: &str = "{name: key1, secret: YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4eXoxMjM0NTY=}";
@@ -78,7 +79,10 @@ fn aesgcm(keys: &[&str]) -> String {
 }
 
 fn kms(directory: &Path) -> String {
-    format!("{{kms: {{apiVersion: v2, name: plugin, endpoint: 'unix://{}/kms', timeout: 30s}}}}", directory.display())
+    format!(
+        "{{kms: {{apiVersion: v2, name: plugin, endpoint: 'unix://{}/kms', timeout: 30s}}}}",
+        directory.display()
+    )
 }
 
 async fn start(configuration: impl FnOnce(&Path) -> String) -> Cluster {
@@ -87,9 +91,13 @@ async fn start(configuration: impl FnOnce(&Path) -> String) -> Cluster {
         std::fs::write(&file, configuration(directory)).unwrap();
         let flag = format!("--encryption-provider-config={}", file.display());
         // The last one counts, by which a user's flag wins over that of `keelson up`.
-        ["--encryption-provider-config=/absent", &flag, "--encryption-provider-config-automatic-reload"]
-            .map(str::to_owned)
-            .into()
+        [
+            "--encryption-provider-config=/absent",
+            &flag,
+            "--encryption-provider-config-automatic-reload",
+        ]
+        .map(str::to_owned)
+        .into()
     })
     .await
 }
@@ -101,26 +109,53 @@ async fn shows(admin: &mut Rest, path: &str, words: &str) -> bool {
 /// Returns when the server says that it has loaded the new file.
 async fn reconfigure(cluster: &Cluster, admin: &mut Rest, text: &str) {
     std::fs::write(cluster.directory.path().join("encryption.yaml"), text).unwrap();
-    let metric = format!("last_config_info{{hash=\"sha256:{}\"}} 1", hex::encode(Sha256::digest(text)));
-    eventually("the file is reloaded", async || shows(admin, "/metrics", &metric).await).await;
+    let metric = format!(
+        "last_config_info{{hash=\"sha256:{}\"}} 1",
+        hex::encode(Sha256::digest(text))
+    );
+    eventually("the file is reloaded", async || {
+        shows(admin, "/metrics", &metric).await
+    })
+    .await;
 }
 
 /// Returns the stored bytes of the first key below `/registry/` that begins with `key`.
 async fn stored(cluster: &Cluster, key: &str) -> Vec<u8> {
-    let (key, range_end) = (format!("/registry/{key}").into(), format!("/registry/{key}~").into());
+    let (key, range_end) = (
+        format!("/registry/{key}").into(),
+        format!("/registry/{key}~").into(),
+    );
     let mut store = KvClient::connect(cluster.endpoint.clone()).await.unwrap();
-    let found = store.range(RangeRequest { key, range_end, ..Default::default() }).await.unwrap().into_inner();
+    let found = store
+        .range(RangeRequest {
+            key,
+            range_end,
+            ..Default::default()
+        })
+        .await
+        .unwrap()
+        .into_inner();
     found.kvs.first().expect("the key is stored").value.to_vec()
 }
 
 async fn assert_stored(cluster: &Cluster, key: &str, prefix: &str) {
     let value = String::from_utf8_lossy(&stored(cluster, key).await).into_owned();
-    assert!(value.starts_with(prefix) && (prefix == "{" || !value.contains("metadata")), "{key}: {value}");
+    assert!(
+        value.starts_with(prefix) && (prefix == "{" || !value.contains("metadata")),
+        "{key}: {value}"
+    );
 }
 
 async fn put(cluster: &Cluster, key: &str, value: Vec<u8>) {
     let mut store = KvClient::connect(cluster.endpoint.clone()).await.unwrap();
-    store.put(PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }).await.unwrap();
+    store
+        .put(PutRequest {
+            key: key.to_owned().into(),
+            value: value.into(),
+            ..Default::default()
+        })
+        .await
+        .unwrap();
 }
 
 fn secret(name: &str) -> Value {
@@ -132,60 +167,115 @@ async fn replace_unchanged(admin: &mut Rest, name: &str) -> bool {
     let path = format!("{SECRETS}/{name}");
     let (_, before) = admin.json(Method::GET, &path, Value::Null).await;
     let (code, after) = admin.json(Method::PUT, &path, before.clone()).await;
-    assert_eq!((code, &after["data"]), (200, &json!({"password": "aHVudGVyMg=="})), "{after}");
+    assert_eq!(
+        (code, &after["data"]),
+        (200, &json!({"password": "aHVudGVyMg=="})),
+        "{after}"
+    );
     after["metadata"]["resourceVersion"] != before["metadata"]["resourceVersion"]
 }
 
 async fn watch_from(cluster: &Cluster, object: &Value) -> Events {
-    let path = format!("{SECRETS}?watch=1&resourceVersion={}", object["metadata"]["resourceVersion"].as_str().unwrap());
-    Events::new(cluster.rest(ADMIN).await.open(Method::GET, &path, &[], "").await.into_body())
+    let path = format!(
+        "{SECRETS}?watch=1&resourceVersion={}",
+        object["metadata"]["resourceVersion"].as_str().unwrap()
+    );
+    Events::new(
+        cluster
+            .rest(ADMIN)
+            .await
+            .open(Method::GET, &path, &[], "")
+            .await
+            .into_body(),
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_the_store_and_back_follows_the_documented_file() {
-    let text = DOCUMENTED.replace("c2VjcmV0IGlzIHNlY3VyZSwgb3IgaXMgaXQ/Cg==", &STANDARD.encode([7; 24]));
+    let text = DOCUMENTED.replace(
+        "c2VjcmV0IGlzIHNlY3VyZSwgb3IgaXMgaXQ/Cg==",
+        &STANDARD.encode([7; 24]),
+    );
     let mut cluster = start(|_| format!("\u{feff}{}", text.replace('\n', "\r\n"))).await;
     let mut admin = cluster.rest(ADMIN).await;
     let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"secrets": "9"}}});
-    admin.create(&format!("{DEFAULT}/resourcequotas"), quota).await;
-    admin.once(&format!("{DEFAULT}/resourcequotas/q"), |quota| quota["status"]["used"]["secrets"] == "0").await;
+    admin
+        .create(&format!("{DEFAULT}/resourcequotas"), quota)
+        .await;
+    admin
+        .once(&format!("{DEFAULT}/resourcequotas/q"), |quota| {
+            quota["status"]["used"]["secrets"] == "0"
+        })
+        .await;
     let first = admin.create(SECRETS, secret("a")).await;
     let mut watch = watch_from(&cluster, &first).await;
     let second = admin.create(SECRETS, secret("b")).await;
     assert_eq!(watch.next().await.unwrap()["object"], second);
-    assert_eq!(admin.json(Method::POST, SECRETS, secret("a")).await.0, 409, "a failed transaction reads the value");
-    admin.json(Method::PATCH, &format!("{SECRETS}/a"), json!({"stringData": {"password": "other"}})).await;
+    assert_eq!(
+        admin.json(Method::POST, SECRETS, secret("a")).await.0,
+        409,
+        "a failed transaction reads the value"
+    );
+    admin
+        .json(
+            Method::PATCH,
+            &format!("{SECRETS}/a"),
+            json!({"stringData": {"password": "other"}}),
+        )
+        .await;
     let version = first["metadata"]["resourceVersion"].as_str().unwrap();
     let exact = format!("{SECRETS}?resourceVersionMatch=Exact&resourceVersion={version}");
-    assert_eq!(admin.json(Method::GET, &exact, Value::Null).await.1["items"][0]["data"], first["data"]);
+    assert_eq!(
+        admin.json(Method::GET, &exact, Value::Null).await.1["items"][0]["data"],
+        first["data"]
+    );
 
-    let service = json!({"metadata": {"name": "s"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
-    let address = admin.create(&format!("{DEFAULT}/services"), service).await["spec"]["clusterIP"].clone();
+    let service =
+        json!({"metadata": {"name": "s"}, "spec": {"type": "NodePort", "ports": [{"port": 80}]}});
+    let address =
+        admin.create(&format!("{DEFAULT}/services"), service).await["spec"]["clusterIP"].clone();
     let revision = json!({"metadata": {"name": "r"}, "revision": 1, "data": {}});
-    admin.create("/apis/apps/v1/namespaces/default/controllerrevisions", revision).await;
+    admin
+        .create(
+            "/apis/apps/v1/namespaces/default/controllerrevisions",
+            revision,
+        )
+        .await;
     let event = json!({"metadata": {"name": "e"}, "involvedObject": {"namespace": "default"}});
     admin.create(&format!("{DEFAULT}/events"), event).await;
     let group = "awesome.bears.example";
     for (plural, kind) in [("pandas", "Panda"), ("koalas", "Koala")] {
-        let versions =
-            json!([{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]);
+        let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}}]);
         let names = json!({"plural": plural, "kind": kind});
-        let spec = json!({"group": group, "scope": "Cluster", "names": names, "versions": versions});
+        let spec =
+            json!({"group": group, "scope": "Cluster", "names": names, "versions": versions});
         let definition = json!({"metadata": {"name": format!("{plural}.{group}")}, "spec": spec});
-        admin.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await;
+        admin
+            .create(
+                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+                definition,
+            )
+            .await;
         let path = format!("/apis/{group}/v1/{plural}");
         admin.once(&path, |list| list["items"].is_array()).await;
-        let object = json!({"apiVersion": format!("{group}/v1"), "kind": kind, "metadata": {"name": "x"}});
+        let object =
+            json!({"apiVersion": format!("{group}/v1"), "kind": kind, "metadata": {"name": "x"}});
         admin.create(&path, object).await;
     }
     for (key, prefix) in [
         ("secrets/default/a", "k8s:enc:aesgcm:v1:key1:"),
         ("awesome.bears.example/pandas/x", "k8s:enc:aesgcm:v1:key1:"),
-        ("awesome.bears.example/koalas/x", "k8s:enc:secretbox:v1:key3:"),
+        (
+            "awesome.bears.example/koalas/x",
+            "k8s:enc:secretbox:v1:key3:",
+        ),
         ("controllerrevisions/default/r", "k8s:enc:aescbc:v1:key2:"),
         ("services/specs/default/s", "k8s:enc:secretbox:v1:key3:"),
         // These two were written in the transactions of other objects.
-        (&format!("ipaddresses/{}", address.as_str().unwrap()), "k8s:enc:secretbox:v1:key3:"),
+        (
+            &format!("ipaddresses/{}", address.as_str().unwrap()),
+            "k8s:enc:secretbox:v1:key3:",
+        ),
         ("resourcequotas/default/q", "k8s:enc:secretbox:v1:key3:"),
         ("events/default/e", "{"),
     ] {
@@ -195,8 +285,18 @@ async fn every_way_to_the_store_and_back_follows_the_documented_file() {
     drop(watch);
     cluster.restart().await;
     let mut admin = cluster.rest(ADMIN).await;
-    assert_eq!(admin.json(Method::GET, &format!("{SECRETS}/b"), Value::Null).await.1, second);
-    admin.once("/apis/awesome.bears.example/v1/koalas/x", |koala| koala["kind"] == "Koala").await;
+    assert_eq!(
+        admin
+            .json(Method::GET, &format!("{SECRETS}/b"), Value::Null)
+            .await
+            .1,
+        second
+    );
+    admin
+        .once("/apis/awesome.bears.example/v1/koalas/x", |koala| {
+            koala["kind"] == "Koala"
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,13 +305,29 @@ async fn an_unchanged_update_moves_an_object_to_the_first_key() {
     let mut admin = cluster.rest(ADMIN).await;
     admin.create(SECRETS, secret("a")).await;
     for (providers, is_rewritten, prefix) in [
-        (format!("{{identity: {{}}}}, {}", aesgcm(&[KEY_1])), false, "{"),
-        (format!("{}, {{identity: {{}}}}", aesgcm(&[KEY_1])), true, "k8s:enc:aesgcm:v1:key1:"),
+        (
+            format!("{{identity: {{}}}}, {}", aesgcm(&[KEY_1])),
+            false,
+            "{",
+        ),
+        (
+            format!("{}, {{identity: {{}}}}", aesgcm(&[KEY_1])),
+            true,
+            "k8s:enc:aesgcm:v1:key1:",
+        ),
         (aesgcm(&[KEY_2, KEY_1]), true, "k8s:enc:aesgcm:v1:key2:"),
-        (format!("{{identity: {{}}}}, {}", aesgcm(&[KEY_2])), true, "{"),
+        (
+            format!("{{identity: {{}}}}, {}", aesgcm(&[KEY_2])),
+            true,
+            "{",
+        ),
     ] {
         reconfigure(&cluster, &mut admin, &secrets_by(&providers)).await;
-        assert_eq!(replace_unchanged(&mut admin, "a").await, is_rewritten, "{providers}");
+        assert_eq!(
+            replace_unchanged(&mut admin, "a").await,
+            is_rewritten,
+            "{providers}"
+        );
         assert!(!replace_unchanged(&mut admin, "a").await, "{providers}");
         assert_stored(&cluster, "secrets/default/a", prefix).await;
     }
@@ -222,17 +338,28 @@ async fn with_a_lost_key() -> Cluster {
     let mut cluster = start(|_| secrets_by(&aesgcm(&[KEY_1]))).await;
     let mut admin = cluster.rest(ADMIN).await;
     admin.create(SECRETS, secret("lost")).await;
-    std::fs::write(cluster.directory.path().join("encryption.yaml"), secrets_by(&aesgcm(&[KEY_2]))).unwrap();
+    std::fs::write(
+        cluster.directory.path().join("encryption.yaml"),
+        secrets_by(&aesgcm(&[KEY_2])),
+    )
+    .unwrap();
     cluster.restart().await;
     let mut admin = cluster.rest(ADMIN).await;
-    admin.create("/api/v1/namespaces", json!({"metadata": {"name": "other"}})).await;
-    admin.create("/api/v1/namespaces/other/secrets", secret("kept")).await;
+    admin
+        .create("/api/v1/namespaces", json!({"metadata": {"name": "other"}}))
+        .await;
+    admin
+        .create("/api/v1/namespaces/other/secrets", secret("kept"))
+        .await;
     cluster
 }
 
 fn assert_undecryptable((code, status): (u16, Value)) {
     let message = status["message"].as_str().unwrap_or_default();
-    assert!(code == 500 && message.contains("unable to transform key \"/registry/secrets/default/"), "{status}");
+    assert!(
+        code == 500 && message.contains("unable to transform key \"/registry/secrets/default/"),
+        "{status}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -243,8 +370,21 @@ async fn a_value_without_its_key_is_deleted_only_on_purpose() {
         options["ignoreStoreReadErrorWithClusterBreakingPotential"] = true.into();
         options
     };
-    admin.grant("nobody", json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]}])).await;
-    assert_eq!(cluster.rest(crate::harness::NOBODY).await.json(Method::DELETE, &lost, with(json!({}))).await.0, 403);
+    admin
+        .grant(
+            "nobody",
+            json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]}]),
+        )
+        .await;
+    assert_eq!(
+        cluster
+            .rest(crate::harness::NOBODY)
+            .await
+            .json(Method::DELETE, &lost, with(json!({})))
+            .await
+            .0,
+        403
+    );
     for (path, options, code) in [
         ("/api/v1/namespaces/other/secrets/kept", json!({}), 422),
         (&lost, json!({"preconditions": {"uid": "1"}}), 422),
@@ -253,9 +393,19 @@ async fn a_value_without_its_key_is_deleted_only_on_purpose() {
         (&lost, json!({}), 404),
     ] {
         let (actual, status) = admin.json(Method::DELETE, path, with(options)).await;
-        assert_eq!((actual, status["details"]["causes"].is_array()), (code, code == 422), "{status}");
+        assert_eq!(
+            (actual, status["details"]["causes"].is_array()),
+            (code, code == 422),
+            "{status}"
+        );
     }
-    assert_eq!(admin.json(Method::GET, "/api/v1/secrets", Value::Null).await.1["items"][0]["metadata"]["name"], "kept");
+    assert_eq!(
+        admin
+            .json(Method::GET, "/api/v1/secrets", Value::Null)
+            .await
+            .1["items"][0]["metadata"]["name"],
+        "kept"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -265,20 +415,35 @@ async fn a_value_without_its_key_is_not_overwritten_and_comes_back_with_the_key(
     let before = stored(&cluster, "secrets/default/lost").await;
     assert_undecryptable(admin.json(Method::POST, SECRETS, secret("lost")).await);
     assert_undecryptable(admin.json(Method::PUT, &path, secret("lost")).await);
-    assert_undecryptable(admin.json(Method::PATCH, &path, json!({"data": null})).await);
+    assert_undecryptable(
+        admin
+            .json(Method::PATCH, &path, json!({"data": null}))
+            .await,
+    );
     assert_undecryptable(admin.json(Method::DELETE, &path, Value::Null).await);
     assert_eq!(stored(&cluster, "secrets/default/lost").await, before);
 
     reconfigure(&cluster, &mut admin, &secrets_by(&aesgcm(&[KEY_2, KEY_1]))).await;
-    admin.once(&path, |secret| secret["data"]["password"] == "aHVudGVyMg==").await;
+    admin
+        .once(&path, |secret| secret["data"]["password"] == "aHVudGVyMg==")
+        .await;
 
-    // A value that is moved to another key fails its authentication. A watcher sees no deletion, and is told to list again.
+    // A value that is moved to another key fails its authentication. A watcher sees no deletion,
+    // and is told to list again.
     let victim = admin.create(SECRETS, secret("victim")).await;
     let mut watch = watch_from(&cluster, &victim).await;
     put(&cluster, "/registry/secrets/default/victim", before).await;
     let event = watch.next().await.unwrap();
-    assert_eq!((&event["type"], &event["object"]["code"]), (&json!("ERROR"), &json!(410)), "{event}");
-    assert_undecryptable(admin.json(Method::PUT, &format!("{SECRETS}/victim"), secret("victim")).await);
+    assert_eq!(
+        (&event["type"], &event["object"]["code"]),
+        (&json!("ERROR"), &json!(410)),
+        "{event}"
+    );
+    assert_undecryptable(
+        admin
+            .json(Method::PUT, &format!("{SECRETS}/victim"), secret("victim"))
+            .await,
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -288,7 +453,10 @@ async fn what_upstream_has_written_is_read() {
         let sections = [
             section("secrets", &aesgcm(&[KEY_1])),
             section("configmaps", &format!("{{aescbc: {{keys: [{KEY_1}]}}}}")),
-            section("serviceaccounts", &format!("{{secretbox: {{keys: [{LONG_KEY}]}}}}")),
+            section(
+                "serviceaccounts",
+                &format!("{{secretbox: {{keys: [{LONG_KEY}]}}}}"),
+            ),
             section("endpoints", &kms(directory)),
         ];
         format!("{HEAD}{}", sections.concat())
@@ -301,8 +469,18 @@ async fn what_upstream_has_written_is_read() {
         put(&cluster, key, STANDARD.decode(value).unwrap()).await;
     }
     for resource in ["secrets", "configmaps", "serviceaccounts", "endpoints"] {
-        let (code, object) = admin.json(Method::GET, &format!("{DEFAULT}/{resource}/upstream"), Value::Null).await;
-        assert_eq!((code, &object["metadata"]["name"]), (200, &json!("upstream")), "{object}");
+        let (code, object) = admin
+            .json(
+                Method::GET,
+                &format!("{DEFAULT}/{resource}/upstream"),
+                Value::Null,
+            )
+            .await;
+        assert_eq!(
+            (code, &object["metadata"]["name"]),
+            (200, &json!("upstream")),
+            "{object}"
+        );
     }
 }
 
@@ -326,14 +504,25 @@ async fn the_next_poll_of_a_kms_plugin_finds_a_new_key_or_a_failure() {
         let (cluster, state) = with_a_plugin().await;
         let mut admin = cluster.rest(ADMIN).await;
         state.lock().rotations += 1;
-        eventually("the new key makes the object stale", async || replace_unchanged(&mut admin, "a").await).await;
-        assert!(stored(&cluster, "secrets/default/a").await.windows(5).any(|part| part == b"key-2"));
+        eventually("the new key makes the object stale", async || {
+            replace_unchanged(&mut admin, "a").await
+        })
+        .await;
+        assert!(
+            stored(&cluster, "secrets/default/a")
+                .await
+                .windows(5)
+                .any(|part| part == b"key-2")
+        );
     };
     let failing = async {
         let (cluster, state) = with_a_plugin().await;
         let mut admin = cluster.rest(ADMIN).await;
         state.lock().is_unhealthy = true;
-        eventually("readiness tells of it", async || shows(&mut admin, "/readyz", "[-]kms-providers").await).await;
+        eventually("readiness tells of it", async || {
+            shows(&mut admin, "/readyz", "[-]kms-providers").await
+        })
+        .await;
         admin.create(SECRETS, secret("within-three-minutes")).await;
     };
     tokio::join!(rotating, failing);
@@ -349,23 +538,59 @@ async fn a_kms_plugin_fails_to_decrypt_and_recovers() {
     state.lock().refuses_to_decrypt = true;
     cluster.restart().await;
     let mut admin = cluster.rest(ADMIN).await;
-    assert_undecryptable(admin.json(Method::PUT, &format!("{SECRETS}/b"), secret("b")).await);
+    assert_undecryptable(
+        admin
+            .json(Method::PUT, &format!("{SECRETS}/b"), secret("b"))
+            .await,
+    );
     state.lock().refuses_to_decrypt = false;
-    admin.once(SECRETS, |list| list["items"].as_array().is_some_and(|items| items.len() == 2)).await;
+    admin
+        .once(SECRETS, |list| {
+            list["items"]
+                .as_array()
+                .is_some_and(|items| items.len() == 2)
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_that_would_include_a_value_without_its_key_fails() {
     let cluster = with_a_lost_key().await;
     let mut admin = cluster.rest(ADMIN).await;
-    let (_, other) = admin.json(Method::GET, "/api/v1/namespaces/other", Value::Null).await;
-    let past = format!("?resourceVersionMatch=Exact&resourceVersion={}", other["metadata"]["resourceVersion"]);
-    for rest in ["/lost", "", "?labelSelector=a=b", "?watch=1&timeoutSeconds=1", &past.replace('"', "")] {
-        assert_undecryptable(admin.json(Method::GET, &format!("{SECRETS}{rest}"), Value::Null).await);
+    let (_, other) = admin
+        .json(Method::GET, "/api/v1/namespaces/other", Value::Null)
+        .await;
+    let past = format!(
+        "?resourceVersionMatch=Exact&resourceVersion={}",
+        other["metadata"]["resourceVersion"]
+    );
+    for rest in [
+        "/lost",
+        "",
+        "?labelSelector=a=b",
+        "?watch=1&timeoutSeconds=1",
+        &past.replace('"', ""),
+    ] {
+        assert_undecryptable(
+            admin
+                .json(Method::GET, &format!("{SECRETS}{rest}"), Value::Null)
+                .await,
+        );
     }
-    assert_undecryptable(admin.json(Method::GET, "/api/v1/secrets", Value::Null).await);
+    assert_undecryptable(
+        admin
+            .json(Method::GET, "/api/v1/secrets", Value::Null)
+            .await,
+    );
     assert_undecryptable(admin.json(Method::DELETE, SECRETS, Value::Null).await);
-    for path in ["/api/v1/namespaces/other/secrets", &format!("{SECRETS}?fieldSelector=metadata.name=another")] {
-        assert_eq!(admin.json(Method::GET, path, Value::Null).await.0, 200, "{path}");
+    for path in [
+        "/api/v1/namespaces/other/secrets",
+        &format!("{SECRETS}?fieldSelector=metadata.name=another"),
+    ] {
+        assert_eq!(
+            admin.json(Method::GET, path, Value::Null).await.0,
+            200,
+            "{path}"
+        );
     }
 }

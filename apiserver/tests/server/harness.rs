@@ -1,5 +1,5 @@
-//! A real API server in this process, over a real store (etcd from PATH, or what KEELSON_TEST_STORE names), with
-//! certificates of its own; and a small REST client that speaks to it as kubectl does.
+//! A real API server in this process, over a real store (etcd from PATH, or what KEELSON_TEST_STORE
+//! names), with certificates of its own; and a small REST client that speaks to it as kubectl does.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -52,8 +52,9 @@ impl Drop for Cluster {
 /// The next free port of [`own_loopback`].
 static NEXT_PORT: AtomicU16 = AtomicU16::new(2379);
 
-/// A loopback address that is this process' alone. A port found free on 127.0.0.1 may be the source port of somebody's
-/// connection by the time it is bound (source addresses are 127.0.0.1), or be found by a second process too.
+/// A loopback address that is this process' alone. A port found free on 127.0.0.1 may be the source
+/// port of somebody's connection by the time it is bound (source addresses are 127.0.0.1), or be
+/// found by a second process too.
 pub fn own_loopback() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | (high & 63), middle, low)
@@ -69,13 +70,25 @@ fn start_store(directory: &TempDir) -> (Child, String) {
     let child = Command::new(&binary)
         .args(["--name", "test", "--data-dir"])
         .arg(&data)
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args([
+            "--listen-client-urls",
+            &client,
+            "--advertise-client-urls",
+            &client,
+        ])
+        .args([
+            "--listen-peer-urls",
+            &peer,
+            "--initial-advertise-peer-urls",
+            &peer,
+        ])
         .args(["--initial-cluster", &format!("test={peer}")])
         .stdout(Stdio::null())
         .stderr(log)
         .spawn()
-        .unwrap_or_else(|error| panic!("cannot start the store {binary:?} (Debian: etcd-server): {error}"));
+        .unwrap_or_else(|error| {
+            panic!("cannot start the store {binary:?} (Debian: etcd-server): {error}")
+        });
     (child, client)
 }
 
@@ -85,28 +98,45 @@ fn ca_parameters() -> rcgen::CertificateParams {
     ca
 }
 
-/// Writes `FILE.crt` and `FILE.key`, signed by the directory's CA, for clients and for servers on loopback.
+/// Writes `FILE.crt` and `FILE.key`, signed by the directory's CA, for clients and for servers on
+/// loopback.
 pub fn write_identity(directory: &Path, file: &str, name: &str, organization: &str) {
     let ca_key = std::fs::read_to_string(directory.join("ca.key")).expect("the CA's key");
-    let issuer = rcgen::Issuer::new(ca_parameters(), rcgen::KeyPair::from_pem(&ca_key).expect("a key"));
+    let issuer = rcgen::Issuer::new(
+        ca_parameters(),
+        rcgen::KeyPair::from_pem(&ca_key).expect("a key"),
+    );
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
     let mut parameters = rcgen::CertificateParams::new(names).expect("parameters");
     parameters.distinguished_name = rcgen::DistinguishedName::new();
-    parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+    parameters
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, name);
     if !organization.is_empty() {
-        parameters.distinguished_name.push(rcgen::DnType::OrganizationName, organization);
+        parameters
+            .distinguished_name
+            .push(rcgen::DnType::OrganizationName, organization);
     }
     let certificate = parameters.signed_by(&key, &issuer).expect("signed");
-    std::fs::write(directory.join(format!("{file}.crt")), certificate.pem()).expect("a writable directory");
-    std::fs::write(directory.join(format!("{file}.key")), key.serialize_pem()).expect("a writable directory");
+    std::fs::write(directory.join(format!("{file}.crt")), certificate.pem())
+        .expect("a writable directory");
+    std::fs::write(directory.join(format!("{file}.key")), key.serialize_pem())
+        .expect("a writable directory");
 }
 
 fn write_identities(directory: &TempDir) {
-    let write =
-        |name: &str, text: &str| std::fs::write(directory.path().join(name), text).expect("a writable directory");
+    let write = |name: &str, text: &str| {
+        std::fs::write(directory.path().join(name), text).expect("a writable directory")
+    };
     let ca_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
-    write("ca.crt", &ca_parameters().self_signed(&ca_key).expect("self-signed").pem());
+    write(
+        "ca.crt",
+        &ca_parameters()
+            .self_signed(&ca_key)
+            .expect("self-signed")
+            .pem(),
+    );
     write("ca.key", &ca_key.serialize_pem());
     for (file, name, organization) in [
         ("server", "kube-apiserver", ""),
@@ -116,8 +146,16 @@ fn write_identities(directory: &TempDir) {
     ] {
         write_identity(directory.path(), file, name, organization);
     }
-    write("sa.key", &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem());
-    write("tokens.csv", &format!("{ADMIN},admin,1,\"system:masters\"\n{NOBODY},nobody,2\n"));
+    write(
+        "sa.key",
+        &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .expect("a key")
+            .serialize_pem(),
+    );
+    write(
+        "tokens.csv",
+        &format!("{ADMIN},admin,1,\"system:masters\"\n{NOBODY},nobody,2\n"),
+    );
 }
 
 /// A server in a thread of its own; comes back when it listens.
@@ -157,18 +195,26 @@ async fn serve(
         "--token-auth-file",
         &file("tokens.csv"),
     ];
-    let options = apiserver::Options::parse_from(common.into_iter().chain(flags.iter().map(String::as_str)));
+    let options =
+        apiserver::Options::parse_from(common.into_iter().chain(flags.iter().map(String::as_str)));
     let (told, addresses) = tokio::sync::oneshot::channel();
     let shutdown = shutdown.clone();
     let server = std::thread::spawn(move || {
-        let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let runtime = || {
+            tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(2)
+                .enable_all()
+                .build()
+        };
         let system = actix::System::with_tokio_rt(|| runtime().expect("a runtime"));
         system.block_on(async move {
             let process = Process::within_system("apiserver", shutdown);
             let listening = |addresses| {
                 let _ = told.send(addresses);
             };
-            apiserver::run(options, process, Box::new(listening)).await.expect("the server runs");
+            apiserver::run(options, process, Box::new(listening))
+                .await
+                .expect("the server runs");
         });
     });
     let addresses = tokio::time::timeout(Duration::from_secs(60), addresses)
@@ -190,7 +236,8 @@ impl Cluster {
         (cluster, admin)
     }
 
-    /// The same with further flags. `prepare` may write files into the cluster's directory, which has the CA and identities already.
+    /// The same with further flags. `prepare` may write files into the cluster's directory, which
+    /// has the CA and identities already.
     pub async fn start_with(prepare: impl FnOnce(&Path) -> Vec<String>) -> Cluster {
         let directory = TempDir::new().expect("a temporary directory");
         write_identities(&directory);
@@ -201,7 +248,16 @@ impl Cluster {
         let tls = Arc::new(admin.client_config().expect("a client configuration"));
         let shutdown = Shutdown::new();
         let (addresses, server) = serve(&directory, &endpoint, &flags, &shutdown).await;
-        let cluster = Cluster { addresses, directory, endpoint, flags, store, shutdown, server: Some(server), tls };
+        let cluster = Cluster {
+            addresses,
+            directory,
+            endpoint,
+            flags,
+            store,
+            shutdown,
+            server: Some(server),
+            tls,
+        };
         cluster.until_ready().await;
         cluster
     }
@@ -210,7 +266,8 @@ impl Cluster {
     pub async fn restart(&mut self) {
         self.end_server();
         self.shutdown = Shutdown::new();
-        let (addresses, server) = serve(&self.directory, &self.endpoint, &self.flags, &self.shutdown).await;
+        let (addresses, server) =
+            serve(&self.directory, &self.endpoint, &self.flags, &self.shutdown).await;
         (self.addresses, self.server) = (addresses, Some(server));
         self.until_ready().await;
     }
@@ -218,7 +275,15 @@ impl Cluster {
     /// Stores an object as an earlier release may have, past all rules.
     pub fn plant(&self, key: &str, object: &Value) {
         let mut put = Command::new("etcdctl");
-        let output = put.args(["--endpoints", &self.endpoint, "put", key, &object.to_string()]).output();
+        let output = put
+            .args([
+                "--endpoints",
+                &self.endpoint,
+                "put",
+                key,
+                &object.to_string(),
+            ])
+            .output();
         let output = output.expect("etcdctl (Debian: etcd-client)");
         assert!(output.status.success(), "{output:?}");
     }
@@ -242,22 +307,39 @@ impl Cluster {
 
     /// A connection with a bearer token; the empty token shows the admin's certificate instead.
     pub async fn rest(&self, token: &str) -> Rest {
-        let tls = if token.is_empty() { self.tls.clone() } else { self.anonymous_tls() };
+        let tls = if token.is_empty() {
+            self.tls.clone()
+        } else {
+            self.anonymous_tls()
+        };
         self.http1(tls, token).await
     }
 
     async fn http1(&self, tls: Arc<rustls::ClientConfig>, token: &str) -> Rest {
         let stream = self.connect(tls).await;
-        let (sender, connection) = hyper::client::conn::http1::handshake(stream).await.expect("HTTP");
+        let (sender, connection) = hyper::client::conn::http1::handshake(stream)
+            .await
+            .expect("HTTP");
         tokio::spawn(connection.with_upgrades());
-        Rest { sender, token: token.to_owned() }
+        Rest {
+            sender,
+            token: token.to_owned(),
+        }
     }
 
     /// A connection that shows the certificate `NAME.crt` of the cluster's directory.
     pub async fn with_certificate(&self, name: &str) -> Rest {
         let file = |name: &str| self.directory.path().join(name);
-        let files = TlsFiles::new(file("ca.crt"), file(&format!("{name}.crt")), file(&format!("{name}.key")));
-        self.http1(Arc::new(files.client_config().expect("a client configuration")), "").await
+        let files = TlsFiles::new(
+            file("ca.crt"),
+            file(&format!("{name}.crt")),
+            file(&format!("{name}.key")),
+        );
+        self.http1(
+            Arc::new(files.client_config().expect("a client configuration")),
+            "",
+        )
+        .await
     }
 
     /// A connection that shows neither a certificate nor a token.
@@ -270,7 +352,9 @@ impl Cluster {
     /// A connection for many requests at once, as client-go has one, with the admin's certificate.
     pub async fn http2(&self) -> http2::SendRequest<Full<Bytes>> {
         let stream = TokioIo::new(self.raw_http2().await);
-        let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP");
+        let (sender, connection) = http2::handshake(TokioExecutor::new(), stream)
+            .await
+            .expect("HTTP");
         tokio::spawn(connection);
         sender
     }
@@ -293,18 +377,30 @@ impl Cluster {
     }
 
     async fn connect(&self, tls: Arc<rustls::ClientConfig>) -> TokioIo<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect(self.addresses.rest).await.expect("a connection");
+        let stream = TcpStream::connect(self.addresses.rest)
+            .await
+            .expect("a connection");
         let name = rustls::pki_types::ServerName::try_from("localhost").expect("a name");
-        TokioIo::new(tokio_rustls::TlsConnector::from(tls).connect(name, stream).await.expect("TLS"))
+        TokioIo::new(
+            tokio_rustls::TlsConnector::from(tls)
+                .connect(name, stream)
+                .await
+                .expect("TLS"),
+        )
     }
 
     fn anonymous_tls(&self) -> Arc<rustls::ClientConfig> {
         use rustls::pki_types::CertificateDer;
         use rustls::pki_types::pem::PemObject;
-        let ca = CertificateDer::from_pem_file(self.directory.path().join("ca.crt")).expect("the CA");
+        let ca =
+            CertificateDer::from_pem_file(self.directory.path().join("ca.crt")).expect("the CA");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(ca).expect("a CA");
-        Arc::new(keelson_tls::client().with_root_certificates(roots).with_no_client_auth())
+        Arc::new(
+            keelson_tls::client()
+                .with_root_certificates(roots)
+                .with_no_client_auth(),
+        )
     }
 
     /// The gRPC port with the identity of `file` (admin, kcm).
@@ -313,12 +409,19 @@ impl Cluster {
     }
 
     pub async fn grpc_connection(&self, file: &str) -> Channel {
-        let read = |name: String| std::fs::read(self.directory.path().join(name)).expect("an identity");
+        let read =
+            |name: String| std::fs::read(self.directory.path().join(name)).expect("an identity");
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(read("ca.crt".to_owned())))
-            .identity(Identity::from_pem(read(format!("{file}.crt")), read(format!("{file}.key"))));
+            .identity(Identity::from_pem(
+                read(format!("{file}.crt")),
+                read(format!("{file}.key")),
+            ));
         let url = format!("https://localhost:{}", self.addresses.grpc.port());
-        let endpoint = Channel::from_shared(url).expect("a URL").tls_config(tls).expect("TLS");
+        let endpoint = Channel::from_shared(url)
+            .expect("a URL")
+            .tls_config(tls)
+            .expect("TLS");
         endpoint.connect().await.expect("a connection")
     }
 }
@@ -336,14 +439,19 @@ impl Rest {
         headers: &[(&str, &str)],
         body: &str,
     ) -> hyper::Response<Incoming> {
-        let mut request = Request::builder().method(method).uri(path).header("host", "localhost");
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", "localhost");
         if !self.token.is_empty() {
             request = request.header("authorization", format!("Bearer {}", self.token));
         }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).expect("a request");
+        let request = request
+            .body(Full::new(Bytes::copy_from_slice(body.as_bytes())))
+            .expect("a request");
         self.sender.ready().await.expect("an open connection");
         self.sender.send_request(request).await.expect("a response")
     }
@@ -357,14 +465,22 @@ impl Rest {
     ) -> (StatusCode, http::HeaderMap, Bytes) {
         let response = self.open(method, path, headers, body).await;
         let (parts, body) = response.into_parts();
-        (parts.status, parts.headers, body.collect().await.expect("a body").to_bytes())
+        (
+            parts.status,
+            parts.headers,
+            body.collect().await.expect("a body").to_bytes(),
+        )
     }
 
     /// Asks for the object, or the Status of its absence, until it is as wanted.
     pub async fn once(&mut self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
         eventually(path, async || {
             let (_, found) = self.json(Method::GET, path, Value::Null).await;
-            if is_wanted(&found) { Ok(found) } else { Err(found) }
+            if is_wanted(&found) {
+                Ok(found)
+            } else {
+                Err(found)
+            }
         })
         .await
     }
@@ -381,21 +497,40 @@ impl Rest {
         let group = "rbac.authorization.k8s.io";
         let metadata = serde_json::json!({ "generateName": "granted-" });
         let role = serde_json::json!({ "metadata": metadata, "rules": rules });
-        let role = self.create(&format!("/apis/{group}/v1/namespaces/default/roles"), role).await;
+        let role = self
+            .create(&format!("/apis/{group}/v1/namespaces/default/roles"), role)
+            .await;
         let binding = serde_json::json!({
             "metadata": metadata,
             "roleRef": { "apiGroup": group, "kind": "Role", "name": role["metadata"]["name"] },
             "subjects": [{ "kind": "User", "name": user }],
         });
-        self.create(&format!("/apis/{group}/v1/namespaces/default/rolebindings"), binding).await;
+        self.create(
+            &format!("/apis/{group}/v1/namespaces/default/rolebindings"),
+            binding,
+        )
+        .await;
     }
 
     /// JSON there and back.
     pub async fn json(&mut self, method: Method, path: &str, body: Value) -> (u16, Value) {
-        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
-        let text = if body.is_null() { String::new() } else { body.to_string() };
-        let (status, _, bytes) = self.send(method, path, &[("content-type", content_type)], &text).await;
-        (status.as_u16(), serde_json::from_slice(&bytes).unwrap_or(Value::Null))
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
+        let text = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let (status, _, bytes) = self
+            .send(method, path, &[("content-type", content_type)], &text)
+            .await;
+        (
+            status.as_u16(),
+            serde_json::from_slice(&bytes).unwrap_or(Value::Null),
+        )
     }
 }
 
@@ -407,7 +542,10 @@ pub struct Events {
 
 impl Events {
     pub fn new(body: Incoming) -> Events {
-        Events { body, rest: Vec::new() }
+        Events {
+            body,
+            rest: Vec::new(),
+        }
     }
 
     /// The next event; None when the stream ended. A minute without one is a failure.
@@ -419,8 +557,9 @@ impl Events {
                 return Some(serde_json::from_slice(&line).expect("an event in JSON"));
             }
             searched = self.rest.len();
-            let frame =
-                tokio::time::timeout(Duration::from_secs(60), self.body.frame()).await.expect("an event in a minute");
+            let frame = tokio::time::timeout(Duration::from_secs(60), self.body.frame())
+                .await
+                .expect("an event in a minute");
             match frame?.expect("an open stream").into_data() {
                 Ok(data) => self.rest.extend_from_slice(&data),
                 Err(_) => return None,

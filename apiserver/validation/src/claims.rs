@@ -1,4 +1,5 @@
-//! The spec of a PersistentVolumeClaim, also in the templates of StatefulSets and of ephemeral volumes.
+//! The spec of a PersistentVolumeClaim, also in the templates of StatefulSets and of ephemeral
+//! volumes.
 
 use serde_json::Value;
 
@@ -7,7 +8,10 @@ use crate::fields::Fields;
 
 pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     if spec.items("accessModes").is_empty() {
-        errors.required(&path.child("accessModes"), "at least 1 access mode is required");
+        errors.required(
+            &path.child("accessModes"),
+            "at least 1 access mode is required",
+        );
     }
     selectors::validate(spec.sub("selector"), &path.child("selector"), errors);
     storage::access_modes(spec, path, errors);
@@ -33,8 +37,15 @@ pub fn validate_spec(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     let at = path.child("dataSource").to_string();
     if !reference.text("namespace").is_empty() {
-        errors.invalid(path, at, "may not be specified when dataSourceRef.namespace is specified");
-    } else if ["apiGroup", "kind", "name"].into_iter().any(|field| source.sub(field) != reference.sub(field)) {
+        errors.invalid(
+            path,
+            at,
+            "may not be specified when dataSourceRef.namespace is specified",
+        );
+    } else if ["apiGroup", "kind", "name"]
+        .into_iter()
+        .any(|field| source.sub(field) != reference.sub(field))
+    {
         errors.invalid(path, at, "must match dataSourceRef");
     }
 }
@@ -50,12 +61,24 @@ fn validate_source(source: &Value, path: &Path, errors: &mut Errors) {
     }
     let (group, kind) = (source.text("apiGroup"), source.text("kind"));
     if !group.is_empty() {
-        errors.messages(&path.child("apiGroup"), group, names::dns1123_subdomain(group));
+        errors.messages(
+            &path.child("apiGroup"),
+            group,
+            names::dns1123_subdomain(group),
+        );
     } else if kind != "PersistentVolumeClaim" {
-        errors.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup");
+        errors.invalid(
+            path,
+            kind,
+            "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
+        );
     }
     let namespace = source.text("namespace");
     if !namespace.is_empty() {
-        errors.messages(&path.child("namespace"), namespace, names::dns1123_label(namespace));
+        errors.messages(
+            &path.child("namespace"),
+            namespace,
+            names::dns1123_label(namespace),
+        );
     }
 }

@@ -8,7 +8,11 @@ use crate::fields::{Fields, FieldsMut};
 use crate::{Errors, Path, meta};
 
 pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
-    object.sub("status").items("conditions").iter().find(|condition| condition.text("type") == kind)
+    object
+        .sub("status")
+        .items("conditions")
+        .iter()
+        .find(|condition| condition.text("type") == kind)
 }
 
 /// The condition, if it has that status.
@@ -20,13 +24,18 @@ pub fn is_ready(object: &Value) -> bool {
     condition_if(object, "Ready", "True").is_some()
 }
 
-/// Puts the condition in the place of the one of its type. `now` counts if its status is another one now.
+/// Puts the condition in the place of the one of its type. `now` counts if its status is another
+/// one now.
 pub fn set(status: &mut Value, mut condition: Value, now: &str) {
     let mut conditions = status.items("conditions").to_vec();
     let kind = condition.text("type").to_owned();
-    let present = conditions.iter_mut().find(|present| present.text("type") == kind);
+    let present = conditions
+        .iter_mut()
+        .find(|present| present.text("type") == kind);
     let since = match &present {
-        Some(present) if present.text("status") == condition.text("status") => present.text("lastTransitionTime"),
+        Some(present) if present.text("status") == condition.text("status") => {
+            present.text("lastTransitionTime")
+        }
         _ => now,
     };
     condition.put("lastTransitionTime", since.to_owned());
@@ -41,19 +50,34 @@ pub fn set(status: &mut Value, mut condition: Value, now: &str) {
 pub fn validate(conditions: &[Value], path: &Path, errors: &mut Errors) {
     let mut types = HashSet::new();
     for (index, condition) in conditions.iter().enumerate() {
-        let (name, reason, path) = (condition.text("type"), condition.text("reason"), path.index(index));
+        let (name, reason, path) = (
+            condition.text("type"),
+            condition.text("reason"),
+            path.index(index),
+        );
         if !types.insert(name) {
             errors.duplicate(&path.child("type"), name);
         }
         meta::label_name(name, &path.child("type"), errors);
-        errors.one_of(&path.child("status"), condition.text("status"), &["False", "True", "Unknown"]);
-        errors.non_negative(&path.child("observedGeneration"), condition.int("observedGeneration"));
-        for field in ["lastTransitionTime", "reason"].into_iter().filter(|field| condition.text(field).is_empty()) {
+        errors.one_of(
+            &path.child("status"),
+            condition.text("status"),
+            &["False", "True", "Unknown"],
+        );
+        errors.non_negative(
+            &path.child("observedGeneration"),
+            condition.int("observedGeneration"),
+        );
+        for field in ["lastTransitionTime", "reason"]
+            .into_iter()
+            .filter(|field| condition.text(field).is_empty())
+        {
             errors.required(&path.child(field), "");
         }
         if reason.starts_with(|first: char| !first.is_ascii_alphabetic())
             || reason.ends_with([',', ':'])
-            || reason.contains(|letter: char| !letter.is_ascii_alphanumeric() && !"_,:".contains(letter))
+            || reason
+                .contains(|letter: char| !letter.is_ascii_alphanumeric() && !"_,:".contains(letter))
         {
             errors.invalid(
                 &path.child("reason"),
@@ -82,10 +106,22 @@ mod tests {
             set(&mut status, wanted, now);
             assert_eq!(status.items("conditions").len(), 1);
             let condition = &status.items("conditions")[0];
-            (condition.text("reason").to_owned(), condition.text("lastTransitionTime").to_owned())
+            (
+                condition.text("reason").to_owned(),
+                condition.text("lastTransitionTime").to_owned(),
+            )
         };
-        assert_eq!(shown(condition("True", "a"), "1"), ("a".to_owned(), "1".to_owned()));
-        assert_eq!(shown(condition("True", "b"), "2"), ("b".to_owned(), "1".to_owned()));
-        assert_eq!(shown(condition("False", "c"), "3"), ("c".to_owned(), "3".to_owned()));
+        assert_eq!(
+            shown(condition("True", "a"), "1"),
+            ("a".to_owned(), "1".to_owned())
+        );
+        assert_eq!(
+            shown(condition("True", "b"), "2"),
+            ("b".to_owned(), "1".to_owned())
+        );
+        assert_eq!(
+            shown(condition("False", "c"), "3"),
+            ("c".to_owned(), "3".to_owned())
+        );
     }
 }

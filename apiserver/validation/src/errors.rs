@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::{Path, same};
 
-/// The mistakes found so far. They are bounded, so that an object cannot cause an error of any size.
+/// The mistakes found so far. They are bounded, so that an object cannot cause an error of any
+/// size.
 #[derive(Default)]
 pub struct Errors {
     found: Vec<FieldError>,
@@ -44,9 +45,20 @@ impl Errors {
         self.found.is_empty()
     }
 
-    fn push(&mut self, kind: ErrorKind, path: &Path, bad_value: Option<Value>, detail: impl Into<String>) {
+    fn push(
+        &mut self,
+        kind: ErrorKind,
+        path: &Path,
+        bad_value: Option<Value>,
+        detail: impl Into<String>,
+    ) {
         if self.found.len() < LIMIT {
-            self.found.push(FieldError { kind, field: path.to_string(), bad_value, detail: detail.into() });
+            self.found.push(FieldError {
+                kind,
+                field: path.to_string(),
+                bad_value,
+                detail: detail.into(),
+            });
         }
     }
 
@@ -72,7 +84,12 @@ impl Errors {
     }
 
     /// A duplicate that needs a word of explanation.
-    pub fn duplicate_because(&mut self, path: &Path, value: impl Into<Value>, detail: impl Into<String>) {
+    pub fn duplicate_because(
+        &mut self,
+        path: &Path,
+        value: impl Into<Value>,
+        detail: impl Into<String>,
+    ) {
         self.push(ErrorKind::Duplicate, path, Some(value.into()), detail);
     }
 
@@ -80,18 +97,33 @@ impl Errors {
         self.push(ErrorKind::NotFound, path, Some(value.into()), "");
     }
 
-    pub fn not_found_because(&mut self, path: &Path, value: impl Into<Value>, detail: impl Into<String>) {
+    pub fn not_found_because(
+        &mut self,
+        path: &Path,
+        value: impl Into<Value>,
+        detail: impl Into<String>,
+    ) {
         self.push(ErrorKind::NotFound, path, Some(value.into()), detail);
     }
 
     pub fn too_long(&mut self, path: &Path, limit: usize) {
         let unit = if limit == 1 { "byte" } else { "bytes" };
-        self.push(ErrorKind::TooLong, path, None, format!("may not be more than {limit} {unit}"));
+        self.push(
+            ErrorKind::TooLong,
+            path,
+            None,
+            format!("may not be more than {limit} {unit}"),
+        );
     }
 
     pub fn too_many(&mut self, path: &Path, actual: usize, limit: usize) {
         let unit = if limit == 1 { "item" } else { "items" };
-        self.push(ErrorKind::TooMany, path, Some(actual.into()), format!("must have at most {limit} {unit}"));
+        self.push(
+            ErrorKind::TooMany,
+            path,
+            Some(actual.into()),
+            format!("must have at most {limit} {unit}"),
+        );
     }
 
     /// The supported values are listed in sorted order, as upstream lists its sets.
@@ -102,7 +134,12 @@ impl Errors {
     }
 
     /// For the few rules that list them in an order of their own.
-    pub fn not_supported_in_order(&mut self, path: &Path, value: impl Into<Value>, supported: &[&str]) {
+    pub fn not_supported_in_order(
+        &mut self,
+        path: &Path,
+        value: impl Into<Value>,
+        supported: &[&str],
+    ) {
         let quoted: Vec<String> = supported.iter().map(|value| format!("{value:?}")).collect();
         let detail = format!("supported values: {}", quoted.join(", "));
         self.push(ErrorKind::NotSupported, path, Some(value.into()), detail);

@@ -1,7 +1,7 @@
 //! Reading objects that are plain JSON.
 //!
-//! The decoder has checked types against the schema before a strategy sees an object, so a field of the wrong type
-//! reads as absent here instead of being an error a second time.
+//! The decoder has checked types against the schema before a strategy sees an object, so a field of
+//! the wrong type reads as absent here instead of being an error a second time.
 
 use keelson_objects::value::member;
 use serde::{Deserialize, Deserializer};
@@ -10,7 +10,9 @@ use serde_json::{Map, Value};
 static NULL: Value = Value::Null;
 
 /// For `deserialize_with`, at a list that Go writes as `null` when it is empty.
-pub fn null_as_empty<'de, D: Deserializer<'de>, Item: Deserialize<'de>>(from: D) -> Result<Vec<Item>, D::Error> {
+pub fn null_as_empty<'de, D: Deserializer<'de>, Item: Deserialize<'de>>(
+    from: D,
+) -> Result<Vec<Item>, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
@@ -32,7 +34,10 @@ pub trait Fields {
     /// The string entries of a map such as labels.
     fn entries<'a>(&'a self, name: &str) -> Box<dyn Iterator<Item = (&'a str, &'a str)> + 'a> {
         match self.map(name) {
-            Some(map) => Box::new(map.iter().map(|(key, value)| (key.as_str(), value.as_str().unwrap_or("")))),
+            Some(map) => Box::new(
+                map.iter()
+                    .map(|(key, value)| (key.as_str(), value.as_str().unwrap_or(""))),
+            ),
             None => Box::new(std::iter::empty()),
         }
     }
@@ -61,7 +66,9 @@ impl Fields for Value {
     }
 
     fn items(&self, name: &str) -> &[Value] {
-        member(self, name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+        member(self, name)
+            .and_then(Value::as_array)
+            .map_or(&[], Vec::as_slice)
     }
 
     fn map(&self, name: &str) -> Option<&Map<String, Value>> {
@@ -81,7 +88,8 @@ impl Fields for Value {
 pub trait FieldsMut {
     /// The object in the field, made when it is absent, null or no object.
     fn object(&mut self, name: &str) -> &mut Value;
-    /// Sets the field, or removes it where the value is null; a value that is no object becomes one.
+    /// Sets the field, or removes it where the value is null; a value that is no object becomes
+    /// one.
     fn put(&mut self, name: &str, value: impl Into<Value>);
     /// Sets the field when it is absent or null.
     fn put_if_absent(&mut self, name: &str, value: impl Into<Value>);
@@ -125,28 +133,36 @@ impl FieldsMut for Value {
     }
 
     fn remove_field(&mut self, name: &str) -> Option<Value> {
-        // shift_remove keeps the order of the remaining fields, so an object reads as its author wrote it
-        self.as_object_mut().and_then(|object| object.shift_remove(name))
+        // shift_remove keeps the order of the remaining fields, so an object reads as its author
+        // wrote it
+        self.as_object_mut()
+            .and_then(|object| object.shift_remove(name))
     }
 
     fn items_mut(&mut self, name: &str) -> &mut [Value] {
-        self.get_mut(name).and_then(Value::as_array_mut).map_or(&mut [], Vec::as_mut_slice)
+        self.get_mut(name)
+            .and_then(Value::as_array_mut)
+            .map_or(&mut [], Vec::as_mut_slice)
     }
 }
 
-/// Whether two parts of objects say the same. `false`, `0`, `""` and `{}` differ from absence, as they do in upstream's pointer
-/// fields; only null and an empty list do not.
+/// Whether two parts of objects say the same. `false`, `0`, `""` and `{}` differ from absence, as
+/// they do in upstream's pointer fields; only null and an empty list do not.
 ///
-/// That is equality by the schema for what a strategy is given, because the pipeline has spelled the old object as the new one
-/// wherever they are equivalent. Values from anywhere else are compared by their type, with `same_as`.
+/// That is equality by the schema for what a strategy is given, because the pipeline has spelled
+/// the old object as the new one wherever they are equivalent. Values from anywhere else are
+/// compared by their type, with `same_as`.
 pub fn same(left: &Value, right: &Value) -> bool {
     let is_absent = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     match (left, right) {
         (Value::Object(a), Value::Object(b)) => {
             a.iter().all(|(key, value)| same(value, right.sub(key)))
-                && b.iter().all(|(key, value)| member(left, key).is_some() || is_absent(value))
+                && b.iter()
+                    .all(|(key, value)| member(left, key).is_some() || is_absent(value))
         }
-        (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b)),
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b))
+        }
         (a, b) => a == b || (is_absent(a) && is_absent(b)),
     }
 }

@@ -1,4 +1,5 @@
-//! What the rules of all kinds build on: field paths, errors, and the rules that several kinds share.
+//! What the rules of all kinds build on: field paths, errors, and the rules that several kinds
+//! share.
 
 #![forbid(unsafe_code)]
 

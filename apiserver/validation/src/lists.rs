@@ -34,13 +34,16 @@ pub fn keyed(owner: &Value, field: &str, key: &str, path: &Path, errors: &mut Er
     for (index, item) in owner.items(field).iter().enumerate() {
         match item.text(key) {
             "" => errors.required(&path.child(field).index(index).child(key), ""),
-            text if !seen.insert(text) => errors.duplicate(&path.child(field).index(index).child(key), text),
+            text if !seen.insert(text) => {
+                errors.duplicate(&path.child(field).index(index).child(key), text)
+            }
             _ => {}
         }
     }
 }
 
-/// One field of every item. Two lists are compared through it, since searching one for each item of the other is quadratic.
+/// One field of every item. Two lists are compared through it, since searching one for each item of
+/// the other is quadratic.
 pub fn texts<'a>(items: &'a [Value], field: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.text(field)).collect()
 }

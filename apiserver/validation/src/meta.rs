@@ -14,7 +14,12 @@ const FOREGROUND: &str = "foregroundDeletion";
 const KUBERNETES: &str = "kubernetes";
 
 /// The rules for a new object, after its name was generated.
-pub fn validate(object: &Value, namespaced: bool, rule: impl Fn(&str, bool) -> Vec<String>, errors: &mut Errors) {
+pub fn validate(
+    object: &Value,
+    namespaced: bool,
+    rule: impl Fn(&str, bool) -> Vec<String>,
+    errors: &mut Errors,
+) {
     let meta = object.sub("metadata");
     let path = &Path::root("metadata");
     let generate_name = meta.text("generateName");
@@ -48,18 +53,25 @@ pub fn validate(object: &Value, namespaced: bool, rule: impl Fn(&str, bool) -> V
     validate_common(meta, path, errors);
 }
 
-/// The rules for the change of an object's metadata. The pipeline has already restored what a writer cannot set
-/// (uid, creationTimestamp, deletionTimestamp), so what differs here was asked for.
+/// The rules for the change of an object's metadata. The pipeline has already restored what a
+/// writer cannot set (uid, creationTimestamp, deletionTimestamp), so what differs here was asked
+/// for.
 pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::root("metadata");
     let (new, old) = (new.sub("metadata"), old.sub("metadata"));
 
     if old.present("deletionTimestamp") {
-        let mut added: Vec<&str> =
-            new.strings("finalizers").filter(|name| !old.strings("finalizers").any(|known| known == *name)).collect();
+        let mut added: Vec<&str> = new
+            .strings("finalizers")
+            .filter(|name| !old.strings("finalizers").any(|known| known == *name))
+            .collect();
         if !added.is_empty() {
             added.sort_unstable();
-            let list = added.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
+            let list = added
+                .iter()
+                .map(|name| format!("{name:?}"))
+                .collect::<Vec<_>>()
+                .join(", ");
             errors.forbidden(
                 &path.child("finalizers"),
                 format!(
@@ -70,15 +82,30 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
     let generation = new.int("generation").unwrap_or(0);
     if generation < old.int("generation").unwrap_or(0) {
-        errors.invalid(&path.child("generation"), generation, "must not be decremented");
+        errors.invalid(
+            &path.child("generation"),
+            generation,
+            "must not be decremented",
+        );
     }
-    for field in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
+    for field in [
+        "name",
+        "namespace",
+        "uid",
+        "creationTimestamp",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+    ] {
         errors.immutable(&path.child(field), new.sub(field), old.sub(field));
     }
     let prefix = new.text("generateName");
     if prefix != old.text("generateName") {
         for part in ["/", "%"].into_iter().filter(|part| prefix.contains(part)) {
-            errors.invalid(&path.child("generateName"), prefix, format!("may not contain '{part}'"));
+            errors.invalid(
+                &path.child("generateName"),
+                prefix,
+                format!("may not contain '{part}'"),
+            );
         }
     }
     validate_common(new, &path, errors);
@@ -87,8 +114,17 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 fn validate_common(meta: &Value, path: &Path, errors: &mut Errors) {
     labels(meta.sub("labels"), &path.child("labels"), errors);
     annotations(meta.sub("annotations"), &path.child("annotations"), errors);
-    owner_references(meta.items("ownerReferences"), &path.child("ownerReferences"), errors);
-    finalizers(meta.sub("finalizers"), meta, &path.child("finalizers"), errors);
+    owner_references(
+        meta.items("ownerReferences"),
+        &path.child("ownerReferences"),
+        errors,
+    );
+    finalizers(
+        meta.sub("finalizers"),
+        meta,
+        &path.child("finalizers"),
+        errors,
+    );
 }
 
 pub fn labels(labels: &Value, path: &Path, errors: &mut Errors) {
@@ -108,7 +144,9 @@ pub fn label_name(key: &str, path: &Path, errors: &mut Errors) {
 }
 
 pub fn annotations(annotations: &Value, path: &Path, errors: &mut Errors) {
-    let Some(annotations) = annotations.as_object() else { return };
+    let Some(annotations) = annotations.as_object() else {
+        return;
+    };
     for key in annotations.keys() {
         for message in names::qualified_name(&key.to_lowercase()) {
             errors.invalid(path, key.as_str(), message);
@@ -120,7 +158,10 @@ pub fn annotations(annotations: &Value, path: &Path, errors: &mut Errors) {
 }
 
 fn total_size(annotations: &Map<String, Value>) -> usize {
-    annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
+    annotations
+        .iter()
+        .map(|(key, value)| key.len() + value.as_str().map_or(0, str::len))
+        .sum()
 }
 
 fn owner_references(references: &[Value], path: &Path, errors: &mut Errors) {
@@ -129,15 +170,27 @@ fn owner_references(references: &[Value], path: &Path, errors: &mut Errors) {
         let (api_version, kind) = (reference.text("apiVersion"), reference.text("kind"));
         let version = api_version.rsplit('/').next().unwrap_or("");
         if version.is_empty() {
-            errors.invalid(&path.child("apiVersion"), api_version, "version must not be empty");
+            errors.invalid(
+                &path.child("apiVersion"),
+                api_version,
+                "version must not be empty",
+            );
         }
         for field in ["kind", "name", "uid"] {
             if reference.text(field).is_empty() {
-                errors.invalid(&path.child(field), reference.text(field), "must not be empty");
+                errors.invalid(
+                    &path.child(field),
+                    reference.text(field),
+                    "must not be empty",
+                );
             }
         }
         if api_version == "v1" && kind == "Event" {
-            errors.invalid(path, reference.clone(), "/v1, Kind=Event is disallowed from being an owner");
+            errors.invalid(
+                path,
+                reference.clone(),
+                "/v1, Kind=Event is disallowed from being an owner",
+            );
         }
         if reference.flag("controller") == Some(true) {
             let this = format!("{kind}/{}", reference.text("name"));
@@ -182,12 +235,21 @@ fn finalizers(list: &Value, meta: &Value, path: &Path, errors: &mut Errors) {
         foreground |= finalizer == FOREGROUND;
     }
     if orphan && foreground {
-        errors.invalid(path, list.clone(), format!("finalizer {ORPHAN} and {FOREGROUND} cannot be both set"));
+        errors.invalid(
+            path,
+            list.clone(),
+            format!("finalizer {ORPHAN} and {FOREGROUND} cannot be both set"),
+        );
     }
 }
 
 /// Whether an update leaves the map of labels or annotations as it was.
 pub fn unchanged(new: &Value, old: &Value, field: &str) -> bool {
-    let [new, old] = [new, old].map(|object| object.sub("metadata").map(field).filter(|entries| !entries.is_empty()));
+    let [new, old] = [new, old].map(|object| {
+        object
+            .sub("metadata")
+            .map(field)
+            .filter(|entries| !entries.is_empty())
+    });
     new == old
 }

@@ -1,10 +1,11 @@
-//! Names, in the forms in which rules here ask for them. The rules themselves are `keelson_objects::names`.
+//! Names, in the forms in which rules here ask for them. The rules themselves are
+//! `keelson_objects::names`.
 //!
 //! `prefix` says that the name is a prefix to which a suffix will be added.
 
 pub use keelson_objects::names::{
-    config_map_key, dns1123_label, dns1123_subdomain, env_var_name, http_header_name, label_value, path_segment,
-    percent, port_name, port_number, qualified_name,
+    config_map_key, dns1123_label, dns1123_subdomain, env_var_name, http_header_name, label_value,
+    path_segment, percent, port_name, port_number, qualified_name,
 };
 
 use serde_json::Value;
@@ -21,7 +22,11 @@ pub fn label(name: &str, prefix: bool) -> Vec<String> {
 }
 
 fn validate(rule: fn(&str) -> Vec<String>, name: &str, prefix: bool) -> Vec<String> {
-    if prefix { keelson_objects::names::generated(rule, name) } else { rule(name) }
+    if prefix {
+        keelson_objects::names::generated(rule, name)
+    } else {
+        rule(name)
+    }
 }
 
 /// A subdomain whose labels may also hold underscores, as DNS search paths do (KEP-4427).
@@ -59,19 +64,37 @@ pub fn domain_prefixed_path(value: &str, path: &Path, errors: &mut Errors) {
         errors.required(path, "");
         return;
     }
-    let Some((host, rest)) = value.split_once('/').filter(|(host, rest)| !host.is_empty() && !rest.is_empty()) else {
-        errors.invalid(path, value, "must be a domain-prefixed path (such as \"acme.io/foo\")");
+    let Some((host, rest)) = value
+        .split_once('/')
+        .filter(|(host, rest)| !host.is_empty() && !rest.is_empty())
+    else {
+        errors.invalid(
+            path,
+            value,
+            "must be a domain-prefixed path (such as \"acme.io/foo\")",
+        );
         return;
     };
     errors.messages(path, host, dns1123_subdomain(host));
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
+    let is_allowed =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
     if !rest.bytes().all(is_allowed) {
-        errors.invalid(path, rest, keelson_objects::names::pattern_text("Invalid path", PATH, &[]));
+        errors.invalid(
+            path,
+            rest,
+            keelson_objects::names::pattern_text("Invalid path", PATH, &[]),
+        );
     }
 }
 
 /// A field of `holder` that has to be a name by this rule.
-pub fn required(holder: &Value, field: &str, rule: fn(&str) -> Vec<String>, path: &Path, errors: &mut Errors) {
+pub fn required(
+    holder: &Value,
+    field: &str,
+    rule: fn(&str) -> Vec<String>,
+    path: &Path,
+    errors: &mut Errors,
+) {
     match holder.text(field) {
         "" => errors.required(&path.child(field), ""),
         name => errors.messages(&path.child(field), name, rule(name)),
@@ -95,6 +118,10 @@ pub fn wildcard_subdomain(value: &str) -> Vec<String> {
     const PATTERN: &str = "\\*\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
     match value.strip_prefix("*.") {
         Some(rest) if dns1123_subdomain(rest).is_empty() => Vec::new(),
-        _ => vec![keelson_objects::names::pattern_text(RULE, PATTERN, &["*.example.com"])],
+        _ => vec![keelson_objects::names::pattern_text(
+            RULE,
+            PATTERN,
+            &["*.example.com"],
+        )],
     }
 }

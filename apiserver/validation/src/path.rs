@@ -1,7 +1,7 @@
 //! Where in an object a rule speaks: `spec.containers[0].env`, `metadata.labels[app]`.
 //!
-//! A path is a chain of borrowed segments on the stack, written out only when an error needs it, so that
-//! validating a correct object allocates nothing.
+//! A path is a chain of borrowed segments on the stack, written out only when an error needs it, so
+//! that validating a correct object allocates nothing.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,19 +21,31 @@ pub struct Path<'a> {
 
 impl<'a> Path<'a> {
     pub const fn root(name: &'a str) -> Path<'a> {
-        Path { parent: None, segment: Segment::Field(name) }
+        Path {
+            parent: None,
+            segment: Segment::Field(name),
+        }
     }
 
     pub const fn child(&'a self, name: &'a str) -> Path<'a> {
-        Path { parent: Some(self), segment: Segment::Field(name) }
+        Path {
+            parent: Some(self),
+            segment: Segment::Field(name),
+        }
     }
 
     pub const fn index(&'a self, index: usize) -> Path<'a> {
-        Path { parent: Some(self), segment: Segment::Index(index) }
+        Path {
+            parent: Some(self),
+            segment: Segment::Index(index),
+        }
     }
 
     pub const fn key(&'a self, key: &'a str) -> Path<'a> {
-        Path { parent: Some(self), segment: Segment::Key(key) }
+        Path {
+            parent: Some(self),
+            segment: Segment::Key(key),
+        }
     }
 }
 
@@ -56,7 +68,9 @@ impl fmt::Display for Path<'_> {
 /// A key of a map may be megabytes long, and each error below it would repeat it.
 fn cut(key: &str) -> Cow<'_, str> {
     const MAX_KEY_CHARS: usize = 512;
-    key.char_indices().nth(MAX_KEY_CHARS).map_or(key.into(), |(end, _)| format!("{}...", &key[..end]).into())
+    key.char_indices()
+        .nth(MAX_KEY_CHARS)
+        .map_or(key.into(), |(end, _)| format!("{}...", &key[..end]).into())
 }
 
 #[cfg(test)]
@@ -66,7 +80,10 @@ mod tests {
     #[test]
     fn a_long_key_is_cut() {
         let key = "é".repeat(1 << 20);
-        assert!(Path::root("a").key(&key).index(1).to_string() == format!("a[{}...][1]", "é".repeat(512)));
+        assert!(
+            Path::root("a").key(&key).index(1).to_string()
+                == format!("a[{}...][1]", "é".repeat(512))
+        );
     }
 
     #[test]
@@ -76,7 +93,10 @@ mod tests {
         let second = containers.index(1);
         assert_eq!(second.child("env").to_string(), "spec.containers[1].env");
         let labels = Path::root("metadata");
-        assert_eq!(labels.child("labels").key("a/b").to_string(), "metadata.labels[a/b]");
+        assert_eq!(
+            labels.child("labels").key("a/b").to_string(),
+            "metadata.labels[a/b]"
+        );
         assert_eq!(Path::root("").to_string(), "[]");
     }
 }

@@ -16,7 +16,11 @@ pub fn quantity_of(value: &Value) -> Option<Quantity> {
 
 pub fn non_negative_quantity(quantity: &Quantity, path: &Path, errors: &mut Errors) {
     if quantity.is_negative() {
-        errors.invalid(path, quantity.to_string(), "must be greater than or equal to 0");
+        errors.invalid(
+            path,
+            quantity.to_string(),
+            "must be greater than or equal to 0",
+        );
     }
 }
 

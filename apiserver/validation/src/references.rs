@@ -9,7 +9,11 @@ use crate::fields::Fields;
 pub fn local(reference: &Value, path: &Path, errors: &mut Errors) {
     if reference.present("apiGroup") {
         let group = reference.text("apiGroup");
-        errors.messages(&path.child("apiGroup"), group, names::dns1123_subdomain(group));
+        errors.messages(
+            &path.child("apiGroup"),
+            group,
+            names::dns1123_subdomain(group),
+        );
     }
     kind_and_name(reference, path, errors);
 }
@@ -19,7 +23,11 @@ pub fn versioned(reference: &Value, path: &Path, errors: &mut Errors) {
     kind_and_name(reference, path, errors);
     let version = reference.text("apiVersion");
     if version.matches('/').count() > 1 {
-        errors.invalid(&path.child("apiVersion"), version, format!("unexpected GroupVersion string: {version}"));
+        errors.invalid(
+            &path.child("apiVersion"),
+            version,
+            format!("unexpected GroupVersion string: {version}"),
+        );
     }
 }
 

@@ -1,4 +1,5 @@
-//! What volumes and claims have in common: the validation and the columns of sizes, modes and classes.
+//! What volumes and claims have in common: the validation and the columns of sizes, modes and
+//! classes.
 
 use keelson_formats::quantity::Quantity;
 use keelson_volumes::storage::{BETA_CLASS, BETA_DEFAULT_CLASS, DEFAULT_CLASS};
@@ -8,19 +9,31 @@ use super::{Errors, Path};
 use crate::fields::Fields;
 
 /// Access modes with their short names, in the order in which they are shown.
-const MODES: &[(&str, &str)] =
-    &[("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
+const MODES: &[(&str, &str)] = &[
+    ("ReadWriteOnce", "RWO"),
+    ("ReadOnlyMany", "ROX"),
+    ("ReadWriteMany", "RWX"),
+    ("ReadWriteOncePod", "RWOP"),
+];
 
 pub fn access_modes(spec: &Value, path: &Path, errors: &mut Errors) {
     let path = path.child("accessModes");
     let known: Vec<&str> = MODES.iter().map(|(mode, _)| *mode).collect();
-    for mode in spec.strings("accessModes").filter(|mode| !known.contains(mode)) {
+    for mode in spec
+        .strings("accessModes")
+        .filter(|mode| !known.contains(mode))
+    {
         errors.not_supported(&path, mode, &known);
     }
     let is_exclusive = |mode: &str| mode == "ReadWriteOncePod";
-    let mut modes = spec.strings("accessModes").filter(|mode| known.contains(mode));
+    let mut modes = spec
+        .strings("accessModes")
+        .filter(|mode| known.contains(mode));
     if spec.strings("accessModes").any(is_exclusive) && modes.any(|mode| !is_exclusive(mode)) {
-        errors.forbidden(&path, "may not use ReadWriteOncePod with other access modes");
+        errors.forbidden(
+            &path,
+            "may not use ReadWriteOncePod with other access modes",
+        );
     }
 }
 
@@ -41,7 +54,12 @@ pub fn positive(size: &Quantity, path: &Path, errors: &mut Errors) {
 /// `RWO,ROX`.
 pub fn short_modes(holder: &Value) -> String {
     let has = |mode: &str| holder.strings("accessModes").any(|own| own == mode);
-    MODES.iter().filter(|(mode, _)| has(mode)).map(|(_, short)| *short).collect::<Vec<_>>().join(",")
+    MODES
+        .iter()
+        .filter(|(mode, _)| has(mode))
+        .map(|(_, short)| *short)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 pub fn class(object: &Value) -> &str {
@@ -54,7 +72,9 @@ pub fn class(object: &Value) -> &str {
 /// Whether claims that name no class get this one.
 pub fn is_default_class(class: &Value) -> bool {
     let annotations = class.at(&["metadata", "annotations"]);
-    [DEFAULT_CLASS, BETA_DEFAULT_CLASS].iter().any(|key| annotations.text(key) == "true")
+    [DEFAULT_CLASS, BETA_DEFAULT_CLASS]
+        .iter()
+        .any(|key| annotations.text(key) == "true")
 }
 
 /// The phase, or that the object is about to go.
@@ -69,7 +89,8 @@ pub fn or_unset(text: &str) -> &str {
     if text.is_empty() { "<unset>" } else { text }
 }
 
-/// Returns a deprecation warning if a claim or a volume names its StorageClass in the beta annotation.
+/// Returns a deprecation warning if a claim or a volume names its StorageClass in the beta
+/// annotation.
 pub fn class_warning(object: &Value) -> Option<String> {
     let advice = "deprecated since v1.8; use \"storageClassName\" attribute instead";
     object

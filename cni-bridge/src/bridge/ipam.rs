@@ -1,4 +1,5 @@
-//! Where the bridge plugin gets addresses: host-local in this process, any other IPAM plugin as a process of its own.
+//! Where the bridge plugin gets addresses: host-local in this process, any other IPAM plugin as a
+//! process of its own.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,7 +20,9 @@ enum Ipam<'a> {
 fn configured_ipam(request: &Request) -> Result<Ipam<'_>, Error> {
     let ipam = &request.config.ipam;
     match ipam.get("type") {
-        None if ipam.is_null() || ipam.as_object().is_some_and(serde_json::Map::is_empty) => Ok(Ipam::None),
+        None if ipam.is_null() || ipam.as_object().is_some_and(serde_json::Map::is_empty) => {
+            Ok(Ipam::None)
+        }
         Some(serde_json::Value::String(kind)) => Ok(match kind.as_str() {
             "" => Ipam::None,
             "host-local" => Ipam::HostLocal,
@@ -36,8 +39,9 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
         Ipam::HostLocal => host_local::add(request)?,
         Ipam::Delegate(plugin) => {
             let output = run(plugin, "ADD", request)?;
-            serde_json::from_slice(&output)
-                .map_err(|error| Error::decoding(format!("result of IPAM plugin {plugin}: {error}")))?
+            serde_json::from_slice(&output).map_err(|error| {
+                Error::decoding(format!("result of IPAM plugin {plugin}: {error}"))
+            })?
         }
     };
     if result.ips.is_empty() {
@@ -66,9 +70,13 @@ pub fn status(request: &Request) -> Result<(), Error> {
     call(request, "STATUS", host_local::status)
 }
 
-/// Passes a CNI command that has no result to the configured IPAM plugin. `own` implements the command for the built-in
-/// host-local.
-fn call(request: &Request, command: &str, own: fn(&Request) -> Result<(), Error>) -> Result<(), Error> {
+/// Passes a CNI command that has no result to the configured IPAM plugin. `own` implements the
+/// command for the built-in host-local.
+fn call(
+    request: &Request,
+    command: &str,
+    own: fn(&Request) -> Result<(), Error>,
+) -> Result<(), Error> {
     match configured_ipam(request)? {
         Ipam::None => Ok(()),
         Ipam::HostLocal => own(request),
@@ -76,7 +84,8 @@ fn call(request: &Request, command: &str, own: fn(&Request) -> Result<(), Error>
     }
 }
 
-/// Executes an external IPAM plugin from CNI_PATH with the request on its standard input, and returns its standard output.
+/// Executes an external IPAM plugin from CNI_PATH with the request on its standard input, and
+/// returns its standard output.
 fn run(plugin: &str, command: &str, request: &Request) -> Result<Vec<u8>, Error> {
     if plugin.contains('/') {
         return Err(Error::config(format!("invalid plugin name: {plugin}")));
@@ -88,7 +97,10 @@ fn run(plugin: &str, command: &str, request: &Request) -> Result<Vec<u8>, Error>
         .map(|directory| PathBuf::from(directory).join(plugin))
         .find(|path| path.is_file())
         .ok_or_else(|| {
-            Error::failed(format!("failed to find plugin {plugin:?} in path [{}]", request.environment.path))
+            Error::failed(format!(
+                "failed to find plugin {plugin:?} in path [{}]",
+                request.environment.path
+            ))
         })?;
     let failed = |error: std::io::Error| Error::io(format!("running {}: {error}", path.display()));
     let mut child = Command::new(&path)
@@ -98,9 +110,16 @@ fn run(plugin: &str, command: &str, request: &Request) -> Result<Vec<u8>, Error>
         .stderr(Stdio::inherit())
         .spawn()
         .map_err(failed)?;
-    let mut stdin = child.stdin.take().ok_or_else(|| Error::io("plugin has no standard input"))?;
+    let mut stdin = child
+        .stdin
+        .take()
+        .ok_or_else(|| Error::io("plugin has no standard input"))?;
     stdin.write_all(&request.input).map_err(failed)?;
     drop(stdin);
     let output = child.wait_with_output().map_err(failed)?;
-    if output.status.success() { Ok(output.stdout) } else { Err(Error::delegated(plugin, &output.stdout)) }
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(Error::delegated(plugin, &output.stdout))
+    }
 }

@@ -39,7 +39,8 @@ fn section(request: &Request) -> Result<Section, Error> {
     if request.config.ipam.is_null() {
         return Err(Error::config("IPAM config missing 'ipam' key"));
     }
-    Section::deserialize(&request.config.ipam).map_err(|error| Error::config(format!("ipam: {error}")))
+    Section::deserialize(&request.config.ipam)
+        .map_err(|error| Error::config(format!("ipam: {error}")))
 }
 
 impl IpamConfig {
@@ -60,17 +61,24 @@ impl IpamConfig {
         if ranges.is_empty() {
             return Err(Error::config("no IP ranges specified"));
         }
-        let sets = ranges.iter().map(|set| RangeSet::new(set)).collect::<Result<Vec<_>, _>>()?;
+        let sets = ranges
+            .iter()
+            .map(|set| RangeSet::new(set))
+            .collect::<Result<Vec<_>, _>>()?;
         for (index, set) in sets.iter().enumerate() {
             if let Some(other) = sets[..index].iter().find(|other| other.overlaps(set)) {
-                return Err(Error::config(format!("range set {index} overlaps with {other}")));
+                return Err(Error::config(format!(
+                    "range set {index} overlaps with {other}"
+                )));
             }
         }
 
         let requested = requested_addresses(request)?;
         for address in &requested {
             if !sets.iter().any(|set| set.contains(*address)) {
-                return Err(Error::config(format!("requested IP {address} is not in any of the ranges")));
+                return Err(Error::config(format!(
+                    "requested IP {address} is not in any of the ranges"
+                )));
             }
         }
         Ok(IpamConfig {
@@ -89,11 +97,18 @@ impl IpamConfig {
 }
 
 fn data_dir(configured: &str) -> PathBuf {
-    if configured.is_empty() { DEFAULT_DATA_DIR.into() } else { configured.into() }
+    if configured.is_empty() {
+        DEFAULT_DATA_DIR.into()
+    } else {
+        configured.into()
+    }
 }
 
 fn requested_addresses(request: &Request) -> Result<Vec<IpAddr>, Error> {
-    let from_args = request.arg("IP").into_iter().filter(|value| !value.is_empty());
+    let from_args = request
+        .arg("IP")
+        .into_iter()
+        .filter(|value| !value.is_empty());
     let from_config = request.config.args.cni.ips.iter().map(String::as_str);
     let from_runtime = request.config.runtime_config.ips.iter().map(String::as_str);
     from_args
@@ -102,7 +117,9 @@ fn requested_addresses(request: &Request) -> Result<Vec<IpAddr>, Error> {
         .map(|text| {
             // Both `10.0.0.9` and `10.0.0.9/24` are in use.
             let address = text.split_once('/').map_or(text, |(address, _)| address);
-            address.parse().map_err(|_| Error::config(format!("requested IP {text:?} is not an address")))
+            address
+                .parse()
+                .map_err(|_| Error::config(format!("requested IP {text:?} is not an address")))
         })
         .collect()
 }

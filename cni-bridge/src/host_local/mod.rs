@@ -1,8 +1,8 @@
 //! `type: host-local`: addresses out of ranges of this host, remembered in files.
 //!
-//! The store has upstream's layout (`<dataDir>/<network>/<ip>` holding container id and interface), so both can follow
-//! each other on a node. An address is taken and given back under one lock, and appears in one step: a crash leaves
-//! it either free or with an owner that DEL and GC find.
+//! The store has upstream's layout (`<dataDir>/<network>/<ip>` holding container id and interface),
+//! so both can follow each other on a node. An address is taken and given back under one lock, and
+//! appears in one step: a crash leaves it either free or with an owner that DEL and GC find.
 
 mod allocator;
 mod config;
@@ -25,15 +25,25 @@ pub fn add(request: &Request) -> Result<CniResult, Error> {
     };
     let store = Store::open(&config.data_dir, &request.config.name)?;
     let ips = allocator::allocate(&store, &config, &owner(request))?;
-    Ok(CniResult { interfaces: Vec::new(), ips, routes: config.routes, dns })
+    Ok(CniResult {
+        interfaces: Vec::new(),
+        ips,
+        routes: config.routes,
+        dns,
+    })
 }
 
 /// Gives back everything that this attachment has; nothing to give back is no error.
 pub fn del(request: &Request) -> Result<(), Error> {
     let config = IpamConfig::data_dir_only(request)?;
     let store = Store::open(&config, &request.config.name)?;
-    let added: Vec<_> =
-        request.config.prev_result.iter().flat_map(|result| &result.ips).map(|ip| ip.address.addr()).collect();
+    let added: Vec<_> = request
+        .config
+        .prev_result
+        .iter()
+        .flat_map(|result| &result.ips)
+        .map(|ip| ip.address.addr())
+        .collect();
     store.release(&owner(request), &added).map(|_| ())
 }
 
@@ -55,15 +65,23 @@ pub fn gc(request: &Request) -> Result<(), Error> {
     };
     let valid: HashSet<&Attachment> = valid.iter().collect();
     let store = Store::open(&IpamConfig::data_dir_only(request)?, &request.config.name)?;
-    store.release_where(|attachment| !valid.contains(attachment)).map(|_| ())
+    store
+        .release_where(|attachment| !valid.contains(attachment))
+        .map(|_| ())
 }
 
 /// A full range is not our node's failure, a missing or wrong range is.
 pub fn status(request: &Request) -> Result<(), Error> {
-    let config = IpamConfig::from_request(request).map_err(|error| Error::not_available(error.message))?;
-    Store::open(&config.data_dir, &request.config.name).map(|_| ()).map_err(|error| Error::not_available(error.message))
+    let config =
+        IpamConfig::from_request(request).map_err(|error| Error::not_available(error.message))?;
+    Store::open(&config.data_dir, &request.config.name)
+        .map(|_| ())
+        .map_err(|error| Error::not_available(error.message))
 }
 
 fn owner(request: &Request) -> Attachment {
-    Attachment { container_id: request.container_id.clone(), ifname: request.interface.clone() }
+    Attachment {
+        container_id: request.container_id.clone(),
+        ifname: request.interface.clone(),
+    }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::protocol::{Dns, Error};
 
 pub fn read(path: &Path) -> Result<Dns, Error> {
-    let text =
-        std::fs::read_to_string(path).map_err(|error| Error::io(format!("reading {}: {error}", path.display())))?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Error::io(format!("reading {}: {error}", path.display())))?;
     Ok(parse(&text))
 }
 
@@ -32,7 +32,8 @@ mod tests {
 
     #[test]
     fn the_last_search_line_counts_and_comments_do_not() {
-        let dns = parse("# top\nnameserver 10.96.0.10 ; dns\nsearch a\nsearch b c\noptions ndots:5\n");
+        let dns =
+            parse("# top\nnameserver 10.96.0.10 ; dns\nsearch a\nsearch b c\noptions ndots:5\n");
         assert_eq!(dns.nameservers, ["10.96.0.10"]);
         assert_eq!(dns.search, ["b", "c"]);
         assert_eq!(dns.options, ["ndots:5"]);

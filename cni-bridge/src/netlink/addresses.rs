@@ -17,7 +17,9 @@ impl Netlink {
         Ok(responses
             .iter()
             .filter_map(|response| match response {
-                RouteNetlinkMessage::NewAddress(address) if address.header.index == index => network(address),
+                RouteNetlinkMessage::NewAddress(address) if address.header.index == index => {
+                    network(address)
+                }
                 _ => None,
             })
             .collect())
@@ -25,7 +27,10 @@ impl Netlink {
 
     /// No error where it is there already.
     pub fn add_address(&mut self, index: u32, address: IpNet) -> Result<(), Failure> {
-        self.change(RouteNetlinkMessage::NewAddress(request(index, address)), NLM_F_CREATE | NLM_F_REPLACE)
+        self.change(
+            RouteNetlinkMessage::NewAddress(request(index, address)),
+            NLM_F_CREATE | NLM_F_REPLACE,
+        )
     }
 
     pub fn delete_address(&mut self, index: u32, address: IpNet) -> Result<(), Failure> {
@@ -37,18 +42,25 @@ fn request(index: u32, address: IpNet) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.index = index;
     message.header.prefix_len = address.prefix_len();
-    message.attributes.push(AddressAttribute::Address(address.addr()));
-    message.attributes.push(AddressAttribute::Local(address.addr()));
+    message
+        .attributes
+        .push(AddressAttribute::Address(address.addr()));
+    message
+        .attributes
+        .push(AddressAttribute::Local(address.addr()));
     match address {
         IpNet::V4(network) => {
             message.header.family = AddressFamily::Inet;
             if network.prefix_len() < 31 {
-                message.attributes.push(AddressAttribute::Broadcast(network.broadcast()));
+                message
+                    .attributes
+                    .push(AddressAttribute::Broadcast(network.broadcast()));
             }
         }
         IpNet::V6(_) => {
             message.header.family = AddressFamily::Inet6;
-            // IPAM vouches that the address is ours alone; waiting for duplicate detection would cost a second.
+            // IPAM vouches that the address is ours alone; waiting for duplicate detection would
+            // cost a second.
             message.header.flags = AddressHeaderFlags::NoDad;
         }
     }

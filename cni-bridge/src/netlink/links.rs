@@ -6,8 +6,8 @@ use std::os::fd::AsRawFd;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{
-    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo,
-    LinkMessage,
+    InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoPortKind, InfoVeth, LinkAttribute,
+    LinkFlags, LinkInfo, LinkMessage,
 };
 
 use super::{Failure, Netlink};
@@ -50,7 +50,9 @@ impl Link {
                 LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
                 LinkAttribute::Controller(index) => link.controller = Some(*index),
                 LinkAttribute::LinkInfo(infos) => {
-                    link.is_bridge = infos.iter().any(|info| matches!(info, LinkInfo::Kind(InfoKind::Bridge)));
+                    link.is_bridge = infos
+                        .iter()
+                        .any(|info| matches!(info, LinkInfo::Kind(InfoKind::Bridge)));
                 }
                 _ => {}
             }
@@ -60,10 +62,14 @@ impl Link {
 }
 
 pub fn mac_text(mac: &[u8]) -> String {
-    mac.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":")
+    mac.iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .join(":")
 }
 
-/// A veth pair to be: one end here as a port of a bridge and up, the other in the container's namespace, still down.
+/// A veth pair to be: one end here as a port of a bridge and up, the other in the container's
+/// namespace, still down.
 pub struct VethPair<'a> {
     pub host_name: &'a str,
     pub container_name: &'a str,
@@ -83,7 +89,9 @@ pub struct PortOptions {
 impl Netlink {
     pub fn link(&mut self, name: &str) -> Result<Option<Link>, Failure> {
         let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_string()));
+        message
+            .attributes
+            .push(LinkAttribute::IfName(name.to_string()));
         match self.get(RouteNetlinkMessage::GetLink(message)) {
             Ok(responses) => Ok(responses.iter().find_map(|response| match response {
                 RouteNetlinkMessage::NewLink(link) => Some(Link::from_message(link)),
@@ -94,30 +102,48 @@ impl Netlink {
         }
     }
 
-    /// With an address of its own: a bridge without one takes its lowest port's, which changes as pods come and go.
+    /// With an address of its own: a bridge without one takes its lowest port's, which changes as
+    /// pods come and go.
     pub fn create_bridge(&mut self, name: &str, mac: [u8; 6], mtu: u32) -> Result<(), Failure> {
         let mut message = LinkMessage::default();
-        message.attributes.push(LinkAttribute::IfName(name.to_string()));
-        message.attributes.push(LinkAttribute::Address(mac.to_vec()));
+        message
+            .attributes
+            .push(LinkAttribute::IfName(name.to_string()));
+        message
+            .attributes
+            .push(LinkAttribute::Address(mac.to_vec()));
         if mtu != 0 {
             message.attributes.push(LinkAttribute::Mtu(mtu));
         }
-        message.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]));
-        self.change(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)
+        message
+            .attributes
+            .push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(
+                InfoKind::Bridge,
+            )]));
+        self.change(
+            RouteNetlinkMessage::NewLink(message),
+            NLM_F_CREATE | NLM_F_EXCL,
+        )
     }
 
     pub fn create_veth(&mut self, pair: &VethPair<'_>) -> Result<(), Failure> {
         let mut peer = LinkMessage::default();
-        peer.attributes.push(LinkAttribute::IfName(pair.container_name.to_string()));
-        peer.attributes.push(LinkAttribute::NetNsFd(pair.container_netns.as_raw_fd()));
+        peer.attributes
+            .push(LinkAttribute::IfName(pair.container_name.to_string()));
+        peer.attributes
+            .push(LinkAttribute::NetNsFd(pair.container_netns.as_raw_fd()));
         if let Some(mac) = pair.container_mac {
             peer.attributes.push(LinkAttribute::Address(mac.to_vec()));
         }
         let mut message = LinkMessage::default();
         message.header.flags = LinkFlags::Up;
         message.header.change_mask = LinkFlags::Up;
-        message.attributes.push(LinkAttribute::IfName(pair.host_name.to_string()));
-        message.attributes.push(LinkAttribute::Controller(pair.bridge));
+        message
+            .attributes
+            .push(LinkAttribute::IfName(pair.host_name.to_string()));
+        message
+            .attributes
+            .push(LinkAttribute::Controller(pair.bridge));
         if pair.mtu != 0 {
             message.attributes.push(LinkAttribute::Mtu(pair.mtu));
             peer.attributes.push(LinkAttribute::Mtu(pair.mtu));
@@ -126,7 +152,10 @@ impl Netlink {
             LinkInfo::Kind(InfoKind::Veth),
             LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer)])),
         ]));
-        self.change(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)
+        self.change(
+            RouteNetlinkMessage::NewLink(message),
+            NLM_F_CREATE | NLM_F_EXCL,
+        )
     }
 
     pub fn set_up(&mut self, index: u32) -> Result<(), Failure> {

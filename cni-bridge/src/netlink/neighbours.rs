@@ -22,7 +22,9 @@ impl Netlink {
                 NeighbourAddress::Inet6(address)
             }
         };
-        message.attributes.push(NeighbourAttribute::Destination(destination));
+        message
+            .attributes
+            .push(NeighbourAttribute::Destination(destination));
         match self.change(RouteNetlinkMessage::DelNeighbour(message), 0) {
             Err(failure) if failure.is_missing() => Ok(()),
             outcome => outcome,

@@ -3,7 +3,8 @@
 use std::io;
 
 use netlink_packet_core::{
-    Emitable as _, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+    Emitable as _, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage,
+    NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::{Socket, SocketAddr};
@@ -23,7 +24,10 @@ impl Failure {
     }
 
     fn malformed(what: impl std::fmt::Display) -> Self {
-        Failure(io::Error::new(io::ErrorKind::InvalidData, format!("malformed netlink response: {what}")))
+        Failure(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("malformed netlink response: {what}"),
+        ))
     }
 }
 
@@ -40,31 +44,47 @@ impl Netlink {
         socket.connect(&SocketAddr::new(0, 0))?;
         // Requests take effect as the index says or fail: no silent ignoring of filters in dumps.
         let _ = socket.set_netlink_strict_chk(true);
-        Ok(Netlink { socket, sequence: 0 })
+        Ok(Netlink {
+            socket,
+            sequence: 0,
+        })
     }
 
     /// A change; `flags` on top of REQUEST and ACK.
     pub fn change(&mut self, message: RouteNetlinkMessage, flags: u16) -> Result<(), Failure> {
-        self.request(message, NLM_F_REQUEST | NLM_F_ACK | flags).map(|_| ())
+        self.request(message, NLM_F_REQUEST | NLM_F_ACK | flags)
+            .map(|_| ())
     }
 
     /// One object.
-    pub fn get(&mut self, message: RouteNetlinkMessage) -> Result<Vec<RouteNetlinkMessage>, Failure> {
+    pub fn get(
+        &mut self,
+        message: RouteNetlinkMessage,
+    ) -> Result<Vec<RouteNetlinkMessage>, Failure> {
         self.request(message, NLM_F_REQUEST | NLM_F_ACK)
     }
 
-    pub fn dump(&mut self, message: RouteNetlinkMessage) -> Result<Vec<RouteNetlinkMessage>, Failure> {
+    pub fn dump(
+        &mut self,
+        message: RouteNetlinkMessage,
+    ) -> Result<Vec<RouteNetlinkMessage>, Failure> {
         self.request(message, NLM_F_REQUEST | NLM_F_DUMP)
     }
 
-    fn request(&mut self, message: RouteNetlinkMessage, flags: u16) -> Result<Vec<RouteNetlinkMessage>, Failure> {
+    fn request(
+        &mut self,
+        message: RouteNetlinkMessage,
+        flags: u16,
+    ) -> Result<Vec<RouteNetlinkMessage>, Failure> {
         self.sequence += 1;
         let mut header = NetlinkHeader::default();
         header.flags = flags;
         header.sequence_number = self.sequence;
         let mut buffer = Vec::new();
         let packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
-        packet.emit(&mut buffer).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        packet
+            .emit(&mut buffer)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         self.socket.send(&buffer, 0)?;
         self.responses()
     }
@@ -76,8 +96,11 @@ impl Netlink {
             let (datagram, _) = self.socket.recv_from_full()?;
             let mut rest = datagram.as_slice();
             while !rest.is_empty() {
-                let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest).map_err(Failure::malformed)?;
-                let length = (message.header.length as usize).next_multiple_of(4).min(rest.len());
+                let message = NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest)
+                    .map_err(Failure::malformed)?;
+                let length = (message.header.length as usize)
+                    .next_multiple_of(4)
+                    .min(rest.len());
                 if length == 0 {
                     return Err(Failure::malformed("a message without length"));
                 }

@@ -1,11 +1,13 @@
 //! hostPort: connections to a port of the node go to a pod.
 //!
-//! Two maps in table `keelson-cni` say where to: `host-ports` for ports of one address of the node (hostIP) and
-//! `all-host-ports` for those of all. So a connection costs two lookups, however many ports there are. The rules around them are
-//! made once. An entry says in its comment whose it is, which is how it is found again. Of two pods that ask for one port
-//! the later one has it: agents let no two in, so the other one is gone.
+//! Two maps in table `keelson-cni` say where to: `host-ports` for ports of one address of the node
+//! (hostIP) and `all-host-ports` for those of all. So a connection costs two lookups, however many
+//! ports there are. The rules around them are made once. An entry says in its comment whose it is,
+//! which is how it is found again. Of two pods that ask for one port the later one has it: agents
+//! let no two in, so the other one is gone.
 //!
-//! The node agent finds stale entries and rules by these names and comments (nodeagent/host/src/network/tables.rs).
+//! The node agent finds stale entries and rules by these names and comments
+//! (nodeagent/host/src/network/tables.rs).
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,8 +15,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 use keelson_nftables::fields::{fib, ip, ip6, meta, th};
 use keelson_nftables::{
-    Batch, Chain, Connection, Data, DataType, Element, Family, Field, Hook, Rule, Set, Table, Verdict, conntrack, dump,
-    priority,
+    Batch, Chain, Connection, Data, DataType, Element, Family, Field, Hook, Rule, Set, Table,
+    Verdict, conntrack, dump, priority,
 };
 
 use super::TABLE;
@@ -25,7 +27,8 @@ const LOCAL: &str = "host-ports-output";
 const TO_PODS: &str = "host-ports-to-pods";
 const OUT: &str = "host-ports-postrouting";
 const GUARD: &str = "host-ports-loopback";
-/// The packet mark of connections whose replies would not come back through the node. Upstream's plugin uses the same bit.
+/// The packet mark of connections whose replies would not come back through the node. Upstream's
+/// plugin uses the same bit.
 const MARK: u32 = 0x2000;
 /// Others change nftables too; the last attempt does not ask whether they did.
 const ATTEMPTS: usize = 20;
@@ -47,7 +50,8 @@ impl Maps {
         let target = [address, DataType::Port];
         Maps {
             table: Table::new(family, TABLE),
-            one: Set::new("host-ports", &[address, DataType::Protocol, DataType::Port]).to_data(&target),
+            one: Set::new("host-ports", &[address, DataType::Protocol, DataType::Port])
+                .to_data(&target),
             all: Set::new("all-host-ports", &[DataType::Protocol, DataType::Port]).to_data(&target),
         }
     }
@@ -58,33 +62,73 @@ impl Maps {
 
     /// What each chain has to hold, by the comments that tell one rule from another.
     fn rules(&self, pods: IpNet) -> Vec<(&'static str, String, Rule)> {
-        let (source, destination) = if self.is_ipv6() { (ip6::SADDR, ip6::DADDR) } else { (ip::SADDR, ip::DADDR) };
+        let (source, destination) = if self.is_ipv6() {
+            (ip6::SADDR, ip6::DADDR)
+        } else {
+            (ip::SADDR, ip::DADDR)
+        };
         let to_node = || Rule::new().is(fib::DADDR_TYPE, Data::number(fib::LOCAL));
         let port: [Field; 2] = [meta::L4PROTO, th::DPORT];
-        // Nothing from ::1 can leave the node. A client of `localhost` that is refused there goes on to 127.0.0.1.
+        // Nothing from ::1 can leave the node. A client of `localhost` that is refused there goes
+        // on to 127.0.0.1.
         let from_node = match self.is_ipv6() {
             true => to_node().is_not(destination, IpAddr::from(Ipv6Addr::LOCALHOST)),
             false => to_node(),
         };
         let mut rules = vec![
-            (IN, "to the node".to_owned(), to_node().verdict(Verdict::jump(TO_PODS))),
-            (LOCAL, "to the node".to_owned(), from_node.verdict(Verdict::jump(TO_PODS))),
-            (TO_PODS, "of one address".to_owned(), Rule::new().dnat_by(&[destination, port[0], port[1]], &self.one)),
-            (TO_PODS, "of all addresses".to_owned(), Rule::new().dnat_by(&port, &self.all)),
-            (OUT, "from pods beside".to_owned(), Rule::new().has(meta::MARK, MARK).masquerade()),
+            (
+                IN,
+                "to the node".to_owned(),
+                to_node().verdict(Verdict::jump(TO_PODS)),
+            ),
+            (
+                LOCAL,
+                "to the node".to_owned(),
+                from_node.verdict(Verdict::jump(TO_PODS)),
+            ),
+            (
+                TO_PODS,
+                "of one address".to_owned(),
+                Rule::new().dnat_by(&[destination, port[0], port[1]], &self.one),
+            ),
+            (
+                TO_PODS,
+                "of all addresses".to_owned(),
+                Rule::new().dnat_by(&port, &self.all),
+            ),
+            (
+                OUT,
+                "from pods beside".to_owned(),
+                Rule::new().has(meta::MARK, MARK).masquerade(),
+            ),
         ];
         if !self.is_ipv6() {
             let loopback: IpNet = "127.0.0.0/8".parse().expect("a network");
             let name = Data::interface("lo");
-            let leaves = Rule::new().within(source, loopback).is_not(meta::OIFNAME, name.clone());
+            let leaves = Rule::new()
+                .within(source, loopback)
+                .is_not(meta::OIFNAME, name.clone());
             rules.push((OUT, "from the node itself".to_owned(), leaves.masquerade()));
-            // The bridge routes to loopback addresses so that replies find their way back; nobody else may come that way.
-            let stranger = Rule::new().within(destination, loopback).is_not(meta::IIFNAME, name);
-            rules.push((GUARD, "loopback is the node's own".to_owned(), stranger.verdict(Verdict::Drop)));
+            // The bridge routes to loopback addresses so that replies find their way back; nobody
+            // else may come that way.
+            let stranger = Rule::new()
+                .within(destination, loopback)
+                .is_not(meta::IIFNAME, name);
+            rules.push((
+                GUARD,
+                "loopback is the node's own".to_owned(),
+                stranger.verdict(Verdict::Drop),
+            ));
         }
         // Before the rule that decides.
-        let beside = Rule::new().within(source, pods).is(fib::DADDR_TYPE, Data::number(fib::LOCAL));
-        rules.push((IN, format!("from {pods}"), beside.set_bits(meta::MARK, MARK)));
+        let beside = Rule::new()
+            .within(source, pods)
+            .is(fib::DADDR_TYPE, Data::number(fib::LOCAL));
+        rules.push((
+            IN,
+            format!("from {pods}"),
+            beside.set_bits(meta::MARK, MARK),
+        ));
         rules
     }
 
@@ -102,7 +146,11 @@ impl Maps {
     }
 
     /// All that is missing of it.
-    fn addition(&self, pods: IpNet, wanted: &[(&Set, Element)]) -> Result<Batch, keelson_nftables::Error> {
+    fn addition(
+        &self,
+        pods: IpNet,
+        wanted: &[(&Set, Element)],
+    ) -> Result<Batch, keelson_nftables::Error> {
         let mut batch = Batch::default();
         batch.add_table(&self.table);
         for set in [&self.one, &self.all] {
@@ -120,12 +168,20 @@ impl Maps {
             }
         }
         let present = dump::rules(&self.table)?;
-        let is_there =
-            |chain: &str, comment: &str| present.iter().any(|rule| rule.chain == chain && rule.comment == comment);
-        let missing: Vec<_> =
-            self.rules(pods).into_iter().filter(|(chain, comment, _)| !is_there(chain, comment)).collect();
+        let is_there = |chain: &str, comment: &str| {
+            present
+                .iter()
+                .any(|rule| rule.chain == chain && rule.comment == comment)
+        };
+        let missing: Vec<_> = self
+            .rules(pods)
+            .into_iter()
+            .filter(|(chain, comment, _)| !is_there(chain, comment))
+            .collect();
         if !missing.is_empty() {
-            self.chains().iter().for_each(|chain| batch.add_chain(&self.table, chain));
+            self.chains()
+                .iter()
+                .for_each(|chain| batch.add_chain(&self.table, chain));
         }
         for (chain, comment, rule) in missing {
             let rule = rule.comment(&comment);
@@ -141,8 +197,14 @@ impl Maps {
     fn removal(&self, is_gone: &dyn Fn(&str) -> bool) -> Result<Batch, keelson_nftables::Error> {
         let mut batch = Batch::default();
         for set in [&self.one, &self.all] {
-            let gone = dump::elements(&self.table, set)?.into_iter().filter(|element| is_gone(&element.comment));
-            batch.delete_elements(&self.table, set, gone.map(|element| Element::new(element.key)));
+            let gone = dump::elements(&self.table, set)?
+                .into_iter()
+                .filter(|element| is_gone(&element.comment));
+            batch.delete_elements(
+                &self.table,
+                set,
+                gone.map(|element| Element::new(element.key)),
+            );
         }
         Ok(batch)
     }
@@ -156,15 +218,24 @@ fn owner(network: &str, container_id: &str) -> String {
     owner
 }
 
-/// Makes the ports of the node lead to the pod that has `address`. What is so already stays as it is.
-pub fn ensure(network: &str, container_id: &str, address: IpNet, mappings: &[PortMapping]) -> Result<(), Error> {
+/// Makes the ports of the node lead to the pod that has `address`. What is so already stays as it
+/// is.
+pub fn ensure(
+    network: &str,
+    container_id: &str,
+    address: IpNet,
+    mappings: &[PortMapping],
+) -> Result<(), Error> {
     let maps = Maps::new(address.addr().is_ipv6());
     let mut wanted = Vec::new();
     for mapping in mappings {
         let protocol = protocol(&mapping.protocol)?;
         let host_ip: Option<IpAddr> = match mapping.host_ip.as_str() {
             "" => None,
-            text => Some(text.parse().map_err(|_| Error::config(format!("invalid hostIP {text:?}")))?),
+            text => Some(
+                text.parse()
+                    .map_err(|_| Error::config(format!("invalid hostIP {text:?}")))?,
+            ),
         };
         if host_ip.is_some_and(|ip| ip.is_ipv6() != maps.is_ipv6()) {
             continue;
@@ -180,13 +251,17 @@ pub fn ensure(network: &str, container_id: &str, address: IpNet, mappings: &[Por
         return Ok(());
     }
     change(|| maps.addition(address.trunc(), &wanted)).map_err(refused("setting up host ports"))?;
-    // UDP has no handshake: who goes on sending would go on reaching the pod before this one, or the node itself.
-    let udp = mappings.iter().filter(|mapping| mapping.protocol.eq_ignore_ascii_case("udp"));
+    // UDP has no handshake: who goes on sending would go on reaching the pod before this one, or
+    // the node itself.
+    let udp = mappings
+        .iter()
+        .filter(|mapping| mapping.protocol.eq_ignore_ascii_case("udp"));
     let ports: HashSet<u16> = udp.map(|mapping| mapping.host_port).collect();
     if ports.is_empty() {
         return Ok(());
     }
-    let own = node_addresses().map_err(|error| Error::netlink(format!("listing the node's addresses: {error}")))?;
+    let own = node_addresses()
+        .map_err(|error| Error::netlink(format!("listing the node's addresses: {error}")))?;
     let is_stale = |flow: &conntrack::Flow| {
         let (destination, server) = (flow.destination.ip(), flow.server.ip());
         flow.protocol == libc::IPPROTO_UDP as u8
@@ -201,7 +276,10 @@ pub fn ensure(network: &str, container_id: &str, address: IpNet, mappings: &[Por
 
 fn node_addresses() -> nix::Result<HashSet<IpAddr>> {
     let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|interface| interface.address);
-    let ip = |address: nix::sys::socket::SockaddrStorage| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+    let ip = |address: nix::sys::socket::SockaddrStorage| match (
+        address.as_sockaddr_in(),
+        address.as_sockaddr_in6(),
+    ) {
         (Some(four), _) => Some(IpAddr::from(four.ip())),
         (_, six) => six.map(|six| IpAddr::from(six.ip())),
     };
@@ -217,7 +295,10 @@ pub fn forget(network: &str, container_id: &str) -> Result<(), Error> {
 /// Only these containers of the network are left.
 pub fn retain(network: &str, containers: &HashSet<&str>) -> Result<(), Error> {
     let valid: HashSet<String> = containers.iter().map(|id| owner(network, id)).collect();
-    let of_network = |text: &str| text.split_once(' ').is_some_and(|(id, _)| owner(network, id) == text);
+    let of_network = |text: &str| {
+        text.split_once(' ')
+            .is_some_and(|(id, _)| owner(network, id) == text)
+    };
     remove(&|text| of_network(text) && !valid.contains(text))
 }
 
@@ -229,7 +310,9 @@ fn remove(is_gone: &dyn Fn(&str) -> bool) -> Result<(), Error> {
 }
 
 /// Makes a change that was worked out from what is there, anew if that was another by then.
-fn change(work_out: impl Fn() -> Result<Batch, keelson_nftables::Error>) -> Result<(), keelson_nftables::Error> {
+fn change(
+    work_out: impl Fn() -> Result<Batch, keelson_nftables::Error>,
+) -> Result<(), keelson_nftables::Error> {
     let mut connection = Connection::open()?;
     for _ in 1..ATTEMPTS {
         let generation = dump::generation()?;

@@ -1,9 +1,10 @@
 //! ipMasq: what leaves a pod network for elsewhere goes out under the node's address.
 //!
-//! One base chain for each pod network in table `keelson-cni`, with one rule that depends on the network alone. It is
-//! made by the first pod and serves all that follow, so nothing is written for a pod and nothing can leak; removing
-//! the table removes it all (`nft delete table ip keelson-cni`). The rule carries what it was made of as its comment:
-//! an ADD that finds it so is done after one read.
+//! One base chain for each pod network in table `keelson-cni`, with one rule that depends on the
+//! network alone. It is made by the first pod and serves all that follow, so nothing is written for
+//! a pod and nothing can leak; removing the table removes it all
+//! (`nft delete table ip keelson-cni`). The rule carries what it was made of as its comment: an ADD
+//! that finds it so is done after one read.
 
 use ipnet::IpNet;
 use keelson_nftables::fields::{ip, ip6};
@@ -15,10 +16,20 @@ use crate::protocol::Error;
 /// Packets from `network` to anywhere but `network`, multicast and `except` are masqueraded.
 pub fn ensure(network: IpNet, except: &[IpNet]) -> Result<(), Error> {
     let network = network.trunc();
-    let multicast: IpNet =
-        if network.addr().is_ipv4() { "224.0.0.0/4" } else { "ff00::/8" }.parse().expect("a network");
+    let multicast: IpNet = if network.addr().is_ipv4() {
+        "224.0.0.0/4"
+    } else {
+        "ff00::/8"
+    }
+    .parse()
+    .expect("a network");
     let mut inside = vec![network, multicast];
-    inside.extend(except.iter().filter(|other| other.addr().is_ipv4() == network.addr().is_ipv4()).map(IpNet::trunc));
+    inside.extend(
+        except
+            .iter()
+            .filter(|other| other.addr().is_ipv4() == network.addr().is_ipv4())
+            .map(IpNet::trunc),
+    );
 
     let (table, chain, comment) = (table(&network), chain_name(&network), comment(&inside));
     let refused = |error| Error::netlink(format!("setting up masquerade for {network}: {error}"));
@@ -28,13 +39,22 @@ pub fn ensure(network: IpNet, except: &[IpNet]) -> Result<(), Error> {
         return Ok(());
     }
 
-    let (source, destination) =
-        if network.addr().is_ipv4() { (ip::SADDR, ip::DADDR) } else { (ip6::SADDR, ip6::DADDR) };
-    let leaves =
-        inside.iter().fold(Rule::new().within(source, network), |rule, other| rule.outside(destination, *other));
+    let (source, destination) = if network.addr().is_ipv4() {
+        (ip::SADDR, ip::DADDR)
+    } else {
+        (ip6::SADDR, ip6::DADDR)
+    };
+    let leaves = inside
+        .iter()
+        .fold(Rule::new().within(source, network), |rule, other| {
+            rule.outside(destination, *other)
+        });
     let mut batch = Batch::default();
     batch.add_table(&table);
-    batch.add_chain(&table, &Chain::nat(chain.clone(), Hook::Postrouting, priority::SOURCE_NAT));
+    batch.add_chain(
+        &table,
+        &Chain::nat(chain.clone(), Hook::Postrouting, priority::SOURCE_NAT),
+    );
     batch.flush_chain(&table, &chain);
     batch.add_rule(&table, &chain, &leaves.masquerade().comment(&comment));
     batch.commit().map_err(refused)
@@ -48,15 +68,22 @@ pub fn forget(network: IpNet) -> Result<(), Error> {
     batch.flush_chain(&table, &chain);
     batch.delete_chain(&table, &chain);
     match batch.commit() {
-        Err(error) if !error.is(libc::ENOENT) => {
-            Err(Error::netlink(format!("removing the masquerade for {network}: {error}")))
-        }
+        Err(error) if !error.is(libc::ENOENT) => Err(Error::netlink(format!(
+            "removing the masquerade for {network}: {error}"
+        ))),
         _ => Ok(()),
     }
 }
 
 fn table(network: &IpNet) -> Table {
-    Table::new(if network.addr().is_ipv4() { Family::Ipv4 } else { Family::Ipv6 }, TABLE)
+    Table::new(
+        if network.addr().is_ipv4() {
+            Family::Ipv4
+        } else {
+            Family::Ipv6
+        },
+        TABLE,
+    )
 }
 
 /// nft's own grammar for names knows no colon.
@@ -70,7 +97,10 @@ fn comment(inside: &[IpNet]) -> String {
     // nft shows at most 128 bytes; past that a digest still tells one rule from another.
     if text.len() > 120 {
         use sha2::Digest;
-        return format!("not to {}", hex::encode(sha2::Sha256::digest(text.as_bytes())));
+        return format!(
+            "not to {}",
+            hex::encode(sha2::Sha256::digest(text.as_bytes()))
+        );
     }
     text
 }

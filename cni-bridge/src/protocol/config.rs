@@ -1,7 +1,7 @@
 //! The network configuration that comes on standard input.
 //!
-//! Fields of all three plugins stand side by side: each reads its own. Unknown fields are ignored, as the
-//! specification wants it.
+//! Fields of all three plugins stand side by side: each reads its own. Unknown fields are ignored,
+//! as the specification wants it.
 
 use std::net::IpAddr;
 
@@ -39,7 +39,8 @@ pub struct BridgeConfig {
     pub is_default_gateway: bool,
     pub force_address: bool,
     pub ip_masq: bool,
-    /// Ours: destinations that are reached under the pod's own address although `ipMasq` is on (other nodes' pods).
+    /// Ours: destinations that are reached under the pod's own address although `ipMasq` is on
+    /// (other nodes' pods).
     pub masquerade_except: Vec<IpNet>,
     pub mtu: u32,
     pub hairpin_mode: bool,
@@ -105,7 +106,9 @@ pub struct Attachment {
 /// Names of networks and containers become file names.
 pub fn is_valid_name(name: &str) -> bool {
     let mut letters = name.chars();
-    letters.next().is_some_and(|first| first.is_ascii_alphanumeric())
+    letters
+        .next()
+        .is_some_and(|first| first.is_ascii_alphanumeric())
         && letters.all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '.' | '-'))
 }
 
@@ -118,16 +121,26 @@ mod tests {
         let text = r#"{"cniVersion":"0.3.1","name":"bridge","type":"bridge","bridge":"cnio0","isGateway":true,
             "ipMasq":true,"ipam":{"type":"host-local","ranges":[[{"subnet":"10.244.3.0/24"}]],"routes":[{"dst":"0.0.0.0/0"}]}}"#;
         let config: NetworkConfig = serde_json::from_str(text).expect("configuration");
-        assert_eq!((config.name.as_str(), config.bridge.name.as_str()), ("bridge", "cnio0"));
-        assert!(config.bridge.is_gateway && config.bridge.ip_masq && !config.bridge.is_default_gateway);
+        assert_eq!(
+            (config.name.as_str(), config.bridge.name.as_str()),
+            ("bridge", "cnio0")
+        );
+        assert!(
+            config.bridge.is_gateway && config.bridge.ip_masq && !config.bridge.is_default_gateway
+        );
         assert_eq!(config.ipam["type"], "host-local");
     }
 
     #[test]
     fn names_are_safe_as_file_names() {
-        for (name, valid) in
-            [("cbr0", true), ("a.b_c-d", true), ("", false), ("../x", false), (".hidden", false), ("a/b", false)]
-        {
+        for (name, valid) in [
+            ("cbr0", true),
+            ("a.b_c-d", true),
+            ("", false),
+            ("../x", false),
+            (".hidden", false),
+            ("a/b", false),
+        ] {
             assert_eq!(is_valid_name(name), valid, "{name}");
         }
     }

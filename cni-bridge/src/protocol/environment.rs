@@ -49,7 +49,9 @@ impl Environment {
             "GC" => Ok(Command::Gc),
             "STATUS" => Ok(Command::Status),
             "VERSION" => Ok(Command::Version),
-            "" => Err(Error::environment("required env variables [CNI_COMMAND] missing")),
+            "" => Err(Error::environment(
+                "required env variables [CNI_COMMAND] missing",
+            )),
             other => Err(Error::environment(format!("unknown CNI_COMMAND: {other}"))),
         }
     }
@@ -67,10 +69,16 @@ impl Environment {
             missing.push("CNI_NETNS");
         }
         if !missing.is_empty() {
-            return Err(Error::environment(format!("required env variables [{}] missing", missing.join(","))));
+            return Err(Error::environment(format!(
+                "required env variables [{}] missing",
+                missing.join(",")
+            )));
         }
         if !super::config::is_valid_name(&self.container_id) {
-            return Err(Error::environment(format!("invalid characters in containerID {:?}", self.container_id)));
+            return Err(Error::environment(format!(
+                "invalid characters in containerID {:?}",
+                self.container_id
+            )));
         }
         check_interface_name(&self.interface)
     }
@@ -110,24 +118,54 @@ mod tests {
 
     #[test]
     fn container_calls_name_what_is_missing() {
-        let environment = Environment { container_id: "c".into(), ..Environment::default() };
-        let error = environment.require_container(Command::Add).expect_err("incomplete");
-        assert_eq!((error.code, error.message.as_str()), (4, "required env variables [CNI_IFNAME,CNI_NETNS] missing"));
+        let environment = Environment {
+            container_id: "c".into(),
+            ..Environment::default()
+        };
+        let error = environment
+            .require_container(Command::Add)
+            .expect_err("incomplete");
+        assert_eq!(
+            (error.code, error.message.as_str()),
+            (4, "required env variables [CNI_IFNAME,CNI_NETNS] missing")
+        );
 
-        let environment = Environment { container_id: "c".into(), interface: "eth0".into(), ..Environment::default() };
-        environment.require_container(Command::Del).expect("DEL needs no netns");
+        let environment = Environment {
+            container_id: "c".into(),
+            interface: "eth0".into(),
+            ..Environment::default()
+        };
+        environment
+            .require_container(Command::Del)
+            .expect("DEL needs no netns");
 
         for name in ["sixteen-letters-", "a/b", "..", "a b"] {
-            let environment = Environment { interface: name.into(), ..environment.clone() };
-            assert!(environment.require_container(Command::Del).is_err(), "{name}");
+            let environment = Environment {
+                interface: name.into(),
+                ..environment.clone()
+            };
+            assert!(
+                environment.require_container(Command::Del).is_err(),
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn args_are_pairs() {
-        let environment = Environment { args: "IgnoreUnknown=1;IP=10.0.0.9".into(), ..Environment::default() };
+        let environment = Environment {
+            args: "IgnoreUnknown=1;IP=10.0.0.9".into(),
+            ..Environment::default()
+        };
         let args = environment.args().expect("pairs");
         assert_eq!(args[1], ("IP".to_string(), "10.0.0.9".to_string()));
-        assert!(Environment { args: "nonsense".into(), ..environment }.args().is_err());
+        assert!(
+            Environment {
+                args: "nonsense".into(),
+                ..environment
+            }
+            .args()
+            .is_err()
+        );
     }
 }

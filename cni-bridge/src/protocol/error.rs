@@ -14,12 +14,19 @@ pub struct Error {
 
 impl Error {
     fn new(code: u32, message: impl Into<String>) -> Self {
-        Error { code, message: message.into(), details: String::new() }
+        Error {
+            code,
+            message: message.into(),
+            details: String::new(),
+        }
     }
 
     pub fn incompatible_version(asked: &str) -> Self {
         let mut error = Error::new(1, "incompatible CNI versions");
-        error.details = format!("config is {asked:?}, plugin supports {:?}", version::SUPPORTED);
+        error.details = format!(
+            "config is {asked:?}, plugin supports {:?}",
+            version::SUPPORTED
+        );
         error
     }
 
@@ -78,12 +85,17 @@ impl Error {
             details: String,
         }
         match serde_json::from_slice::<Printed>(output) {
-            Ok(printed) => Error { code: printed.code, message: printed.msg, details: printed.details },
+            Ok(printed) => Error {
+                code: printed.code,
+                message: printed.msg,
+                details: printed.details,
+            },
             Err(_) => Error::failed(format!("plugin {plugin} failed without an error result")),
         }
     }
 
-    /// Returns the error as JSON, in the CNI version that the configuration asks for, as far as the configuration can be read.
+    /// Returns the error as JSON, in the CNI version that the configuration asks for, as far as the
+    /// configuration can be read.
     pub fn to_json(&self, input: &[u8]) -> String {
         let mut response = json!({ "cniVersion": version::reported(input), "code": self.code, "msg": self.message });
         if !self.details.is_empty() {

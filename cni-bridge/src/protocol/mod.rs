@@ -1,4 +1,5 @@
-//! The CNI protocol: what comes in by environment and standard input, what goes out as result or error.
+//! The CNI protocol: what comes in by environment and standard input, what goes out as result or
+//! error.
 
 mod config;
 mod environment;
@@ -37,7 +38,10 @@ impl Request {
             return Err(Error::config("missing network name"));
         }
         if !config.name.is_empty() && !config::is_valid_name(&config.name) {
-            return Err(Error::config(format!("invalid characters found in network name {:?}", config.name)));
+            return Err(Error::config(format!(
+                "invalid characters found in network name {:?}",
+                config.name
+            )));
         }
         if command.concerns_a_container() {
             environment.require_container(command)?;
@@ -54,6 +58,9 @@ impl Request {
     }
 
     pub fn arg(&self, name: &str) -> Option<&str> {
-        self.args.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.args
+            .iter()
+            .find(|(key, _)| key == name)
+            .map(|(_, value)| value.as_str())
     }
 }

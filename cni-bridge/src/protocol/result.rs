@@ -76,7 +76,9 @@ impl CniResult {
             let mut interfaces = self.interfaces.clone();
             // The MTU of an interface came with 1.1.0.
             if version != "1.1.0" {
-                interfaces.iter_mut().for_each(|interface| interface.mtu = None);
+                interfaces
+                    .iter_mut()
+                    .for_each(|interface| interface.mtu = None);
             }
             response["interfaces"] = json!(interfaces);
         }
@@ -95,7 +97,12 @@ impl IpConfig {
     fn to_value(&self, before_one: bool) -> Value {
         let mut value = json!({ "address": self.address });
         if before_one {
-            value["version"] = if self.address.addr().is_ipv4() { "4" } else { "6" }.into();
+            value["version"] = if self.address.addr().is_ipv4() {
+                "4"
+            } else {
+                "6"
+            }
+            .into();
         }
         if let Some(interface) = self.interface {
             value["interface"] = interface.into();
@@ -114,7 +121,11 @@ mod tests {
     #[test]
     fn each_version_has_its_shape() {
         let result = CniResult {
-            interfaces: vec![Interface { name: "eth0".into(), mtu: Some(1500), ..Interface::default() }],
+            interfaces: vec![Interface {
+                name: "eth0".into(),
+                mtu: Some(1500),
+                ..Interface::default()
+            }],
             ips: vec![IpConfig {
                 address: "10.0.0.2/24".parse().expect("network"),
                 gateway: Some("10.0.0.1".parse().expect("address")),
@@ -122,7 +133,8 @@ mod tests {
             }],
             ..CniResult::default()
         };
-        let parse = |version| serde_json::from_str::<Value>(&result.to_json(version)).expect("JSON");
+        let parse =
+            |version| serde_json::from_str::<Value>(&result.to_json(version)).expect("JSON");
 
         let old = parse("0.3.1");
         assert_eq!(old["ips"][0]["version"], "4");

@@ -10,6 +10,11 @@ pub fn reported(input: &[u8]) -> &'static str {
         version: String,
     }
     let newest = SUPPORTED[SUPPORTED.len() - 1];
-    let Ok(asked) = serde_json::from_slice::<Asked>(input) else { return newest };
-    SUPPORTED.into_iter().find(|version| *version == asked.version).unwrap_or(newest)
+    let Ok(asked) = serde_json::from_slice::<Asked>(input) else {
+        return newest;
+    };
+    SUPPORTED
+        .into_iter()
+        .find(|version| *version == asked.version)
+        .unwrap_or(newest)
 }

@@ -1,4 +1,5 @@
-//! The controllers that keep the cluster itself in order: its nodes, its namespaces, and what has lost its owner.
+//! The controllers that keep the cluster itself in order: its nodes, its namespaces, and what has
+//! lost its owner.
 
 pub mod fencing;
 pub mod garbage;

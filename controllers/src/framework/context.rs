@@ -20,8 +20,8 @@ use crate::framework::workers::{self, Reconciler};
 /// Between attempts to bring the caches up to date.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What a controller works with. One for the process holds the caches; from it comes one for each leadership, and from that
-/// one for each life of each controller.
+/// What a controller works with. One for the process holds the caches; from it comes one for each
+/// leadership, and from that one for each life of each controller.
 pub struct Context {
     pub process: Process,
     /// Its writes commit only while this process leads.
@@ -39,15 +39,32 @@ pub struct Context {
 
 impl Context {
     /// The caches live until `shutdown`.
-    pub fn new(process: Process, client: Client, shutdown: Shutdown, metrics: Reconciliations) -> Self {
+    pub fn new(
+        process: Process,
+        client: Client,
+        shutdown: Shutdown,
+        metrics: Reconciliations,
+    ) -> Self {
         let informers = Arc::new(Informers::new(client.clone(), shutdown.clone()));
         let (handlers, writes, at_work) = Default::default();
-        Self { process, client, shutdown, metrics, handlers, informers, writes, at_work }
+        Self {
+            process,
+            client,
+            shutdown,
+            metrics,
+            handlers,
+            informers,
+            writes,
+            at_work,
+        }
     }
 
     /// The same caches, with a client that is fenced by the leadership.
     pub fn for_leadership(&self, leadership: &Leadership) -> Self {
-        self.derive(&self.client.with_guard(leadership.guard()), leadership.shutdown().clone())
+        self.derive(
+            &self.client.with_guard(leadership.guard()),
+            leadership.shutdown().clone(),
+        )
     }
 
     pub fn for_controller(&self) -> Self {
@@ -55,9 +72,22 @@ impl Context {
     }
 
     fn derive(&self, client: &Client, shutdown: Shutdown) -> Self {
-        let (process, metrics, informers) = (self.process.clone(), self.metrics.clone(), self.informers.clone());
+        let (process, metrics, informers) = (
+            self.process.clone(),
+            self.metrics.clone(),
+            self.informers.clone(),
+        );
         let (handlers, writes, at_work) = Default::default();
-        Self { process, client: client.noting_writes(&writes), shutdown, metrics, handlers, informers, writes, at_work }
+        Self {
+            process,
+            client: client.noting_writes(&writes),
+            shutdown,
+            metrics,
+            handlers,
+            informers,
+            writes,
+            at_work,
+        }
     }
 
     /// Returns when the caches show all that was written before, by other leaders too.
@@ -84,11 +114,14 @@ impl Context {
         self.informers.get(None, K::options())
     }
 
-    /// An informer of the caller's own, for a part of a kind that nobody else reads. It is known by the source location of the call,
-    /// and so outlives the controller.
+    /// An informer of the caller's own, for a part of a kind that nobody else reads. It is known by
+    /// the source location of the call, and so outlives the controller.
     #[track_caller]
     pub fn own_informer<K: Object>(&self, options: InformerOptions<K>) -> Informer<K> {
-        self.followed(self.informers.get(Some(std::panic::Location::caller()), options))
+        self.followed(
+            self.informers
+                .get(Some(std::panic::Location::caller()), options),
+        )
     }
 
     fn followed<K: Object>(&self, informer: Informer<K>) -> Informer<K> {

@@ -1,7 +1,7 @@
 //! Which kinds the API server serves, read from its aggregated discovery document.
 //!
-//! The garbage collector and the deletion of namespaces act on every kind, also on those that nobody knew when this was
-//! compiled.
+//! The garbage collector and the deletion of namespaces act on every kind, also on those that
+//! nobody knew when this was compiled.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,11 @@ pub struct ResourceType {
 
 impl ResourceType {
     pub fn api_version(&self) -> String {
-        if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
+        if self.group.is_empty() {
+            self.version.clone()
+        } else {
+            format!("{}/{}", self.group, self.version)
+        }
     }
 
     pub fn supports(&self, verb: &str) -> bool {
@@ -34,7 +38,11 @@ impl ResourceType {
 
     /// `pods` or `deployments.apps`.
     pub fn qualified_name(&self) -> String {
-        if self.group.is_empty() { self.resource.clone() } else { format!("{}.{}", self.resource, self.group) }
+        if self.group.is_empty() {
+            self.resource.clone()
+        } else {
+            format!("{}.{}", self.resource, self.group)
+        }
     }
 }
 
@@ -55,8 +63,14 @@ pub async fn survey(client: &Client) -> Result<Survey, Error> {
     let everything = Resource::new("", "", "");
     let document = client.dynamic(&everything, "").get("").await?;
     serde_json::from_value::<Document>(document)
-        .map(|document| Survey { stale: stale(&document), types: resource_types(document) })
-        .map_err(|error| Error::Decode { what: "the discovery document", message: error.to_string() })
+        .map(|document| Survey {
+            stale: stale(&document),
+            types: resource_types(document),
+        })
+        .map_err(|error| Error::Decode {
+            what: "the discovery document",
+            message: error.to_string(),
+        })
 }
 
 #[derive(Deserialize)]
@@ -108,8 +122,12 @@ struct ResponseKind {
 fn stale(document: &Document) -> Vec<String> {
     let mut stale = Vec::new();
     for group in &document.items {
-        let versions = group.versions.iter().filter(|version| version.freshness == "Stale");
-        stale.extend(versions.map(|version| format!("{}/{}", group.metadata.name, version.version)));
+        let versions = group
+            .versions
+            .iter()
+            .filter(|version| version.freshness == "Stale");
+        stale
+            .extend(versions.map(|version| format!("{}/{}", group.metadata.name, version.version)));
     }
     stale
 }
@@ -120,12 +138,16 @@ fn resource_types(document: Document) -> Vec<ResourceType> {
         for version in group.versions {
             for served in version.resources {
                 let name = (group.metadata.name.clone(), served.resource.clone());
-                // Versions come in order of preference: the first that serves a resource is the one to use.
+                // Versions come in order of preference: the first that serves a resource is the one
+                // to use.
                 found.entry(name).or_insert_with(|| ResourceType {
                     group: group.metadata.name.clone(),
                     version: version.version.clone(),
                     resource: served.resource,
-                    kind: served.response_kind.map(|kind| kind.kind).unwrap_or_default(),
+                    kind: served
+                        .response_kind
+                        .map(|kind| kind.kind)
+                        .unwrap_or_default(),
                     namespaced: served.scope == "Namespaced",
                     verbs: served.verbs,
                 });
@@ -155,13 +177,17 @@ mod tests {
             ]},
         ]});
         let types = resource_types(serde_json::from_value(document).expect("a document"));
-        let names: Vec<_> = types.iter().map(|one| (one.qualified_name(), one.api_version(), one.namespaced)).collect();
+        let names: Vec<_> = types
+            .iter()
+            .map(|one| (one.qualified_name(), one.api_version(), one.namespaced))
+            .collect();
         let expected = [
             ("pods", "v1", true),
             ("olds.example.com", "example.com/v1", false),
             ("things.example.com", "example.com/v2", false),
         ];
-        let expected = expected.map(|(name, version, namespaced)| (name.to_owned(), version.to_owned(), namespaced));
+        let expected = expected
+            .map(|(name, version, namespaced)| (name.to_owned(), version.to_owned(), namespaced));
         assert_eq!(names, expected);
         assert!(types[0].supports("list") && !types[0].supports("watch"));
     }

@@ -21,7 +21,8 @@ pub struct Entry {
 /// A controller that can be started, or nothing where the options leave it nothing to do.
 pub type Prepared = Result<Option<Start>, Error>;
 
-/// Starts a controller. Done when it runs: each waits for its own caches, none for another controller.
+/// Starts a controller. Done when it runs: each waits for its own caches, none for another
+/// controller.
 pub type Start = Box<dyn FnOnce(Arc<Context>) -> BoxFuture<'static, ()> + Send>;
 
 /// A controller that needs nothing more than this function.

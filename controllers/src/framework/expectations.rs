@@ -1,20 +1,26 @@
 //! What a controller has ordered and its informer has not shown yet.
 //!
-//! A controller that acted on a stale view would create or delete twice. So it notes what it ordered, counts it off as
-//! the informer shows it, and does not plan for an object until everything was seen. An expectation that is not met
-//! within [`EXPIRY`] is given up: the order was lost, since workers do not run while a cache lacks a write of theirs.
+//! A controller that acted on a stale view would create or delete twice. So it notes what it
+//! ordered, counts it off as the informer shows it, and does not plan for an object until
+//! everything was seen. An expectation that is not met within [`EXPIRY`] is given up: the order was
+//! lost, since workers do not run while a cache lacks a write of theirs.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// After this long an order counts as lost. An informer that lists anew never shows a pod that has come and gone meanwhile.
+/// After this long an order counts as lost. An informer that lists anew never shows a pod that has
+/// come and gone meanwhile.
 pub const EXPIRY: Duration = Duration::from_secs(10);
 
-/// When to reconcile again. Whoever could not plan must come back by itself, since no event tells that an expectation has expired.
+/// When to reconcile again. Whoever could not plan must come back by itself, since no event tells
+/// that an expectation has expired.
 pub fn requeue_after(was_satisfied: bool, otherwise: Option<Duration>) -> Option<Duration> {
-    otherwise.into_iter().chain((!was_satisfied).then_some(EXPIRY)).min()
+    otherwise
+        .into_iter()
+        .chain((!was_satisfied).then_some(EXPIRY))
+        .min()
 }
 
 #[derive(Debug, Default)]
@@ -28,7 +34,8 @@ struct Outstanding {
 impl Outstanding {
     /// Whether all was seen, or is old enough to be given up.
     fn is_over(&self) -> bool {
-        (self.creations == 0 && self.deletions.is_empty()) || self.since.is_some_and(|since| since.elapsed() > EXPIRY)
+        (self.creations == 0 && self.deletions.is_empty())
+            || self.since.is_some_and(|since| since.elapsed() > EXPIRY)
     }
 }
 
@@ -77,7 +84,10 @@ impl Expectations {
 
     /// Whether everything that was ordered for `key` was seen, or is old enough to be given up.
     pub fn satisfied(&self, key: &str) -> bool {
-        self.outstanding.lock().get(key).is_none_or(Outstanding::is_over)
+        self.outstanding
+            .lock()
+            .get(key)
+            .is_none_or(Outstanding::is_over)
     }
 
     /// Forgets a key whose object is gone.

@@ -12,22 +12,39 @@ use tokio::sync::Notify;
 
 type Panic = Box<dyn Any + Send>;
 
-/// Runs the event handlers of one life of a controller, and tells of the first that fails. Cheap to clone.
+/// Runs the event handlers of one life of a controller, and tells of the first that fails. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Handlers(Arc<(Mutex<Option<Panic>>, Notify)>);
 
 impl Handlers {
     /// Runs what the controller cannot do without, until the shutdown.
-    pub fn spawn(&self, shutdown: &Shutdown, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(
+        &self,
+        shutdown: &Shutdown,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         keelson_process::spawn(self.clone().run(shutdown.clone(), name, task.boxed()));
     }
 
-    async fn run(self, shutdown: Shutdown, name: &'static str, task: futures::future::BoxFuture<'static, ()>) {
-        let ended = shutdown.token().run_until_cancelled(AssertUnwindSafe(task).catch_unwind()).await;
+    async fn run(
+        self,
+        shutdown: Shutdown,
+        name: &'static str,
+        task: futures::future::BoxFuture<'static, ()>,
+    ) {
+        let ended = shutdown
+            .token()
+            .run_until_cancelled(AssertUnwindSafe(task).catch_unwind())
+            .await;
         if let Some(ended) = ended.filter(|_| !shutdown.has_begun()) {
             let (failure, has_failed) = &*self.0;
-            *failure.lock() =
-                Some(ended.err().unwrap_or_else(|| Box::new(format!("an event handler of {name} ended"))));
+            *failure.lock() = Some(
+                ended
+                    .err()
+                    .unwrap_or_else(|| Box::new(format!("an event handler of {name} ended"))),
+            );
             has_failed.notify_one();
         }
     }
@@ -50,11 +67,20 @@ mod tests {
         let failure_of = |task: futures::future::BoxFuture<'static, ()>, shutdown: Shutdown| async move {
             let handlers = Handlers::default();
             handlers.clone().run(shutdown, "example", task).await;
-            AssertUnwindSafe(handlers.pass_on_failure()).catch_unwind().now_or_never().and_then(Result::err)
+            AssertUnwindSafe(handlers.pass_on_failure())
+                .catch_unwind()
+                .now_or_never()
+                .and_then(Result::err)
         };
-        let panic = failure_of(async { panic!("asked to") }.boxed(), Shutdown::new()).await.expect("a failure");
+        let panic = failure_of(async { panic!("asked to") }.boxed(), Shutdown::new())
+            .await
+            .expect("a failure");
         assert_eq!(panic.downcast_ref::<&str>(), Some(&"asked to"));
-        assert!(failure_of(async {}.boxed(), Shutdown::new()).await.is_some());
+        assert!(
+            failure_of(async {}.boxed(), Shutdown::new())
+                .await
+                .is_some()
+        );
         let stopped = Shutdown::new();
         stopped.begin();
         assert!(failure_of(async {}.boxed(), stopped).await.is_none());

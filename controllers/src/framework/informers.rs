@@ -1,14 +1,15 @@
 //! The caches that controllers share: one informer a kind, with the indexes that its readers need.
 //!
-//! A kind that several controllers read stands here; one that a single controller reads is [`Shared`] in that
-//! controller's folder.
+//! A kind that several controllers read stands here; one that a single controller reads is
+//! [`Shared`] in that controller's folder.
 
 use std::any::{Any, TypeId};
 use std::panic::Location;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{
-    Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController, Service,
+    Endpoints, Namespace, Node, PersistentVolume, PersistentVolumeClaim, ReplicationController,
+    Service,
 };
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -37,23 +38,37 @@ pub trait Shared: Object {
     }
 }
 
-/// Indexed by controller, and by namespace where nobody controls them: what an owner needs to claim its own.
+/// Indexed by controller, and by namespace where nobody controls them: what an owner needs to claim
+/// its own.
 pub fn claimable<K: Object>() -> InformerOptions<K> {
-    InformerOptions::default().index(index::OWNER, index::controller_uid).index(ORPHANS, orphans)
+    InformerOptions::default()
+        .index(index::OWNER, index::controller_uid)
+        .index(ORPHANS, orphans)
 }
 
 fn node(pod: &Pod) -> Vec<String> {
-    Some(pods::node_name(pod)).into_iter().filter(|node| !node.is_empty()).map(str::to_owned).collect()
+    Some(pods::node_name(pod))
+        .into_iter()
+        .filter(|node| !node.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 fn resource_claims(pod: &Pod) -> Vec<String> {
     let key = |name: &str| meta::join_key(meta::namespace(&pod.metadata), name);
-    pod.claim_references().filter_map(|(_, reference)| reference.name().map(key)).collect()
+    pod.claim_references()
+        .filter_map(|(_, reference)| reference.name().map(key))
+        .collect()
 }
 
 fn resource_claim_templates(pod: &Pod) -> Vec<String> {
-    let names = pod.claim_entries().iter().filter_map(|entry| entry.resource_claim_template_name.as_deref());
-    names.map(|name| meta::join_key(meta::namespace(&pod.metadata), name)).collect()
+    let names = pod
+        .claim_entries()
+        .iter()
+        .filter_map(|entry| entry.resource_claim_template_name.as_deref());
+    names
+        .map(|name| meta::join_key(meta::namespace(&pod.metadata), name))
+        .collect()
 }
 
 fn orphans<K: Object>(object: &K) -> Vec<String> {
@@ -86,7 +101,9 @@ impl Shared for Pod {
     fn options() -> InformerOptions<Self> {
         claimable()
             .index(index::NODE, node)
-            .index(FENCED, |pod| Vec::from_iter(pods::is_fenced(pod).then(|| FENCED.to_owned())))
+            .index(FENCED, |pod| {
+                Vec::from_iter(pods::is_fenced(pod).then(|| FENCED.to_owned()))
+            })
             .index(storage::CLAIM, storage::claims_of_pod)
             .index(RESOURCE_CLAIM, resource_claims)
             .index(RESOURCE_CLAIM_TEMPLATE, resource_claim_templates)
@@ -104,8 +121,12 @@ impl Shared for PersistentVolume {
         };
         InformerOptions::default()
             .index(storage::FREE, class)
-            .index(storage::DISK, |volume| storage::disk_key(volume).into_iter().collect())
-            .index(storage::CLAIM, |volume| storage::claim_key(volume).into_iter().collect())
+            .index(storage::DISK, |volume| {
+                storage::disk_key(volume).into_iter().collect()
+            })
+            .index(storage::CLAIM, |volume| {
+                storage::claim_key(volume).into_iter().collect()
+            })
     }
 }
 
@@ -131,7 +152,11 @@ pub struct Informers {
 
 impl Informers {
     pub fn new(client: Client, shutdown: Shutdown) -> Self {
-        Self { client, shutdown, started: Mutex::default() }
+        Self {
+            client,
+            shutdown,
+            started: Mutex::default(),
+        }
     }
 
     /// The informer of a kind, started when it is asked for first.
@@ -153,6 +178,10 @@ impl Informers {
     }
 
     pub fn all(&self) -> Vec<Freshness> {
-        self.started.lock().iter().map(|(.., freshness)| freshness.clone()).collect()
+        self.started
+            .lock()
+            .iter()
+            .map(|(.., freshness)| freshness.clone())
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! What every controller runs in: its context and caches, its workers and event handlers, and its supervisor.
+//! What every controller runs in: its context and caches, its workers and event handlers, and its
+//! supervisor.
 
 pub mod context;
 pub mod dynamic;
@@ -17,5 +18,6 @@ pub use entry::Entry;
 pub use informers::Shared;
 pub use workers::{Error, Reconciler};
 
-/// The name in the controllers' user agent, under which the API server records the fields that they write.
+/// The name in the controllers' user agent, under which the API server records the fields that they
+/// write.
 pub const FIELD_MANAGER: &str = "kube-controller-manager";

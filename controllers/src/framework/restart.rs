@@ -1,7 +1,8 @@
 //! The supervisor of one controller.
 //!
-//! An event handler that fails has missed changes, and shares queues, expectations and indexes with the rest of its controller.
-//! So the whole controller is stopped and started anew. The caches stay, and no other controller notices.
+//! An event handler that fails has missed changes, and shares queues, expectations and indexes with
+//! the rest of its controller. So the whole controller is stopped and started anew. The caches
+//! stay, and no other controller notices.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::framework::context::Context;
 use crate::framework::entry::{Entry, Start};
 use crate::options::Options;
 
-/// Keeps a controller running for as long as `shared` leads. `started` is told when it runs for the first time.
+/// Keeps a controller running for as long as `shared` leads. `started` is told when it runs for the
+/// first time.
 pub async fn keep(
     shared: Arc<Context>,
     entry: &Entry,
@@ -30,7 +32,10 @@ pub async fn keep(
                 previous.workers_ended().await;
                 shared.catch_up().await;
             }
-            let start = match first.take().map_or_else(|| (entry.prepare)(&options), |first| Ok(Some(first))) {
+            let start = match first
+                .take()
+                .map_or_else(|| (entry.prepare)(&options), |first| Ok(Some(first)))
+            {
                 Ok(Some(start)) => start,
                 Ok(None) => return,
                 Err(error) => std::panic::resume_unwind(Box::new(error.to_string())),
@@ -41,7 +46,11 @@ pub async fn keep(
             started.take().map(|started| started.send(()));
             context.handlers.pass_on_failure().await;
         };
-        if supervisor.run(Box::pin(shared.shutdown.token().run_until_cancelled(life))).await.is_some() {
+        if supervisor
+            .run(Box::pin(shared.shutdown.token().run_until_cancelled(life)))
+            .await
+            .is_some()
+        {
             return;
         }
     }

@@ -42,12 +42,23 @@ impl Reconciliations {
 
     pub fn record(&self, controller: &'static str, time: Duration, succeeded: bool) {
         let outcome = if succeeded { "done" } else { "again" };
-        self.count.get_or_create(&ByOutcome { controller, outcome }).inc();
-        self.seconds.get_or_create(&ByController { controller }).observe(time.as_secs_f64());
+        self.count
+            .get_or_create(&ByOutcome {
+                controller,
+                outcome,
+            })
+            .inc();
+        self.seconds
+            .get_or_create(&ByController { controller })
+            .observe(time.as_secs_f64());
     }
 }
 
 /// Whether this process leads: 1 or 0.
 pub fn leading(metrics: &Metrics) -> Gauge {
-    metrics.register("leading", "Whether this process holds the lease", Gauge::default())
+    metrics.register(
+        "leading",
+        "Whether this process holds the lease",
+        Gauge::default(),
+    )
 }

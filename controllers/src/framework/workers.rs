@@ -1,8 +1,9 @@
-//! The frame around every controller: a queue of keys, supervised workers that reconcile them, and event handlers that turn what
-//! informers show into keys.
+//! The frame around every controller: a queue of keys, supervised workers that reconcile them, and
+//! event handlers that turn what informers show into keys.
 //!
-//! A key is worked on by one worker at a time. One that fails comes again after a back-off that grows, also if the
-//! worker panicked over it. No key is worked on before the controller's caches show all that it has written.
+//! A key is worked on by one worker at a time. One that fails comes again after a back-off that
+//! grows, also if the worker panicked over it. No key is worked on before the controller's caches
+//! show all that it has written.
 
 use std::fmt::Display;
 use std::future::Future;
@@ -26,17 +27,25 @@ const STALE_AFTER: Duration = Duration::from_secs(30);
 pub trait Reconciler: Send + Sync + 'static {
     type Key: Key + Display;
 
-    /// Brings what the key names closer to what it should be. A time asks to be called again then, whatever happens.
-    fn reconcile(&self, key: &Self::Key) -> impl Future<Output = Result<Option<Duration>, Error>> + Send;
+    /// Brings what the key names closer to what it should be. A time asks to be called again then,
+    /// whatever happens.
+    fn reconcile(
+        &self,
+        key: &Self::Key,
+    ) -> impl Future<Output = Result<Option<Duration>, Error>> + Send;
 }
 
-/// A [`Reconciler`] whose type is erased, so that the workers are compiled for each type of key and not for each controller.
+/// A [`Reconciler`] whose type is erased, so that the workers are compiled for each type of key and
+/// not for each controller.
 pub trait AnyReconciler<K>: Send + Sync {
     fn reconcile_key<'a>(&'a self, key: &'a K) -> BoxFuture<'a, Result<Option<Duration>, Error>>;
 }
 
 impl<R: Reconciler> AnyReconciler<R::Key> for R {
-    fn reconcile_key<'a>(&'a self, key: &'a R::Key) -> BoxFuture<'a, Result<Option<Duration>, Error>> {
+    fn reconcile_key<'a>(
+        &'a self,
+        key: &'a R::Key,
+    ) -> BoxFuture<'a, Result<Option<Duration>, Error>> {
         Box::pin(self.reconcile(key))
     }
 }
@@ -60,7 +69,9 @@ impl Error {
     /// Whether this is the ordinary course of things under concurrency, and no news for the log.
     fn is_routine(&self) -> bool {
         match self {
-            Self::Client(error) => error.is_conflict() || error.is_not_found() || error.is_already_exists(),
+            Self::Client(error) => {
+                error.is_conflict() || error.is_not_found() || error.is_already_exists()
+            }
             Self::Again(_) => true,
         }
     }
@@ -87,18 +98,38 @@ pub fn start<K: Key + Display>(
 ) {
     let name = frame.name;
     for number in 0..count.max(1) {
-        let worker = Worker { reconciler: reconciler.clone(), frame: frame.clone() };
-        let spec = Spec::new(format!("{name}/{number}")).mailbox_capacity(1).stuck_after(Duration::from_secs(300));
+        let worker = Worker {
+            reconciler: reconciler.clone(),
+            frame: frame.clone(),
+        };
+        let spec = Spec::new(format!("{name}/{number}"))
+            .mailbox_capacity(1)
+            .stuck_after(Duration::from_secs(300));
         // A worker that fails again and again closes its inbox, and its controller is started anew.
-        let inbox = supervise(&frame.process, spec.escalation(Escalation::StopActor), move || worker.clone());
+        let inbox = supervise(
+            &frame.process,
+            spec.escalation(Escalation::StopActor),
+            move || worker.clone(),
+        );
         let queue = queue.clone();
         frame.handlers.spawn(&frame.shutdown, name, async move {
             // One task at a time, so that no key waits behind a busy worker while another is idle.
             let idle = Arc::new(Semaphore::new(1));
             loop {
-                let permit = idle.clone().acquire_owned().await.expect("the semaphore is never closed");
-                let Some(work) = queue.get().await else { return };
-                let task = Task { work, queue: queue.clone(), finished: false, _permit: permit };
+                let permit = idle
+                    .clone()
+                    .acquire_owned()
+                    .await
+                    .expect("the semaphore is never closed");
+                let Some(work) = queue.get().await else {
+                    return;
+                };
+                let task = Task {
+                    work,
+                    queue: queue.clone(),
+                    finished: false,
+                    _permit: permit,
+                };
                 if inbox.send(task).await.is_err() {
                     return;
                 }
@@ -133,15 +164,29 @@ impl<K: Key + Display> Actor for Worker<K> {
     type Message = Task<K>;
 
     async fn handle(&mut self, mut task: Task<K>) -> Result<(), BoxError> {
-        let Frame { name, shutdown, writes, at_work, metrics, .. } = &self.frame;
-        let visible = shutdown.token().run_until_cancelled(tokio::time::timeout(STALE_AFTER, writes.visible())).await;
+        let Frame {
+            name,
+            shutdown,
+            writes,
+            at_work,
+            metrics,
+            ..
+        } = &self.frame;
+        let visible = shutdown
+            .token()
+            .run_until_cancelled(tokio::time::timeout(STALE_AFTER, writes.visible()))
+            .await;
         let _at_work = at_work.read().await;
-        let Some(visible) = visible.filter(|_| !shutdown.has_begun()) else { return Ok(()) };
+        let Some(visible) = visible.filter(|_| !shutdown.has_begun()) else {
+            return Ok(());
+        };
         let begun = Instant::now();
         let outcome = match visible {
             Ok(Ok(())) => self.reconciler.reconcile_key(&task.work).await,
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(Error::Again("the caches do not show this controller's own writes yet".to_owned())),
+            Err(_) => Err(Error::Again(
+                "the caches do not show this controller's own writes yet".to_owned(),
+            )),
         };
         metrics.record(name, begun.elapsed(), outcome.is_ok());
         match outcome {

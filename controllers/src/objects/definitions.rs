@@ -25,7 +25,10 @@ impl Definition {
 
     /// Returns its resource and the version to read, if it is established and of this group.
     pub fn served_in(&self, group: &str) -> Option<(String, String)> {
-        self.served.as_ref().filter(|_| self.group == group).cloned()
+        self.served
+            .as_ref()
+            .filter(|_| self.group == group)
+            .cloned()
     }
 }
 
@@ -54,13 +57,28 @@ struct Version {
 }
 
 impl From<Object> for Definition {
-    fn from(Object { metadata, spec, status }: Object) -> Definition {
-        let is_established = |condition: &Value| condition["type"] == "Established" && condition["status"] == "True";
+    fn from(
+        Object {
+            metadata,
+            spec,
+            status,
+        }: Object,
+    ) -> Definition {
+        let is_established =
+            |condition: &Value| condition["type"] == "Established" && condition["status"] == "True";
         let counts = items(&status["conditions"]).iter().any(is_established);
-        let served =
-            spec.versions.iter().filter(|version| counts && version.served).map(|version| version.name.as_str());
+        let served = spec
+            .versions
+            .iter()
+            .filter(|version| counts && version.served)
+            .map(|version| version.name.as_str());
         let version = served.max_by_key(|name| (*name == "v1", *name));
-        let served = version.map(|version| (text(&spec.names["plural"]).to_owned(), version.to_owned()));
-        Definition { meta: Meta::from(&metadata), group: spec.group, served }
+        let served =
+            version.map(|version| (text(&spec.names["plural"]).to_owned(), version.to_owned()));
+        Definition {
+            meta: Meta::from(&metadata),
+            group: spec.group,
+            served,
+        }
     }
 }

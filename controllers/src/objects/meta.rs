@@ -1,14 +1,18 @@
-//! Small readings of object metadata that every planner needs: names, owners, ages, label selection.
+//! Small readings of object metadata that every planner needs: names, owners, ages, label
+//! selection.
 //!
 //! Nothing here does I/O; absent fields read as their empty value, as Kubernetes' own accessors do.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
+    LabelSelector, ObjectMeta, OwnerReference, Time,
+};
 pub use keelson_client::annotation;
 
-/// `namespace/name`, or just the name for an object without namespace: the key of queues and caches.
+/// `namespace/name`, or just the name for an object without namespace: the key of queues and
+/// caches.
 pub fn key(meta: &ObjectMeta) -> String {
     match meta.namespace.as_deref() {
         Some(namespace) if !namespace.is_empty() => join_key(namespace, name(meta)),
@@ -42,12 +46,18 @@ pub fn label<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
 
 /// The one owner reference that is marked as controller.
 pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
-    meta.owner_references.as_ref()?.iter().find(|owner| owner.controller == Some(true))
+    meta.owner_references
+        .as_ref()?
+        .iter()
+        .find(|owner| owner.controller == Some(true))
 }
 
-/// When the object was made. One that carries no time yet counts as made at the end of time, so that it sorts newest.
+/// When the object was made. One that carries no time yet counts as made at the end of time, so
+/// that it sorts newest.
 pub fn created(meta: &ObjectMeta) -> Timestamp {
-    meta.creation_timestamp.as_ref().map_or(Timestamp::MAX, |time| time.0)
+    meta.creation_timestamp
+        .as_ref()
+        .map_or(Timestamp::MAX, |time| time.0)
 }
 
 /// A time as API objects carry it: whole seconds.
@@ -55,11 +65,15 @@ pub fn time(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
-/// Whether `labels` satisfy the selector. A selector that says nothing selects everything; an operator that is not
-/// known selects nothing.
+/// Whether `labels` satisfy the selector. A selector that says nothing selects everything; an
+/// operator that is not known selects nothing.
 pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     let value = |key: &str| labels.and_then(|labels| labels.get(key));
-    let equal = selector.match_labels.iter().flatten().all(|(key, wanted)| value(key) == Some(wanted));
+    let equal = selector
+        .match_labels
+        .iter()
+        .flatten()
+        .all(|(key, wanted)| value(key) == Some(wanted));
     equal
         && selector.match_expressions.iter().flatten().all(|rule| {
             let present = value(&rule.key);
@@ -76,8 +90,14 @@ pub fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String
 
 /// Whether the selector says nothing at all, and so would select every object of the namespace.
 pub fn selects_everything(selector: &LabelSelector) -> bool {
-    selector.match_labels.as_ref().is_none_or(BTreeMap::is_empty)
-        && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)
+    selector
+        .match_labels
+        .as_ref()
+        .is_none_or(BTreeMap::is_empty)
+        && selector
+            .match_expressions
+            .as_ref()
+            .is_none_or(Vec::is_empty)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Adoption and release: who an object belongs to, by selector and by controller reference.
 //!
-//! An owner claims what its selector matches and nobody controls (adopt), keeps what it controls and still matches,
-//! and lets go of what it controls and no longer matches (release). The decision is pure; the callers patch.
+//! An owner claims what its selector matches and nobody controls (adopt), keeps what it controls
+//! and still matches, and lets go of what it controls and no longer matches (release). The decision
+//! is pure; the callers patch.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
@@ -37,7 +38,8 @@ pub fn evaluate(claimant: Claimant<'_>, object: &ObjectMeta) -> Claim {
     match meta::controller_of(object) {
         Some(owner) if owner.uid != meta::uid(claimant.meta) => Claim::Ignore,
         Some(_) if fits => Claim::Keep,
-        // An owner that is being deleted releases nothing: the garbage collector follows its references.
+        // An owner that is being deleted releases nothing: the garbage collector follows its
+        // references.
         Some(_) if claimant_is_leaving => Claim::Ignore,
         Some(_) => Claim::Release,
         None if claimant_is_leaving || !fits => Claim::Ignore,
@@ -85,7 +87,11 @@ mod tests {
     }
 
     fn owned_by(uid: &str) -> Option<Vec<OwnerReference>> {
-        Some(vec![OwnerReference { uid: uid.to_owned(), controller: Some(true), ..Default::default() }])
+        Some(vec![OwnerReference {
+            uid: uid.to_owned(),
+            controller: Some(true),
+            ..Default::default()
+        }])
     }
 
     #[test]
@@ -104,7 +110,10 @@ mod tests {
             (true, "db", Some("me"), false, Claim::Ignore),
             (true, "web", Some("me"), false, Claim::Keep),
         ];
-        let selector = LabelSelector { match_labels: labelled("web"), ..Default::default() };
+        let selector = LabelSelector {
+            match_labels: labelled("web"),
+            ..Default::default()
+        };
         for (owner_leaving, label, controller, object_leaving, expected) in cases {
             let owner = ObjectMeta {
                 uid: Some("me".into()),
@@ -117,7 +126,12 @@ mod tests {
                 deletion_timestamp: leaving.clone().filter(|_| object_leaving),
                 ..Default::default()
             };
-            let claimant = Claimant { meta: &owner, api_version: "apps/v1", kind: "ReplicaSet", selector: &selector };
+            let claimant = Claimant {
+                meta: &owner,
+                api_version: "apps/v1",
+                kind: "ReplicaSet",
+                selector: &selector,
+            };
             assert_eq!(
                 evaluate(claimant, &object),
                 expected,

@@ -10,7 +10,10 @@ use crate::objects::meta;
 use crate::objects::slim::{Pod, PodCondition, PodSpec};
 
 pub fn phase(pod: &Pod) -> &str {
-    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
+    pod.status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+        .unwrap_or_default()
 }
 
 /// Whether the pod has ended and will not run again.
@@ -29,7 +32,12 @@ pub fn is_terminating(pod: &Pod) -> bool {
 }
 
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind)
+    pod.status
+        .as_ref()?
+        .conditions
+        .as_ref()?
+        .iter()
+        .find(|condition| condition.type_ == kind)
 }
 
 fn ready_condition(pod: &Pod) -> Option<&PodCondition> {
@@ -42,7 +50,10 @@ pub fn is_ready(pod: &Pod) -> bool {
 
 /// When the pod became ready, if it is ready.
 pub fn ready_since(pod: &Pod) -> Option<Timestamp> {
-    ready_condition(pod)?.last_transition_time.as_ref().map(|time| time.0)
+    ready_condition(pod)?
+        .last_transition_time
+        .as_ref()
+        .map(|time| time.0)
 }
 
 /// Whether the pod has been ready for `min_ready_seconds`.
@@ -56,14 +67,17 @@ pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> bool {
     }
 }
 
-/// How long until a ready pod counts as available; zero when it does already, nothing when it is not ready.
+/// How long until a ready pod counts as available; zero when it does already, nothing when it is
+/// not ready.
 pub fn until_available(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option<Duration> {
     let condition = ready_condition(pod)?;
     if min_ready_seconds <= 0 {
         return Some(Duration::ZERO);
     }
     let since = condition.last_transition_time.as_ref()?.0;
-    let due = since.checked_add(SignedDuration::from_secs(min_ready_seconds.into())).ok()?;
+    let due = since
+        .checked_add(SignedDuration::from_secs(min_ready_seconds.into()))
+        .ok()?;
     let rest = due.duration_since(now);
     Some(rest.try_into().unwrap_or(Duration::ZERO))
 }
@@ -74,24 +88,41 @@ pub fn most_restarts(pod: &Pod) -> (i32, i32) {
         return (0, 0);
     };
     let regular = status.container_statuses.iter().flatten();
-    let sidecars = status.init_container_statuses.iter().flatten().filter(|one| is_restartable_init(pod, &one.name));
-    (regular.map(|one| one.restart_count).max().unwrap_or(0), sidecars.map(|one| one.restart_count).max().unwrap_or(0))
+    let sidecars = status
+        .init_container_statuses
+        .iter()
+        .flatten()
+        .filter(|one| is_restartable_init(pod, &one.name));
+    (
+        regular.map(|one| one.restart_count).max().unwrap_or(0),
+        sidecars.map(|one| one.restart_count).max().unwrap_or(0),
+    )
 }
 
 fn is_restartable_init(pod: &Pod, container: &str) -> bool {
-    pod.spec.iter().flat_map(PodSpec::sidecars).any(|one| one.name == container)
+    pod.spec
+        .iter()
+        .flat_map(PodSpec::sidecars)
+        .any(|one| one.name == container)
 }
 
 pub fn node_name(pod: &Pod) -> &str {
-    pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default()
+    pod.spec
+        .as_ref()
+        .and_then(|spec| spec.node_name.as_deref())
+        .unwrap_or_default()
 }
 
 pub fn lease_binding(pod: &Pod) -> Binding {
-    Binding::of(condition(pod, fencing::CONDITION).and_then(|condition| condition.reason.as_deref()))
+    Binding::of(
+        condition(pod, fencing::CONDITION).and_then(|condition| condition.reason.as_deref()),
+    )
 }
 
 /// Returns true if the pod may run on a node, and asks for fast failover or still has it.
 pub fn is_fenced(pod: &Pod) -> bool {
     let asks = meta::annotation(&pod.metadata, fencing::REQUEST) == Some("true");
-    (asks || lease_binding(pod).lease().is_some()) && !node_name(pod).is_empty() && !is_finished(pod)
+    (asks || lease_binding(pod).lease().is_some())
+        && !node_name(pod).is_empty()
+        && !is_finished(pod)
 }

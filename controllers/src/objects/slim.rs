@@ -1,14 +1,14 @@
 //! A pod as controllers keep it: the fields that one of them reads, under their names in the API.
 //!
-//! The whole type takes some 25 kB for an ordinary pod, and pods are most of what this process holds. A slim pod can be patched and
-//! deleted; pods are made as `podcontrol::NewPod`.
+//! The whole type takes some 25 kB for an ordinary pod, and pods are most of what this process
+//! holds. A slim pod can be patched and deleted; pods are made as `podcontrol::NewPod`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    ContainerPort, NodeAffinity, PodExtendedResourceClaimStatus, PodIP, PodResourceClaim, PodResourceClaimStatus,
-    Toleration, Volume,
+    ContainerPort, NodeAffinity, PodExtendedResourceClaimStatus, PodIP, PodResourceClaim,
+    PodResourceClaimStatus, Toleration, Volume,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
@@ -18,7 +18,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Conditions that every pod has and that only a Job's failure policy may ask for.
-const STEPS: [&str; 4] = ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady"];
+const STEPS: [&str; 4] = [
+    "PodScheduled",
+    "PodReadyToStartContainers",
+    "Initialized",
+    "ContainersReady",
+];
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
@@ -54,7 +59,10 @@ impl PodSpec {
     }
 
     pub fn sidecars(&self) -> impl Iterator<Item = &Container> {
-        self.init_containers.iter().flatten().filter(|one| one.restart_policy.as_deref() == Some("Always"))
+        self.init_containers
+            .iter()
+            .flatten()
+            .filter(|one| one.restart_policy.as_deref() == Some("Always"))
     }
 }
 
@@ -84,7 +92,10 @@ pub struct Resources {
 
 impl Resources {
     pub fn request(&self, resource: &str) -> Option<&str> {
-        self.requests.iter().find(|(name, _)| **name == *resource).map(|(_, amount)| &**amount)
+        self.requests
+            .iter()
+            .find(|(name, _)| **name == *resource)
+            .map(|(_, amount)| &**amount)
     }
 }
 
@@ -144,19 +155,33 @@ pub struct ContainerStateTerminated {
 impl Pod {
     /// Its `spec.resourceClaims`.
     pub fn claim_entries(&self) -> &[PodResourceClaim] {
-        self.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
+        self.spec
+            .as_ref()
+            .and_then(|spec| spec.resource_claims.as_deref())
+            .unwrap_or_default()
     }
 
     /// The same, each with the ResourceClaim that it stands for.
     pub fn claim_references(&self) -> impl Iterator<Item = (&PodResourceClaim, Reference)> {
-        let statuses = self.status.as_ref().and_then(|status| status.resource_claim_statuses.as_deref());
-        self.claim_entries().iter().map(move |entry| (entry, Reference::of(entry, statuses.unwrap_or_default())))
+        let statuses = self
+            .status
+            .as_ref()
+            .and_then(|status| status.resource_claim_statuses.as_deref());
+        self.claim_entries()
+            .iter()
+            .map(move |entry| (entry, Reference::of(entry, statuses.unwrap_or_default())))
     }
 
-    /// Returns the names of its ResourceClaims, with the one that the scheduler has created for its extended resources.
+    /// Returns the names of its ResourceClaims, with the one that the scheduler has created for its
+    /// extended resources.
     pub fn claim_names(&self) -> impl Iterator<Item = String> {
-        let extended = self.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
-        let own = self.claim_references().filter_map(|(_, reference)| reference.name().map(str::to_owned));
+        let extended = self
+            .status
+            .as_ref()
+            .and_then(|status| status.extended_resource_claim_status.as_ref());
+        let own = self
+            .claim_references()
+            .filter_map(|(_, reference)| reference.name().map(str::to_owned));
         own.chain(extended.map(|status| status.resource_claim_name.clone()))
     }
 
@@ -164,15 +189,21 @@ impl Pod {
     pub fn trim(&mut self) {
         fit(&mut self.metadata.owner_references);
         // No controller continues the trace of a pod, and most pods have no other annotation.
-        self.metadata.annotations.take_if(|all| all.remove(TRACEPARENT).is_some() && all.is_empty());
+        self.metadata
+            .annotations
+            .take_if(|all| all.remove(TRACEPARENT).is_some() && all.is_empty());
         if let Some(spec) = &mut self.spec {
             if let Some(volumes) = &mut spec.volumes {
-                volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+                volumes.retain(|volume| {
+                    volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+                });
             }
             if spec.node_name.as_ref().is_some_and(|name| !name.is_empty()) {
                 spec.affinity = None;
             }
-            spec.containers.iter_mut().for_each(|container| fit(&mut container.ports));
+            spec.containers
+                .iter_mut()
+                .for_each(|container| fit(&mut container.ports));
             spec.containers.shrink_to_fit();
             fit(&mut spec.init_containers);
             fit(&mut spec.volumes);
@@ -233,7 +264,9 @@ impl Metadata for Pod {
 /// The client asks it of every kind.
 impl Serialize for Pod {
     fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
-        Err(serde::ser::Error::custom("a slim pod would lose fields if it were written whole: patch it"))
+        Err(serde::ser::Error::custom(
+            "a slim pod would lose fields if it were written whole: patch it",
+        ))
     }
 }
 
@@ -245,15 +278,23 @@ mod tests {
 
     #[test]
     fn a_pod_that_a_job_may_count_as_failed_keeps_all_conditions() {
-        let conditions =
-            ["Initialized", "Ready", "DisruptionTarget"].map(|kind| json!({ "type": kind, "status": "True" }));
-        for (phase, deleted, kept) in
-            [("Running", None, 2), ("Failed", None, 3), ("Running", Some("2026-01-01T00:00:00Z"), 3)]
-        {
+        let conditions = ["Initialized", "Ready", "DisruptionTarget"]
+            .map(|kind| json!({ "type": kind, "status": "True" }));
+        for (phase, deleted, kept) in [
+            ("Running", None, 2),
+            ("Failed", None, 3),
+            ("Running", Some("2026-01-01T00:00:00Z"), 3),
+        ] {
             let pod = json!({ "metadata": { "deletionTimestamp": deleted }, "status": { "phase": phase, "conditions": conditions } });
             let mut pod: Pod = serde_json::from_value(pod).expect("a pod");
             pod.trim();
-            assert_eq!(pod.status.and_then(|status| status.conditions).map(|all| all.len()), Some(kept), "{phase}");
+            assert_eq!(
+                pod.status
+                    .and_then(|status| status.conditions)
+                    .map(|all| all.len()),
+                Some(kept),
+                "{phase}"
+            );
         }
     }
 }

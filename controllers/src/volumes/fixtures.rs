@@ -1,4 +1,5 @@
-//! Objects for the tests of the planners that return [`Write`]s, and a map of objects to apply those to.
+//! Objects for the tests of the planners that return [`Write`]s, and a map of objects to apply
+//! those to.
 
 use std::collections::BTreeMap;
 
@@ -41,11 +42,14 @@ impl Cluster {
         cluster
     }
 
-    /// Creates the object if it does not exist, and removes it if it is deleted and has no finalizer left.
+    /// Creates the object if it does not exist, and removes it if it is deleted and has no
+    /// finalizer left.
     pub fn patch(&mut self, name: &str, change: Value) {
         let new = json!({"metadata": {"name": name, "uid": name, "creationTimestamp": at(self.second).to_string()}});
         let object = merged(self.objects.remove(name).unwrap_or(new), &change);
-        if object["metadata"]["deletionTimestamp"].is_null() || !object["metadata"]["finalizers"][0].is_null() {
+        if object["metadata"]["deletionTimestamp"].is_null()
+            || !object["metadata"]["finalizers"][0].is_null()
+        {
             self.objects.insert(name.to_owned(), object);
         }
     }
@@ -55,7 +59,10 @@ impl Cluster {
     }
 
     pub fn delete(&mut self, name: &str) {
-        self.patch(name, json!({"metadata": {"deletionTimestamp": at(self.second).to_string()}}));
+        self.patch(
+            name,
+            json!({"metadata": {"deletionTimestamp": at(self.second).to_string()}}),
+        );
     }
 
     pub fn get(&self, name: &str) -> Value {
@@ -70,14 +77,18 @@ impl Cluster {
     pub fn settle(&mut self, mut plan: impl FnMut(&Cluster) -> Vec<Write>) {
         for _ in 0..20 {
             let writes = plan(self);
-            let is_settled = writes.iter().all(|write| matches!(write.verb, Verb::LastingEvent(_)));
+            let is_settled = writes
+                .iter()
+                .all(|write| matches!(write.verb, Verb::LastingEvent(_)));
             for Write { target, verb, .. } in writes {
                 let name = target.name.unwrap_or_default();
                 match verb {
                     Verb::Create(change) | Verb::Patch(change) => self.patch(&name, change),
                     Verb::Status(status) => self.patch(&name, json!({"status": status})),
                     Verb::Delete => self.delete(&name),
-                    Verb::Event(notice) | Verb::LastingEvent(notice) => self.events.push(notice.reason.to_owned()),
+                    Verb::Event(notice) | Verb::LastingEvent(notice) => {
+                        self.events.push(notice.reason.to_owned())
+                    }
                 }
             }
             if is_settled {

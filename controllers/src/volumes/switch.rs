@@ -27,7 +27,9 @@ pub fn patch(volume: &PersistentVolume, to: &Node, arrival: Arrival) -> Option<V
     annotations[FAILOVER] = json!(after.failover);
     annotations[SUPERSEDED] = json!(after.superseded);
     let mut patch = annotation_patch(volume.metadata.resource_version.as_deref(), annotations);
-    patch["metadata"]["labels"] = json!({NODE: after.node, keelson_volumes::standby::NODE: after.standby()});
-    patch["spec"] = json!({"local": {"path": path}, "nodeAffinity": affinity_on(to, after.is_shared())});
+    patch["metadata"]["labels"] =
+        json!({NODE: after.node, keelson_volumes::standby::NODE: after.standby()});
+    patch["spec"] =
+        json!({"local": {"path": path}, "nodeAffinity": affinity_on(to, after.is_shared())});
     Some(patch)
 }

@@ -1,4 +1,5 @@
-//! Lists on each shared volume the nodes that may mount it. [`keelson_volumes::sharing`] describes the whole protocol.
+//! Lists on each shared volume the nodes that may mount it. [`keelson_volumes::sharing`] describes
+//! the whole protocol.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,12 +19,16 @@ use crate::framework::{Context, Entry, Error, Reconciler, entry, follow};
 use crate::objects::storage::{CLAIM, claim_key, claims_of_pod};
 use crate::objects::{Pod, pods};
 
-/// How long a node keeps its access after its last pod, because a node reports a pod's end before it unmounts. Without the unmount,
-/// the server would make other nodes wait for that node's delegations until its lease expires.
+/// How long a node keeps its access after its last pod, because a node reports a pod's end before
+/// it unmounts. Without the unmount, the server would make other nodes wait for that node's
+/// delegations until its lease expires.
 const LINGER: Duration = Duration::from_secs(10);
 
 const NAME: &str = "local-volume-sharing-controller";
-pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry {
+    name: NAME,
+    prepare: |_| entry::ready(start),
+};
 
 async fn start(context: Arc<Context>) {
     let queue = context.queue();
@@ -34,13 +39,20 @@ async fn start(context: Arc<Context>) {
         nodes: context.informer(),
         leaving_since: Mutex::default(),
     });
-    tokio::join!(controller.volumes.synced(), controller.pods.synced(), controller.nodes.synced());
+    tokio::join!(
+        controller.volumes.synced(),
+        controller.pods.synced(),
+        controller.nodes.synced()
+    );
     context.start_workers(NAME, 1, &queue, controller.clone());
     context.spawn_vital(NAME, async move {
         let Controller { volumes, pods, .. } = &*controller;
         let queue_volumes = |_: Option<&Pod>, pod: &Pod| {
-            let used = claims_of_pod(pod).into_iter().flat_map(|claim| volumes.by_index(CLAIM, &claim));
-            used.filter(|volume| is_shared(volume)).for_each(|volume| queue.add(volume.key()));
+            let used = claims_of_pod(pod)
+                .into_iter()
+                .flat_map(|claim| volumes.by_index(CLAIM, &claim));
+            used.filter(|volume| is_shared(volume))
+                .for_each(|volume| queue.add(volume.key()));
         };
         let with_claims = pods.subscribe_to(|pod| !claims_of_pod(pod).is_empty());
         tokio::join!(
@@ -64,11 +76,17 @@ impl Reconciler for Controller {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let leaving_since = self.leaving_since.lock().remove(key);
-        let Some(volume) = self.volumes.get_key(key) else { return Ok(None) };
+        let Some(volume) = self.volumes.get_key(key) else {
+            return Ok(None);
+        };
         let state = state_of(&volume);
-        let Some(present) = state.sharing.as_ref().map(|sharing| &sharing.clients) else { return Ok(None) };
+        let Some(present) = state.sharing.as_ref().map(|sharing| &sharing.clients) else {
+            return Ok(None);
+        };
         let claim = claim_key(&volume).filter(|_| is_bound(&volume));
-        let mut users = claim.map(|claim| self.pods.by_index(CLAIM, &claim)).unwrap_or_default();
+        let mut users = claim
+            .map(|claim| self.pods.by_index(CLAIM, &claim))
+            .unwrap_or_default();
         users.retain(|pod| !pods::node_name(pod).is_empty() && !pods::is_finished(pod));
         let is_deleted = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
         let mut wanted = sharing::clients(users.iter().map(|pod| User {
@@ -80,14 +98,20 @@ impl Reconciler for Controller {
         // Check again later, because the node of a deleted pod may yet go silent.
         let mut again = users.iter().any(|pod| is_deleted(pod)).then_some(LINGER);
         let since = leaving_since.unwrap_or_else(Instant::now);
-        // Access does not linger while the volume holds pods back, because a move or a rollback waits for the server's end.
+        // Access does not linger while the volume holds pods back, because a move or a rollback
+        // waits for the server's end.
         if !present.is_subset(&wanted) && state.hold().is_none() && since.elapsed() < LINGER {
             wanted.extend(present.iter().cloned());
             self.leaving_since.lock().insert(key.clone(), since);
             again = Some(LINGER.saturating_sub(since.elapsed()));
         }
         if wanted != *present || state.unreadable == Some(CLIENTS) {
-            annotate(&self.client, &volume, json!({CLIENTS: json!(wanted).to_string()})).await?;
+            annotate(
+                &self.client,
+                &volume,
+                json!({CLIENTS: json!(wanted).to_string()}),
+            )
+            .await?;
         }
         Ok(again)
     }

@@ -1,4 +1,5 @@
-//! The writes that the planners of local volumes and their snapshots return, and the executor of these writes.
+//! The writes that the planners of local volumes and their snapshots return, and the executor of
+//! these writes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +16,12 @@ use tokio::time::Instant;
 use crate::framework::Context;
 use crate::objects::storage::Notice;
 
-/// The minimum time between two events about one lasting problem. More would use up the rate limit that the event about its end
-/// needs.
+/// The minimum time between two events about one lasting problem. More would use up the rate limit
+/// that the event about its end needs.
 pub const REPEAT_EVENT: Duration = Duration::from_secs(1800);
 
-/// One change of an object. A patch or a deletion fails with a conflict if the object is no longer as the planner saw it.
+/// One change of an object. A patch or a deletion fails with a conflict if the object is no longer
+/// as the planner saw it.
 #[derive(Debug)]
 pub struct Write {
     resource: Resource,
@@ -42,7 +44,11 @@ pub enum Verb {
 
 impl Write {
     pub fn new<K: Object>(object: &K, verb: Verb) -> Write {
-        Write { resource: Resource::of::<K>(), target: reference(object), verb }
+        Write {
+            resource: Resource::of::<K>(),
+            target: reference(object),
+            verb,
+        }
     }
 
     pub fn create<K: Object>(object: &K) -> Write {
@@ -74,7 +80,11 @@ pub struct Writer {
 
 impl Writer {
     pub fn new(context: &Context, component: &str) -> Writer {
-        Writer { client: context.client.clone(), events: context.events(component), recorded: Arc::default() }
+        Writer {
+            client: context.client.clone(),
+            events: context.events(component),
+            recorded: Arc::default(),
+        }
     }
 
     /// Stops at the first write that fails.
@@ -85,9 +95,21 @@ impl Writer {
         Ok(())
     }
 
-    pub async fn apply(&self, Write { resource, target, verb }: Write) -> Result<(), Error> {
-        let api = self.client.dynamic(&resource, target.namespace.as_deref().unwrap_or_default());
-        let (name, uid) = (target.name.as_deref().unwrap_or_default(), target.uid.as_deref().unwrap_or_default());
+    pub async fn apply(
+        &self,
+        Write {
+            resource,
+            target,
+            verb,
+        }: Write,
+    ) -> Result<(), Error> {
+        let api = self
+            .client
+            .dynamic(&resource, target.namespace.as_deref().unwrap_or_default());
+        let (name, uid) = (
+            target.name.as_deref().unwrap_or_default(),
+            target.uid.as_deref().unwrap_or_default(),
+        );
         let conditional = |mut change: Value| {
             change["metadata"]["resourceVersion"] = json!(target.resource_version);
             Patch::Merge(change)
@@ -95,20 +117,35 @@ impl Writer {
         match verb {
             Verb::Create(object) => drop(api.create(&object).await?),
             Verb::Patch(change) => drop(api.patch(name, &conditional(change)).await?),
-            Verb::Status(status) => drop(api.patch_status(name, &conditional(json!({"status": status}))).await?),
+            Verb::Status(status) => drop(
+                api.patch_status(name, &conditional(json!({"status": status})))
+                    .await?,
+            ),
             Verb::Delete => {
                 let resource_version = target.resource_version.clone();
-                api.delete(name, &DeleteOptions { resource_version, ..DeleteOptions::of_uid(uid) }).await?;
+                api.delete(
+                    name,
+                    &DeleteOptions {
+                        resource_version,
+                        ..DeleteOptions::of_uid(uid)
+                    },
+                )
+                .await?;
             }
             Verb::LastingEvent(notice) if self.is_repeated(uid, &notice.message) => {}
-            Verb::Event(notice) | Verb::LastingEvent(notice) => notice.record(&self.events, &target),
+            Verb::Event(notice) | Verb::LastingEvent(notice) => {
+                notice.record(&self.events, &target)
+            }
         }
         Ok(())
     }
 
     fn is_repeated(&self, uid: &str, message: &str) -> bool {
         let (mut recorded, key) = (self.recorded.lock(), (uid.to_owned(), message.to_owned()));
-        if recorded.get(&key).is_some_and(|time| time.elapsed() < REPEAT_EVENT) {
+        if recorded
+            .get(&key)
+            .is_some_and(|time| time.elapsed() < REPEAT_EVENT)
+        {
             return true;
         }
         recorded.retain(|_, time| time.elapsed() < REPEAT_EVENT);

@@ -11,8 +11,9 @@ use crate::framework::informers::ORPHANS;
 use crate::objects::meta;
 use crate::objects::ownership::{self, Claim, Claimant, adopt_patch, release_patch};
 
-/// The objects that `owner` controls, after adopting and releasing by its selector. Of the objects that nobody controls
-/// only those that are `adoptable` are taken. The informer has the indexes of [`crate::framework::informers::claimable`].
+/// The objects that `owner` controls, after adopting and releasing by its selector. Of the objects
+/// that nobody controls only those that are `adoptable` are taken. The informer has the indexes of
+/// [`crate::framework::informers::claimable`].
 pub async fn claim<O: Object, K: Object>(
     client: &Client,
     objects: &Informer<K>,
@@ -20,7 +21,12 @@ pub async fn claim<O: Object, K: Object>(
     selector: &LabelSelector,
     adoptable: impl Fn(&K) -> bool,
 ) -> Result<Vec<Arc<K>>, Error> {
-    let claimant = Claimant { meta: owner.metadata(), api_version: O::API_VERSION, kind: O::KIND, selector };
+    let claimant = Claimant {
+        meta: owner.metadata(),
+        api_version: O::API_VERSION,
+        kind: O::KIND,
+        selector,
+    };
     let namespace = meta::namespace(owner.metadata());
     let snapshot = objects.store();
     let owned = snapshot.by_index(index::OWNER, meta::uid(owner.metadata()));
@@ -55,7 +61,8 @@ pub async fn claim<O: Object, K: Object>(
     Ok(claimed)
 }
 
-/// Asks the API server itself, so that an owner that is being deleted, or was replaced, adopts nothing.
+/// Asks the API server itself, so that an owner that is being deleted, or was replaced, adopts
+/// nothing.
 pub async fn is_live<O: Object>(client: &Client, owner: &O) -> Result<bool, Error> {
     let api = client.namespaced::<O>(meta::namespace(owner.metadata()));
     let live = api.find(meta::name(owner.metadata())).await?;

@@ -19,7 +19,8 @@ pub trait Workload: Shared {
 
     /// Whether a pod with these labels could be one of its own.
     fn fits(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
-        self.selector().is_some_and(|selector| meta::selects(selector, labels))
+        self.selector()
+            .is_some_and(|selector| meta::selects(selector, labels))
     }
 
     /// How long a pod has to be ready before it counts.
@@ -37,7 +38,9 @@ pub async fn follow_owners<O: Workload>(
     let mut changes = owners.subscribe();
     while let Some(event) = changes.next().await {
         let (gone, key) = match event {
-            Event::Applied { old, new } => (old.is_some_and(|old| old.uid() != new.uid()), new.key()),
+            Event::Applied { old, new } => {
+                (old.is_some_and(|old| old.uid() != new.uid()), new.key())
+            }
             Event::Deleted(owner) => (true, owner.key()),
             Event::Resync => {
                 follow::all(&owners, &queue);
@@ -59,8 +62,13 @@ pub async fn follow_pods<O: Workload>(
     expectations: Arc<Expectations>,
 ) {
     let known = owners.clone();
-    let mut changes = pods.subscribe_to(move |pod| may_concern::<O>(pod, |namespace| known.has_any_in(namespace)));
-    let follower = Follower { owners, queue, expectations };
+    let mut changes = pods
+        .subscribe_to(move |pod| may_concern::<O>(pod, |namespace| known.has_any_in(namespace)));
+    let follower = Follower {
+        owners,
+        queue,
+        expectations,
+    };
     while let Some(event) = changes.next().await {
         match event {
             Event::Applied { old, new } => follower.applied(old.as_deref(), &new),
@@ -90,7 +98,8 @@ impl<O: Workload> Follower<O> {
         if old.is_none()
             && let Some(owner) = &owner
         {
-            self.expectations.creations_observed(&owner.key().to_string(), 1);
+            self.expectations
+                .creations_observed(&owner.key().to_string(), 1);
         }
         // A pod on its way out is as good as deleted: it is replaced at once.
         if new.metadata.deletion_timestamp.is_some() {
@@ -98,7 +107,9 @@ impl<O: Workload> Follower<O> {
             return;
         }
         if let Some(former) = old.and_then(|old| self.owner(old))
-            && owner.as_ref().is_none_or(|owner| owner.uid() != former.uid())
+            && owner
+                .as_ref()
+                .is_none_or(|owner| owner.uid() != former.uid())
         {
             self.queue.add(former.key());
         }
@@ -110,13 +121,15 @@ impl<O: Workload> Follower<O> {
         let became_ready = pods::is_ready(new) && !old.is_some_and(pods::is_ready);
         if became_ready && owner.min_ready_seconds() > 0 {
             let seconds = u64::try_from(owner.min_ready_seconds()).unwrap_or(0) + 1;
-            self.queue.add_after(owner.key(), Duration::from_secs(seconds));
+            self.queue
+                .add_after(owner.key(), Duration::from_secs(seconds));
         }
     }
 
     fn deleted(&self, pod: &Pod) {
         if let Some(owner) = self.owner(pod) {
-            self.expectations.deletion_observed(&owner.key().to_string(), meta::uid(&pod.metadata));
+            self.expectations
+                .deletion_observed(&owner.key().to_string(), meta::uid(&pod.metadata));
             self.queue.add(owner.key());
         }
     }
@@ -124,7 +137,9 @@ impl<O: Workload> Follower<O> {
     /// The object that controls the pod, if it is the very one that the pod names.
     fn owner(&self, pod: &Pod) -> Option<Arc<O>> {
         let reference = meta::controller_of(&pod.metadata).filter(|owner| owner.kind == O::KIND)?;
-        let owner = self.owners.get(meta::namespace(&pod.metadata), &reference.name)?;
+        let owner = self
+            .owners
+            .get(meta::namespace(&pod.metadata), &reference.name)?;
         (owner.uid() == reference.uid).then_some(owner)
     }
 
@@ -133,7 +148,11 @@ impl<O: Workload> Follower<O> {
         if meta::controller_of(&pod.metadata).is_some() || pod.metadata.labels.is_none() {
             return;
         }
-        for owner in self.owners.store().namespace(meta::namespace(&pod.metadata)) {
+        for owner in self
+            .owners
+            .store()
+            .namespace(meta::namespace(&pod.metadata))
+        {
             if owner.fits(pod.metadata.labels.as_ref()) {
                 self.queue.add(owner.key());
             }
@@ -152,7 +171,8 @@ mod tests {
     #[test]
     fn a_pod_wakes_only_the_controllers_that_have_it_or_might_adopt_it() {
         let woken = |owners: serde_json::Value, has_owners: bool| {
-            let pod: Pod = serde_json::from_value(json!({"metadata": {"ownerReferences": owners}})).expect("a pod");
+            let pod: Pod = serde_json::from_value(json!({"metadata": {"ownerReferences": owners}}))
+                .expect("a pod");
             let has_owners = |_: &str| has_owners;
             [
                 may_concern::<ReplicaSet>(&pod, has_owners),
@@ -163,7 +183,11 @@ mod tests {
         };
         let of_job = json!([{"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true}]);
         assert_eq!(woken(of_job.clone(), true), [false, false, false, true]);
-        assert_eq!(woken(of_job, false), [false, false, false, true], "its Job may not be in the cache yet");
+        assert_eq!(
+            woken(of_job, false),
+            [false, false, false, true],
+            "its Job may not be in the cache yet"
+        );
         assert_eq!(woken(json!([]), false), [false; 4]);
         assert_eq!(woken(json!([]), true), [true; 4]);
     }

@@ -1,5 +1,5 @@
-//! Making and deleting pods for the object that controls them: a few at first and then more, each told in an event, and
-//! all remembered until the cache shows them.
+//! Making and deleting pods for the object that controls them: a few at first and then more, each
+//! told in an event, and all remembered until the cache shows them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::objects::{Pod, meta, ownership};
 /// More pods than this are not made or deleted in one go.
 pub const BURST: usize = 500;
 
-/// How many pods like this one are planned in one go. Each is a copy of its template, which may be a mebibyte.
+/// How many pods like this one are planned in one go. Each is a copy of its template, which may be
+/// a mebibyte.
 pub(crate) fn burst_of(pod: &NewPod) -> usize {
     const BYTES: usize = 1 << 20;
     (BYTES / serde_json::to_vec(pod).map_or(1, |json| json.len())).max(1)
@@ -25,8 +26,8 @@ pub(crate) fn burst_of(pod: &NewPod) -> usize {
 /// Requests for one object that are under way at once.
 const CONCURRENCY: usize = 32;
 
-/// The sizes of slow-start batches: one, then twice as many each time. A failing first pod costs one request and not
-/// hundreds.
+/// The sizes of slow-start batches: one, then twice as many each time. A failing first pod costs
+/// one request and not hundreds.
 fn batches(count: usize) -> impl Iterator<Item = usize> {
     let mut left = count;
     let mut size = 1;
@@ -38,8 +39,8 @@ fn batches(count: usize) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Works on all items in slow-start batches. After a batch with a failure the rest is not tried: there are fewer outcomes
-/// than items then.
+/// Works on all items in slow-start batches. After a batch with a failure the rest is not tried:
+/// there are fewer outcomes than items then.
 pub async fn slowly<T, R, F>(items: Vec<T>, work: impl Fn(T) -> F) -> Vec<Result<R, Error>>
 where
     F: Future<Output = Result<R, Error>>,
@@ -49,7 +50,12 @@ where
     let mut items = items.into_iter();
     for size in sizes {
         let batch: Vec<F> = items.by_ref().take(size).map(&work).collect();
-        outcomes.extend(futures::stream::iter(batch).buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await);
+        outcomes.extend(
+            futures::stream::iter(batch)
+                .buffer_unordered(CONCURRENCY)
+                .collect::<Vec<_>>()
+                .await,
+        );
         if outcomes.iter().any(Result::is_err) {
             break;
         }
@@ -71,7 +77,11 @@ pub fn new_pod<O: Object>(template: &PodTemplateSpec, owner: &O) -> NewPod {
             labels: of_template.and_then(|metadata| metadata.labels.clone()),
             annotations: of_template.and_then(|metadata| metadata.annotations.clone()),
             finalizers: of_template.and_then(|metadata| metadata.finalizers.clone()),
-            owner_references: Some(vec![ownership::controller_reference(owner, O::API_VERSION, O::KIND)]),
+            owner_references: Some(vec![ownership::controller_reference(
+                owner,
+                O::API_VERSION,
+                O::KIND,
+            )]),
             ..Default::default()
         },
         spec: template.spec.clone(),
@@ -96,17 +106,28 @@ pub struct PodControl {
 
 impl PodControl {
     pub fn new(client: &Client, events: EventRecorder) -> Self {
-        Self { client: client.clone(), events, expectations: Arc::default() }
+        Self {
+            client: client.clone(),
+            events,
+            expectations: Arc::default(),
+        }
     }
 
     /// Makes these pods for `owner`, whose expectations are kept under `key`.
-    pub async fn create(&self, key: &str, owner: &ObjectReference, pods: Vec<Arc<NewPod>>) -> Outcome {
+    pub async fn create(
+        &self,
+        key: &str,
+        owner: &ObjectReference,
+        pods: Vec<Arc<NewPod>>,
+    ) -> Outcome {
         let wanted = pods.len();
         if wanted == 0 {
             return Outcome::default();
         }
         self.expectations.expect_creations(key, wanted);
-        let api = self.client.namespaced::<NewPod>(owner.namespace.as_deref().unwrap_or_default());
+        let api = self
+            .client
+            .namespaced::<NewPod>(owner.namespace.as_deref().unwrap_or_default());
         let create = |pod: Arc<NewPod>| {
             let api = api.clone();
             async move { api.create(&pod).await }
@@ -122,12 +143,14 @@ impl PodControl {
                 // Nothing can be made here any more, and nobody needs to be told.
                 Err(error) if error.is_namespace_terminating() => {}
                 Err(error) => {
-                    self.events.warning(owner, "FailedCreate", format!("Error creating: {error}"));
+                    self.events
+                        .warning(owner, "FailedCreate", format!("Error creating: {error}"));
                     outcome.failure.get_or_insert(error);
                 }
             }
         }
-        self.expectations.creations_observed(key, wanted - outcome.done);
+        self.expectations
+            .creations_observed(key, wanted - outcome.done);
         outcome
     }
 
@@ -136,8 +159,13 @@ impl PodControl {
         if pods.is_empty() {
             return Outcome::default();
         }
-        self.expectations.expect_deletions(key, pods.iter().map(|pod| meta::uid(&pod.metadata).to_owned()));
-        let api = self.client.namespaced::<Pod>(owner.namespace.as_deref().unwrap_or_default());
+        self.expectations.expect_deletions(
+            key,
+            pods.iter().map(|pod| meta::uid(&pod.metadata).to_owned()),
+        );
+        let api = self
+            .client
+            .namespaced::<Pod>(owner.namespace.as_deref().unwrap_or_default());
         let delete = |pod: Arc<Pod>| {
             let api = api.clone();
             async move {
@@ -147,7 +175,10 @@ impl PodControl {
             }
         };
         let deletions: Vec<_> = pods.into_iter().map(delete).collect();
-        let outcomes: Vec<_> = futures::stream::iter(deletions).buffer_unordered(CONCURRENCY).collect().await;
+        let outcomes: Vec<_> = futures::stream::iter(deletions)
+            .buffer_unordered(CONCURRENCY)
+            .collect()
+            .await;
         let mut outcome = Outcome::default();
         for (pod, deleted) in outcomes {
             match deleted {
@@ -157,13 +188,16 @@ impl PodControl {
                     self.events.normal(owner, "SuccessfulDelete", message);
                 }
                 Err(error) => {
-                    self.expectations.deletion_observed(key, meta::uid(&pod.metadata));
-                    // A pod that is gone already, or whose name another has now, needed no deleting.
+                    self.expectations
+                        .deletion_observed(key, meta::uid(&pod.metadata));
+                    // A pod that is gone already, or whose name another has now, needed no
+                    // deleting.
                     if error.is_not_found() || error.is_conflict() {
                         outcome.done += 1;
                         continue;
                     }
-                    self.events.warning(owner, "FailedDelete", format!("Error deleting: {error}"));
+                    self.events
+                        .warning(owner, "FailedDelete", format!("Error deleting: {error}"));
                     outcome.failure.get_or_insert(error);
                 }
             }
@@ -178,8 +212,13 @@ mod tests {
 
     #[test]
     fn batches_double() {
-        let cases: [(usize, &[usize]); 5] =
-            [(0, &[]), (1, &[1]), (3, &[1, 2]), (10, &[1, 2, 4, 3]), (500, &[1, 2, 4, 8, 16, 32, 64, 128, 245])];
+        let cases: [(usize, &[usize]); 5] = [
+            (0, &[]),
+            (1, &[1]),
+            (3, &[1, 2]),
+            (10, &[1, 2, 4, 3]),
+            (500, &[1, 2, 4, 8, 16, 32, 64, 128, 245]),
+        ];
         for (count, expected) in cases {
             assert_eq!(batches(count).collect::<Vec<_>>(), expected);
         }

@@ -3,9 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetSpec, ReplicaSetStatus};
+use k8s_openapi::api::apps::v1::{
+    ReplicaSet, ReplicaSetCondition, ReplicaSetSpec, ReplicaSetStatus,
+};
 use k8s_openapi::api::core::v1::{
-    ReplicationController, ReplicationControllerCondition, ReplicationControllerSpec, ReplicationControllerStatus,
+    ReplicationController, ReplicationControllerCondition, ReplicationControllerSpec,
+    ReplicationControllerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
@@ -15,7 +18,12 @@ use crate::workloads::replicaset::{self, Replicated};
 
 pub const ENTRY: Entry = Entry {
     name: ReplicationController::CONTROLLER,
-    prepare: |options| entry::with(options.concurrency.concurrent_rc_syncs, replicaset::start::<ReplicationController>),
+    prepare: |options| {
+        entry::with(
+            options.concurrency.concurrent_rc_syncs,
+            replicaset::start::<ReplicationController>,
+        )
+    },
 };
 
 impl Workload for ReplicationController {
@@ -27,12 +35,17 @@ impl Workload for ReplicationController {
     fn fits(&self, labels: Option<&BTreeMap<String, String>>) -> bool {
         let wanted = self.spec.as_ref().and_then(|spec| spec.selector.as_ref());
         wanted.is_some_and(|wanted| {
-            wanted.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+            wanted
+                .iter()
+                .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
         })
     }
 
     fn min_ready_seconds(&self) -> i32 {
-        self.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or(0)
+        self.spec
+            .as_ref()
+            .and_then(|spec| spec.min_ready_seconds)
+            .unwrap_or(0)
     }
 }
 
@@ -57,7 +70,10 @@ fn spec(spec: &ReplicationControllerSpec) -> ReplicaSetSpec {
     ReplicaSetSpec {
         replicas: spec.replicas,
         min_ready_seconds: spec.min_ready_seconds,
-        selector: LabelSelector { match_labels: spec.selector.clone(), match_expressions: None },
+        selector: LabelSelector {
+            match_labels: spec.selector.clone(),
+            match_expressions: None,
+        },
         template: spec.template.clone(),
     }
 }
@@ -77,7 +93,10 @@ fn status(status: &ReplicationControllerStatus) -> ReplicaSetStatus {
         available_replicas: status.available_replicas,
         terminating_replicas: None,
         observed_generation: status.observed_generation,
-        conditions: status.conditions.as_ref().map(|all| all.iter().map(condition).collect()),
+        conditions: status
+            .conditions
+            .as_ref()
+            .map(|all| all.iter().map(condition).collect()),
     }
 }
 
@@ -105,8 +124,12 @@ mod tests {
         controller["apiVersion"] = "v1".into();
         controller["kind"] = "ReplicationController".into();
         controller["spec"]["selector"] = json!({"app": "web"});
-        let controller: ReplicationController = serde_json::from_value(controller).expect("a controller");
-        assert_eq!(serde_json::to_value(controller.as_set()).expect("a set"), set);
+        let controller: ReplicationController =
+            serde_json::from_value(controller).expect("a controller");
+        assert_eq!(
+            serde_json::to_value(controller.as_set()).expect("a set"),
+            set
+        );
         let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);
         assert!(controller.fits(Some(&labels)) && !controller.fits(None));
     }

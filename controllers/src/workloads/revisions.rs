@@ -1,5 +1,6 @@
-//! The history of what runs pods from a template without ReplicaSets between: one ControllerRevision for each template
-//! that it had, numbered in the order in which they were in use last.
+//! The history of what runs pods from a template without ReplicaSets between: one
+//! ControllerRevision for each template that it had, numbered in the order in which they were in
+//! use last.
 
 use std::sync::Arc;
 
@@ -33,8 +34,8 @@ pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     keelson_client::codecs::from_value(template).ok()
 }
 
-/// A new revision for a template, in the form in which clients apply it to roll back: a strategic merge patch of the
-/// owner. Its hash is under the label `hash_label`.
+/// A new revision for a template, in the form in which clients apply it to roll back: a strategic
+/// merge patch of the owner. Its hash is under the label `hash_label`.
 fn new<O: Object>(
     owner: &O,
     template: &PodTemplateSpec,
@@ -47,7 +48,11 @@ fn new<O: Object>(
     data["spec"]["template"]["$patch"] = "replace".into();
     // kubectl finds the present revision by comparing bytes with what Go writes.
     data.sort_all_objects();
-    let mut labels = template.metadata.as_ref().and_then(|metadata| metadata.labels.clone()).unwrap_or_default();
+    let mut labels = template
+        .metadata
+        .as_ref()
+        .and_then(|metadata| metadata.labels.clone())
+        .unwrap_or_default();
     labels.insert(hash_label.to_owned(), hash.clone());
     let owner = owner.metadata();
     let mut annotations = owner.annotations.clone().unwrap_or_default();
@@ -59,7 +64,11 @@ fn new<O: Object>(
             namespace: owner.namespace.clone(),
             labels: Some(labels),
             annotations: Some(annotations).filter(|annotations| !annotations.is_empty()),
-            owner_references: Some(vec![ownership::controller_reference(owner, O::API_VERSION, O::KIND)]),
+            owner_references: Some(vec![ownership::controller_reference(
+                owner,
+                O::API_VERSION,
+                O::KIND,
+            )]),
             ..Default::default()
         },
         data: RawExtension(data),
@@ -83,7 +92,9 @@ fn next(history: &[Arc<ControllerRevision>], present: &PodTemplateSpec) -> Next 
     let is_present = |revision: &Arc<ControllerRevision>| {
         template_of(revision).is_some_and(|template| template::same(&template, present))
     };
-    let number = history.last().map_or(1, |last| last.revision.unwrap_or(0).saturating_add(1));
+    let number = history
+        .last()
+        .map_or(1, |last| last.revision.unwrap_or(0).saturating_add(1));
     match history.iter().rposition(is_present) {
         Some(index) if index + 1 == history.len() => Next::Latest(history[index].clone()),
         Some(index) => Next::Again(history[index].clone(), number),
@@ -110,7 +121,11 @@ pub fn surplus(
     limit: Option<i32>,
 ) -> Vec<Arc<ControllerRevision>> {
     let limit = usize::try_from(limit.unwrap_or(10)).unwrap_or(0);
-    let past: Vec<_> = history.iter().filter(|revision| !is_live(revision)).cloned().collect();
+    let past: Vec<_> = history
+        .iter()
+        .filter(|revision| !is_live(revision))
+        .cloned()
+        .collect();
     let count = past.len().saturating_sub(limit);
     past.into_iter().take(count).collect()
 }
@@ -130,7 +145,11 @@ pub struct History {
 
 impl History {
     pub fn new(context: &Context, hash_label: &'static str) -> Self {
-        Self { client: context.client.clone(), revisions: context.informer(), hash_label }
+        Self {
+            client: context.client.clone(),
+            revisions: context.informer(),
+            hash_label,
+        }
     }
 
     /// The revisions of `owner`, in order.
@@ -139,8 +158,15 @@ impl History {
         owner: &O,
         selector: &LabelSelector,
     ) -> Result<Vec<Arc<ControllerRevision>>, Error> {
-        let mut history = claims::claim(&self.client, &self.revisions, owner, selector, |_| true).await?;
-        history.sort_by_key(|one| (one.revision, meta::created(&one.metadata), one.metadata.name.clone()));
+        let mut history =
+            claims::claim(&self.client, &self.revisions, owner, selector, |_| true).await?;
+        history.sort_by_key(|one| {
+            (
+                one.revision,
+                meta::created(&one.metadata),
+                one.metadata.name.clone(),
+            )
+        });
         Ok(history)
     }
 
@@ -152,7 +178,9 @@ impl History {
         history: &[Arc<ControllerRevision>],
         collisions: Option<i32>,
     ) -> Result<Settled, Error> {
-        let api = self.client.namespaced::<ControllerRevision>(meta::namespace(owner.metadata()));
+        let api = self
+            .client
+            .namespaced::<ControllerRevision>(meta::namespace(owner.metadata()));
         let number = match next(history, present) {
             Next::Latest(revision) => return Ok(Settled::Revision(revision)),
             Next::Again(revision, number) => {
@@ -160,7 +188,9 @@ impl History {
                     "metadata": {"resourceVersion": revision.metadata.resource_version},
                     "revision": number,
                 });
-                let renumbered = api.patch(meta::name(&revision.metadata), &Patch::Merge(patch)).await?;
+                let renumbered = api
+                    .patch(meta::name(&revision.metadata), &Patch::Merge(patch))
+                    .await?;
                 return Ok(Settled::Revision(Arc::new(renumbered)));
             }
             Next::New(number) => number,
@@ -169,12 +199,18 @@ impl History {
         match api.create(&revision).await {
             Ok(created) => Ok(Settled::Revision(Arc::new(created))),
             Err(error) if error.is_already_exists() => {
-                // Either an earlier round made it and the cache does not show it yet, or two templates share a hash.
+                // Either an earlier round made it and the cache does not show it yet, or two
+                // templates share a hash.
                 let there = api.get(meta::name(&revision.metadata)).await?;
                 let is_ours = meta::controller_of(&there.metadata)
                     .is_some_and(|controller| controller.uid == meta::uid(owner.metadata()));
-                let same = template_of(&there).is_some_and(|template| template::same(&template, present));
-                Ok(if is_ours && same { Settled::Revision(Arc::new(there)) } else { Settled::Collision })
+                let same =
+                    template_of(&there).is_some_and(|template| template::same(&template, present));
+                Ok(if is_ours && same {
+                    Settled::Revision(Arc::new(there))
+                } else {
+                    Settled::Collision
+                })
             }
             Err(error) => Err(error.into()),
         }
@@ -182,7 +218,9 @@ impl History {
 
     pub async fn delete(&self, revisions: Vec<Arc<ControllerRevision>>) -> Result<(), Error> {
         for revision in revisions {
-            let api = self.client.namespaced::<ControllerRevision>(meta::namespace(&revision.metadata));
+            let api = self
+                .client
+                .namespaced::<ControllerRevision>(meta::namespace(&revision.metadata));
             let options = DeleteOptions::of_uid(meta::uid(&revision.metadata));
             match api.delete(meta::name(&revision.metadata), &options).await {
                 Err(error) if error.is_not_found() => {}
@@ -201,7 +239,13 @@ mod tests {
     use crate::objects::fixtures::template;
 
     fn revision(image: &str, number: i64) -> Arc<ControllerRevision> {
-        Arc::new(new(&StatefulSet::default(), &template(image), number, None, OF_POD))
+        Arc::new(new(
+            &StatefulSet::default(),
+            &template(image),
+            number,
+            None,
+            OF_POD,
+        ))
     }
 
     #[test]
@@ -228,7 +272,9 @@ mod tests {
 
     #[test]
     fn the_oldest_that_are_not_in_use_go() {
-        let history: Vec<_> = (1..=5).map(|number| revision(&format!("web:{number}"), number)).collect();
+        let history: Vec<_> = (1..=5)
+            .map(|number| revision(&format!("web:{number}"), number))
+            .collect();
         let numbers = |limit| -> Vec<i64> {
             surplus(&history, |one| matches!(one.revision, Some(1 | 5)), limit)
                 .iter()

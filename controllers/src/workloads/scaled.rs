@@ -17,7 +17,10 @@ fn resolve(limit: &IntOrString, total: usize, round: fn(usize) -> usize) -> usiz
     match limit {
         IntOrString::Int(count) => usize::try_from(*count).unwrap_or(0),
         IntOrString::String(text) => {
-            let percent = text.strip_suffix('%').and_then(|digits| digits.parse::<usize>().ok()).unwrap_or(0);
+            let percent = text
+                .strip_suffix('%')
+                .and_then(|digits| digits.parse::<usize>().ok())
+                .unwrap_or(0);
             round(percent.saturating_mul(total))
         }
     }
@@ -30,11 +33,24 @@ mod tests {
     #[test]
     fn parts_are_rounded() {
         // limit, total -> up, down
-        let cases = [("25%", 10, 3, 2), ("25%", 8, 2, 2), ("0%", 8, 0, 0), ("150%", 2, 3, 3), ("many", 8, 0, 0)];
+        let cases = [
+            ("25%", 10, 3, 2),
+            ("25%", 8, 2, 2),
+            ("0%", 8, 0, 0),
+            ("150%", 2, 3, 3),
+            ("many", 8, 0, 0),
+        ];
         for (text, total, expected_up, expected_down) in cases {
             let limit = IntOrString::String(text.to_owned());
-            assert_eq!((up(&limit, total), down(&limit, total)), (expected_up, expected_down), "{text} of {total}");
+            assert_eq!(
+                (up(&limit, total), down(&limit, total)),
+                (expected_up, expected_down),
+                "{text} of {total}"
+            );
         }
-        assert_eq!((up(&IntOrString::Int(7), 2), down(&IntOrString::Int(-1), 2)), (7, 0));
+        assert_eq!(
+            (up(&IntOrString::Int(7), 2), down(&IntOrString::Int(-1), 2)),
+            (7, 0)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The scale of any object that has one, by its kind: also of kinds that nobody knew when this was compiled.
+//! The scale of any object that has one, by its kind: also of kinds that nobody knew when this was
+//! compiled.
 
 use std::sync::Arc;
 
@@ -69,15 +70,23 @@ pub struct Scales {
 
 impl Scales {
     pub fn new(client: &Client) -> Self {
-        Self { client: client.clone(), kinds: Mutex::default() }
+        Self {
+            client: client.clone(),
+            kinds: Mutex::default(),
+        }
     }
 
     pub async fn get(&self, target: Target<'_>) -> Result<Scale, Error> {
         let kind = self.kind(target).await?;
-        let scale = self.api(&kind, target).get_subresource(target.name, "scale").await;
+        let scale = self
+            .api(&kind, target)
+            .get_subresource(target.name, "scale")
+            .await;
         scale.map_err(|error| {
             // Either the object is not there, which has a name, or its kind has no scale.
-            let details = error.status().and_then(|error| error.status().details.as_ref());
+            let details = error
+                .status()
+                .and_then(|error| error.status().details.as_ref());
             match error.is_not_found() && details.is_none_or(|details| details.name.is_empty()) {
                 true => Error::NotScalable(kind.qualified_name()),
                 false => error.into(),
@@ -88,7 +97,9 @@ impl Scales {
     /// Asks for the replicas of the scale, on the condition that the object is as it was.
     pub async fn set(&self, target: Target<'_>, scale: &Scale) -> Result<(), Error> {
         let kind = self.kind(target).await?;
-        self.api(&kind, target).update_subresource::<_, Value>(target.name, "scale", scale).await?;
+        self.api(&kind, target)
+            .update_subresource::<_, Value>(target.name, "scale", scale)
+            .await?;
         Ok(())
     }
 
@@ -97,9 +108,15 @@ impl Scales {
     }
 
     async fn kind(&self, target: Target<'_>) -> Result<ResourceType, Error> {
-        let group = target.api_version.split_once('/').map_or("", |(group, _)| group);
+        let group = target
+            .api_version
+            .split_once('/')
+            .map_or("", |(group, _)| group);
         let find = |kinds: &[ResourceType]| {
-            kinds.iter().find(|known| known.group == group && known.kind == target.kind).cloned()
+            kinds
+                .iter()
+                .find(|known| known.group == group && known.kind == target.kind)
+                .cloned()
         };
         let known = self.kinds.lock().clone();
         if let Some(kind) = find(&known) {
@@ -107,7 +124,10 @@ impl Scales {
         }
         let served = Arc::new(dynamic::discover(&self.client).await?);
         *self.kinds.lock() = served.clone();
-        find(&served).ok_or_else(|| Error::UnknownKind { kind: target.kind.to_owned(), group: group.to_owned() })
+        find(&served).ok_or_else(|| Error::UnknownKind {
+            kind: target.kind.to_owned(),
+            group: group.to_owned(),
+        })
     }
 }
 
@@ -124,7 +144,14 @@ mod tests {
             "spec": {"replicas": 3}, "status": {"replicas": 2, "selector": "app=web"},
         });
         let mut scale: Scale = serde_json::from_value(value.clone()).expect("a scale");
-        assert_eq!((scale.uid(), scale.spec.replicas, scale.status.selector.as_str()), ("u", 3, "app=web"));
+        assert_eq!(
+            (
+                scale.uid(),
+                scale.spec.replicas,
+                scale.status.selector.as_str()
+            ),
+            ("u", 3, "app=web")
+        );
         scale.spec.replicas = 5;
         let mut expected = value;
         expected["spec"]["replicas"] = 5.into();

@@ -1,4 +1,5 @@
-//! Which pod template is which: equality without the hash label, and the hash that names what is made from it.
+//! Which pod template is which: equality without the hash label, and the hash that names what is
+//! made from it.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use keelson_formats::quantity::Quantity;
@@ -9,8 +10,8 @@ pub const HASH_LABEL: &str = "pod-template-hash";
 /// Letters and digits that make no words and no ambiguous names.
 const SAFE_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Whether two templates say the same, the hash label aside. An absent and an empty field say the same, and so do
-/// two spellings of an amount.
+/// Whether two templates say the same, the hash label aside. An absent and an empty field say the
+/// same, and so do two spellings of an amount.
 pub fn same(left: &PodTemplateSpec, right: &PodTemplateSpec) -> bool {
     let (left, right) = (unhashed(left), unhashed(right));
     let [mut left, mut right] = match left == right {
@@ -18,12 +19,14 @@ pub fn same(left: &PodTemplateSpec, right: &PodTemplateSpec) -> bool {
         false => [left, right].map(|template| canonical(&template)),
     };
     // Not in what is hashed: the hashes of existing templates must stay.
-    [&mut left, &mut right].into_iter().for_each(|template| count_amounts(&mut template["spec"]));
+    [&mut left, &mut right]
+        .into_iter()
+        .for_each(|template| count_amounts(&mut template["spec"]));
     left == right
 }
 
-/// Puts numbers in place of the quantities of a pod's spec. Resources are rounded as the API server rounds them, which a
-/// ControllerRevision of an earlier release may not show.
+/// Puts numbers in place of the quantities of a pod's spec. Resources are rounded as the API server
+/// rounds them, which a ControllerRevision of an earlier release may not show.
 fn count_amounts(value: &mut Value) {
     let count = |amount: &mut Value, round: fn(Quantity) -> Quantity| {
         if let Ok(quantity) = Quantity::from_value(amount) {
@@ -36,11 +39,17 @@ fn count_amounts(value: &mut Value) {
             for (name, member) in members {
                 match (name.as_str(), member) {
                     ("limits" | "requests" | "overhead", Value::Object(amounts)) => {
-                        amounts.values_mut().for_each(|amount| count(amount, Quantity::rounded_to_milli));
+                        amounts
+                            .values_mut()
+                            .for_each(|amount| count(amount, Quantity::rounded_to_milli));
                     }
                     ("sizeLimit" | "divisor", amount) => count(amount, |exact| exact),
                     // Their keys are the user's.
-                    ("metadata" | "nodeSelector" | "matchLabels" | "volumeAttributes" | "options", _) => {}
+                    (
+                        "metadata" | "nodeSelector" | "matchLabels" | "volumeAttributes"
+                        | "options",
+                        _,
+                    ) => {}
                     (_, member) => count_amounts(member),
                 }
             }
@@ -51,15 +60,18 @@ fn count_amounts(value: &mut Value) {
 
 fn unhashed(template: &PodTemplateSpec) -> PodTemplateSpec {
     let mut template = template.clone();
-    let labels = template.metadata.as_mut().and_then(|metadata| metadata.labels.as_mut());
+    let labels = template
+        .metadata
+        .as_mut()
+        .and_then(|metadata| metadata.labels.as_mut());
     if let Some(labels) = labels {
         labels.remove(HASH_LABEL);
     }
     template
 }
 
-/// The template as a JSON tree without empty members: the form that is compared and hashed, whatever the order and the
-/// spelling of emptiness in which it was written.
+/// The template as a JSON tree without empty members: the form that is compared and hashed,
+/// whatever the order and the spelling of emptiness in which it was written.
 fn canonical(template: &PodTemplateSpec) -> Value {
     let mut value = serde_json::to_value(template).unwrap_or_default();
     drop_empty(&mut value);
@@ -79,7 +91,8 @@ fn drop_empty(value: &mut Value) {
     }
 }
 
-/// `emptyDir: {}` and its like mean something by being there; maps and lists of a template mean nothing when empty.
+/// `emptyDir: {}` and its like mean something by being there; maps and lists of a template mean
+/// nothing when empty.
 fn is_hollow(name: &str, member: &Value) -> bool {
     match member {
         Value::Null => true,
@@ -103,8 +116,8 @@ fn is_hollow(name: &str, member: &Value) -> bool {
     }
 }
 
-/// The hash of a template, in letters that are safe in names. `collisions` is the Deployment's collision count: it makes
-/// another name where the first was taken by a different template.
+/// The hash of a template, in letters that are safe in names. `collisions` is the Deployment's
+/// collision count: it makes another name where the first was taken by a different template.
 pub fn hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     let text = canonical(&unhashed(template)).to_string();
     let mut state = fnv32a(FNV_OFFSET, text.as_bytes());
@@ -126,7 +139,9 @@ impl Default for Fnv64 {
 
 impl Fnv64 {
     pub fn add(&mut self, bytes: &[u8]) -> &mut Self {
-        self.0 = bytes.iter().fold(self.0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
+        self.0 = bytes.iter().fold(self.0, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
         self
     }
 
@@ -139,11 +154,15 @@ const FNV_OFFSET: u32 = 2_166_136_261;
 const FNV_PRIME: u32 = 16_777_619;
 
 fn fnv32a(state: u32, bytes: &[u8]) -> u32 {
-    bytes.iter().fold(state, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(FNV_PRIME))
+    bytes.iter().fold(state, |hash, byte| {
+        (hash ^ u32::from(*byte)).wrapping_mul(FNV_PRIME)
+    })
 }
 
 fn encode(text: &str) -> String {
-    text.bytes().map(|byte| char::from(SAFE_ALPHABET[usize::from(byte) % SAFE_ALPHABET.len()])).collect()
+    text.bytes()
+        .map(|byte| char::from(SAFE_ALPHABET[usize::from(byte) % SAFE_ALPHABET.len()]))
+        .collect()
 }
 
 #[cfg(test)]
@@ -170,8 +189,10 @@ mod tests {
     fn emptiness_has_no_spelling() {
         let plain = template("nginx:1");
         let mut spelled = plain.clone();
-        spelled.metadata =
-            Some(ObjectMeta { annotations: Some(BTreeMap::new()), ..spelled.metadata.unwrap_or_default() });
+        spelled.metadata = Some(ObjectMeta {
+            annotations: Some(BTreeMap::new()),
+            ..spelled.metadata.unwrap_or_default()
+        });
         assert!(same(&plain, &spelled));
         assert_eq!(hash(&plain, None), hash(&spelled, None));
     }
@@ -181,15 +202,25 @@ mod tests {
         let one = hash(&template("nginx:1"), None);
         assert_ne!(one, hash(&template("nginx:2"), None));
         assert_ne!(one, hash(&template("nginx:1"), Some(1)));
-        assert_ne!(hash(&template("nginx:1"), Some(1)), hash(&template("nginx:1"), Some(2)));
+        assert_ne!(
+            hash(&template("nginx:1"), Some(1)),
+            hash(&template("nginx:1"), Some(2))
+        );
         assert!(one.bytes().all(|byte| SAFE_ALPHABET.contains(&byte)));
     }
 
     #[test]
     fn fnv_is_fnv() {
-        assert_eq!(Fnv64::default().add(b"foo").add(b"bar").value(), 0x8594_4171_f739_67e8);
+        assert_eq!(
+            Fnv64::default().add(b"foo").add(b"bar").value(),
+            0x8594_4171_f739_67e8
+        );
         // The published test vectors of FNV-1a, 32 bits.
-        for (text, expected) in [("", 0x811c_9dc5), ("a", 0xe40c_292c), ("foobar", 0xbf9c_f968)] {
+        for (text, expected) in [
+            ("", 0x811c_9dc5),
+            ("a", 0xe40c_292c),
+            ("foobar", 0xbf9c_f968),
+        ] {
             assert_eq!(fnv32a(FNV_OFFSET, text.as_bytes()), expected, "{text}");
         }
     }
@@ -198,7 +229,8 @@ mod tests {
     fn another_spelling_of_an_amount_is_no_new_template() {
         let asking = |cpu: &str, memory: &str| -> PodTemplateSpec {
             let container = serde_json::json!({"name": "c", "resources": {"requests": {"cpu": cpu, "memory": memory}}});
-            serde_json::from_value(serde_json::json!({"spec": {"containers": [container]}})).expect("a template")
+            serde_json::from_value(serde_json::json!({"spec": {"containers": [container]}}))
+                .expect("a template")
         };
         assert!(same(&asking("100u", "1Gi"), &asking("1m", "1073741824")));
         assert!(!same(&asking("1m", "1Gi"), &asking("1m", "1G")));

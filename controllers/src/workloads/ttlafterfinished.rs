@@ -14,13 +14,21 @@ use crate::workloads::job;
 
 pub const ENTRY: Entry = Entry {
     name: "ttl-after-finished-controller",
-    prepare: |options| entry::with(options.concurrency.concurrent_ttl_after_finished_syncs, start),
+    prepare: |options| {
+        entry::with(
+            options.concurrency.concurrent_ttl_after_finished_syncs,
+            start,
+        )
+    },
 };
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
     let jobs: Informer<Job> = context.informer();
-    let controller = Arc::new(Reaper { client: context.client.clone(), jobs: jobs.clone() });
+    let controller = Arc::new(Reaper {
+        client: context.client.clone(),
+        jobs: jobs.clone(),
+    });
     jobs.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, follow::objects(jobs, queue));
@@ -35,14 +43,20 @@ struct Reaper {
 fn expiry(job: &Job) -> Option<Timestamp> {
     let ttl = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let finished = job::finished(job)?.last_transition_time.as_ref()?.0;
-    finished.checked_add(SignedDuration::from_secs(ttl.into())).ok()
+    finished
+        .checked_add(SignedDuration::from_secs(ttl.into()))
+        .ok()
 }
 
 impl Reconciler for Reaper {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let Some(job) = self.jobs.get_key(key).filter(|job| job.metadata.deletion_timestamp.is_none()) else {
+        let Some(job) = self
+            .jobs
+            .get_key(key)
+            .filter(|job| job.metadata.deletion_timestamp.is_none())
+        else {
             return Ok(None);
         };
         let Some(expiry) = expiry(&job) else {
@@ -57,7 +71,12 @@ impl Reconciler for Reaper {
             resource_version: job.metadata.resource_version.clone(),
             ..DeleteOptions::of_uid(meta::uid(&job.metadata)).propagation(Propagation::Foreground)
         };
-        match self.client.namespaced::<Job>(&key.namespace).delete(&key.name, &options).await {
+        match self
+            .client
+            .namespaced::<Job>(&key.namespace)
+            .delete(&key.name, &options)
+            .await
+        {
             Err(error) if !error.is_not_found() => Err(error.into()),
             _ => Ok(None),
         }
@@ -76,7 +95,9 @@ mod tests {
         let finished = Timestamp::from_second(1000).expect("a time");
         let job = |ttl: Option<i32>, status: &str| {
             let condition = json!({"type": "Failed", "status": status, "lastTransitionTime": meta::time(finished)});
-            object::<Job>(json!({"spec": {"ttlSecondsAfterFinished": ttl}, "status": {"conditions": [condition]}}))
+            object::<Job>(
+                json!({"spec": {"ttlSecondsAfterFinished": ttl}, "status": {"conditions": [condition]}}),
+            )
         };
         let cases = [
             (Some(30), "True", Some(1030)),
@@ -85,7 +106,11 @@ mod tests {
             (Some(30), "False", None),
         ];
         for (ttl, status, expected) in cases {
-            assert_eq!(expiry(&job(ttl, status)).map(Timestamp::as_second), expected, "{ttl:?} {status}");
+            assert_eq!(
+                expiry(&job(ttl, status)).map(Timestamp::as_second),
+                expected,
+                "{ttl:?} {status}"
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
 //! A backup's form: a gzipped tar, sealed if there is a passphrase.
 //!
-//! Format 1 has the configuration directory and the store's snapshot. Format 2 adds the [`Index`], the manifests and the files that
-//! the configuration names elsewhere. It only adds entries, so a release that knows format 1 restores that part of it. In the
-//! same way, a release that does not know the list of [volumes](super::volumes) restores the objects.
+//! Format 1 has the configuration directory and the store's snapshot. Format 2 adds the [`Index`],
+//! the manifests and the files that the configuration names elsewhere. It only adds entries, so a
+//! release that knows format 1 restores that part of it. In the same way, a release that does not
+//! know the list of [volumes](super::volumes) restores the objects.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -43,7 +44,8 @@ pub struct Index {
     /// No quorum has confirmed that the snapshot has every acknowledged write.
     pub may_be_stale: bool,
     pub missing: Vec<Missing>,
-    /// The encryption keys that it has, and those that its Secrets are under, as stored values begin.
+    /// The encryption keys that it has, and those that its Secrets are under, as stored values
+    /// begin.
     pub encryption_keys: BTreeSet<String>,
     /// Changes with the CA and with each step of `keelson keys`.
     pub credentials: String,
@@ -68,11 +70,27 @@ pub struct Entry {
 
 pub fn pack(index: &Index, entries: &[Entry], snapshot: &Path, file: &Path) -> io::Result<()> {
     let mut draft = temporary(file)?;
-    let mut archive = tar::Builder::new(GzEncoder::new(BufWriter::new(&mut draft), Compression::fast()));
-    let first = Entry { path: INDEX.into(), mode: 0o600, content: Some(serde_json::to_vec_pretty(index)?) };
-    for Entry { path, mode, content } in [&first].into_iter().chain(entries) {
+    let mut archive = tar::Builder::new(GzEncoder::new(
+        BufWriter::new(&mut draft),
+        Compression::fast(),
+    ));
+    let first = Entry {
+        path: INDEX.into(),
+        mode: 0o600,
+        content: Some(serde_json::to_vec_pretty(index)?),
+    };
+    for Entry {
+        path,
+        mode,
+        content,
+    } in [&first].into_iter().chain(entries)
+    {
         let mut header = tar::Header::new_gnu();
-        header.set_entry_type(if content.is_some() { tar::EntryType::Regular } else { tar::EntryType::Directory });
+        header.set_entry_type(if content.is_some() {
+            tar::EntryType::Regular
+        } else {
+            tar::EntryType::Directory
+        });
         let content = content.as_deref().unwrap_or_default();
         header.set_size(content.len() as u64);
         header.set_mode(*mode);
@@ -95,13 +113,20 @@ pub fn may_begin_with(bytes: &[u8]) -> bool {
 fn unseal(file: &Path, plain: &Path, passphrases: &Passphrases) -> io::Result<()> {
     let mut outcome = Err(io::Error::other("it is encrypted: give --passphrase-file"));
     // Earlier releases took a byte-order mark in the file for a part of the passphrase.
-    for passphrase in passphrases.candidates().flat_map(|it| [it.clone(), format!("\u{feff}{it}")]) {
+    for passphrase in passphrases
+        .candidates()
+        .flat_map(|it| [it.clone(), format!("\u{feff}{it}")])
+    {
         outcome = retried(|| {
             let mut draft = temporary(plain)?;
             seal::open(File::open(file)?, &mut draft, &passphrase).and_then(|()| draft.commit())
         });
         // Another passphrase does not help against an error of the disk.
-        if outcome.as_ref().err().is_none_or(|error| error.raw_os_error().is_some()) {
+        if outcome
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.raw_os_error().is_some())
+        {
             break;
         }
     }
@@ -112,7 +137,10 @@ fn unseal(file: &Path, plain: &Path, passphrases: &Passphrases) -> io::Result<()
 pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> io::Result<()> {
     let beginning = retried(|| {
         let mut beginning = Vec::new();
-        File::open(file)?.take(seal::MAGIC.len() as u64).read_to_end(&mut beginning).map(|_| beginning)
+        File::open(file)?
+            .take(seal::MAGIC.len() as u64)
+            .read_to_end(&mut beginning)
+            .map(|_| beginning)
     })?;
     let opened = directory.join("opened");
     let plain = if beginning == seal::MAGIC {
@@ -124,14 +152,19 @@ pub fn unpack(file: &Path, directory: &Path, passphrases: &Passphrases) -> io::R
         return Err(io::Error::other("it was not made by `keelson backup`"));
     } else if passphrases.is_demanded {
         // Otherwise an attacker could replace an encrypted backup with a plain one unnoticed.
-        return Err(io::Error::other("it is not encrypted, though a passphrase is given"));
+        return Err(io::Error::other(
+            "it is not encrypted, though a passphrase is given",
+        ));
     } else {
         file
     };
     let extract = || {
         let mut archive = tar::Archive::new(GzDecoder::new(File::open(plain)?));
         // The checksum stands behind the archive's end.
-        archive.unpack(directory).and_then(|()| io::copy(&mut archive.into_inner(), &mut io::sink())).map(drop)
+        archive
+            .unpack(directory)
+            .and_then(|()| io::copy(&mut archive.into_inner(), &mut io::sink()))
+            .map(drop)
     };
     // The errors of `tar` do not tell the archive's faults from those of a disk.
     extract().or_else(|_| match check(plain) {
@@ -146,22 +179,35 @@ pub fn check(file: &Path) -> Result<(), Failure<io::Error>> {
     check_stream(|| File::open(file))
 }
 
-fn check_stream<R: Read>(mut open: impl FnMut() -> io::Result<R>) -> Result<(), Failure<io::Error>> {
-    examine(|| match io::copy(&mut GzDecoder::new(open()?), &mut io::sink()) {
-        // So the decoder reports wrong bytes.
-        Err(error) if error.raw_os_error().is_none() && error.kind() == io::ErrorKind::InvalidInput => {
-            Err(io::Error::new(io::ErrorKind::InvalidData, error))
-        }
-        copied => copied.map(drop),
-    })
+fn check_stream<R: Read>(
+    mut open: impl FnMut() -> io::Result<R>,
+) -> Result<(), Failure<io::Error>> {
+    examine(
+        || match io::copy(&mut GzDecoder::new(open()?), &mut io::sink()) {
+            // So the decoder reports wrong bytes.
+            Err(error)
+                if error.raw_os_error().is_none()
+                    && error.kind() == io::ErrorKind::InvalidInput =>
+            {
+                Err(io::Error::new(io::ErrorKind::InvalidData, error))
+            }
+            copied => copied.map(drop),
+        },
+    )
 }
 
 impl Index {
     /// Reads the index of a backup without a passphrase, and does not verify the checksum. Returns
     /// `None` if no index can be read just now, which is no proof of damage.
     pub fn peek(file: &Path) -> Option<Index> {
-        let mut archive = tar::Archive::new(GzDecoder::new(File::open(file).ok()?).take(MAX_INDEX_BYTES));
-        let first = archive.entries().ok()?.next()?.ok().filter(|first| *first.path_bytes() == *INDEX.as_bytes())?;
+        let mut archive =
+            tar::Archive::new(GzDecoder::new(File::open(file).ok()?).take(MAX_INDEX_BYTES));
+        let first = archive
+            .entries()
+            .ok()?
+            .next()?
+            .ok()
+            .filter(|first| *first.path_bytes() == *INDEX.as_bytes())?;
         serde_json::from_reader(io::BufReader::new(first)).ok()
     }
 
@@ -171,11 +217,19 @@ impl Index {
         if !file.exists() {
             return Ok(None);
         }
-        let read = || Ok(serde_json::from_reader(io::BufReader::new(File::open(&file)?.take(MAX_INDEX_BYTES)))?);
-        let index: Index = read().map_err(|error: io::Error| Error::tried("read the backup's index", error))?;
+        let read = || {
+            Ok(serde_json::from_reader(io::BufReader::new(
+                File::open(&file)?.take(MAX_INDEX_BYTES),
+            ))?)
+        };
+        let index: Index =
+            read().map_err(|error: io::Error| Error::tried("read the backup's index", error))?;
         if index.format > FORMAT {
-            return Err(Error::new(format!("a newer keelson has made this backup (format {})", index.format))
-                .hint("use that version, or a newer one"));
+            return Err(Error::new(format!(
+                "a newer keelson has made this backup (format {})",
+                index.format
+            ))
+            .hint("use that version, or a newer one"));
         }
         Ok(Some(index))
     }
@@ -195,12 +249,31 @@ mod tests {
         std::fs::write(file("passphrase"), "\u{feff}secret\r\n")?;
         let passphrase = files::text(&file("passphrase")).expect("text");
         for sealed_with in ["\u{feff}secret", "secret"] {
-            let plain = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), Default::default()))
-                .into_inner()?
-                .finish()?;
-            seal::seal(plain.as_slice(), File::create(file("backup"))?, sealed_with, 1)?;
-            unpack(&file("backup"), directory.path(), &Passphrases::exactly(passphrase.lines().next()))?;
-            assert!(unpack(&file("backup"), directory.path(), &Passphrases::exactly(Some("other"))).is_err());
+            let plain = tar::Builder::new(flate2::write::GzEncoder::new(
+                Vec::new(),
+                Default::default(),
+            ))
+            .into_inner()?
+            .finish()?;
+            seal::seal(
+                plain.as_slice(),
+                File::create(file("backup"))?,
+                sealed_with,
+                1,
+            )?;
+            unpack(
+                &file("backup"),
+                directory.path(),
+                &Passphrases::exactly(passphrase.lines().next()),
+            )?;
+            assert!(
+                unpack(
+                    &file("backup"),
+                    directory.path(),
+                    &Passphrases::exactly(Some("other"))
+                )
+                .is_err()
+            );
         }
         Ok(())
     }
@@ -210,7 +283,8 @@ mod tests {
         struct Failing(Option<i32>);
         impl Read for Failing {
             fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
-                self.0.map_or(Ok(0), |code| Err(io::Error::from_raw_os_error(code)))
+                self.0
+                    .map_or(Ok(0), |code| Err(io::Error::from_raw_os_error(code)))
             }
         }
         let whole = GzEncoder::new(Vec::new(), Compression::fast()).finish()?;
@@ -220,7 +294,10 @@ mod tests {
             check_stream(|| Ok(start.chain(Failing(code.take())).chain(rest)))
         };
         assert!(failing_once(nix::libc::EIO).is_ok());
-        assert!(matches!(failing_once(nix::libc::ENOMEM), Err(Failure::Inconclusive(_))));
+        assert!(matches!(
+            failing_once(nix::libc::ENOMEM),
+            Err(Failure::Inconclusive(_))
+        ));
         Ok(())
     }
 
@@ -231,8 +308,19 @@ mod tests {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         let snapshot: Vec<u8> = (0..5000).map(|_| random.random_range(0..16)).collect();
         std::fs::write(file("snapshot"), &snapshot)?;
-        pack(&Index { store: 7, ..Index::default() }, &[], &file("snapshot"), &file("whole"))?;
-        assert!(check(&file("whole")).is_ok() && Index::peek(&file("whole")).is_some_and(|index| index.store == 7));
+        pack(
+            &Index {
+                store: 7,
+                ..Index::default()
+            },
+            &[],
+            &file("snapshot"),
+            &file("whole"),
+        )?;
+        assert!(
+            check(&file("whole")).is_ok()
+                && Index::peek(&file("whole")).is_some_and(|index| index.store == 7)
+        );
         let whole = std::fs::read(file("whole"))?;
         for round in 0..300 {
             let (mut damaged, at) = (whole.clone(), random.random_range(0..whole.len()));
@@ -244,8 +332,15 @@ mod tests {
             std::fs::write(file("damaged"), damaged)?;
             let unpacked = tempfile::tempdir()?;
             let opens = unpack(&file("damaged"), unpacked.path(), &Passphrases::default()).is_ok();
-            assert_eq!(matches!(check(&file("damaged")), Err(Failure::Damaged(_))), !opens, "{round}");
-            assert!(!opens || std::fs::read(unpacked.path().join(SNAPSHOT))? == snapshot, "{round}");
+            assert_eq!(
+                matches!(check(&file("damaged")), Err(Failure::Damaged(_))),
+                !opens,
+                "{round}"
+            );
+            assert!(
+                !opens || std::fs::read(unpacked.path().join(SNAPSHOT))? == snapshot,
+                "{round}"
+            );
             Index::peek(&file("damaged"));
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Backups: how they are taken, scheduled, kept, verified and restored.
 //!
-//! [`command`] is `keelson backup`, [`restore`] is `keelson restore`, and [`automatic`] is the loop that the supervisor runs.
+//! [`command`] is `keelson backup`, [`restore`] is `keelson restore`, and [`automatic`] is the loop
+//! that the supervisor runs.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]

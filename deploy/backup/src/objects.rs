@@ -1,4 +1,5 @@
-//! The many files of repositories on a [`Shelf`], by paths with slashes. Requests to a bucket share their connections.
+//! The many files of repositories on a [`Shelf`], by paths with slashes. Requests to a bucket share
+//! their connections.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -25,7 +26,9 @@ async fn on_disk<T: Send + 'static>(
     path: PathBuf,
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let worked = keelson_process::spawn_blocking(move || work(&path).map_err(|error| Error::file(verb, &path, error)));
+    let worked = keelson_process::spawn_blocking(move || {
+        work(&path).map_err(|error| Error::file(verb, &path, error))
+    });
     worked.await.map_err(|error| Error::tried(verb, error))?
 }
 
@@ -41,7 +44,9 @@ impl Objects<'_> {
     pub async fn list(&self, name: &str) -> Result<Vec<(String, u64)>> {
         let owned = name.to_owned();
         match self {
-            Self::Directory(top) => on_disk("list", top.join(name), |path| files_at(path, owned)).await,
+            Self::Directory(top) => {
+                on_disk("list", top.join(name), |path| files_at(path, owned)).await
+            }
             Self::S3(session) => session.list(name).await,
         }
     }
@@ -50,8 +55,9 @@ impl Objects<'_> {
     pub async fn directories(&self, name: &str) -> Result<Vec<String>> {
         match self {
             Self::Directory(top) => {
-                let entries =
-                    files::all_names(&top.join(name))?.into_iter().map(|entry| format!("{name}/{}", entry.display()));
+                let entries = files::all_names(&top.join(name))?
+                    .into_iter()
+                    .map(|entry| format!("{name}/{}", entry.display()));
                 Ok(entries.filter(|path| top.join(path).is_dir()).collect())
             }
             Self::S3(session) => session.directories(name).await,
@@ -67,7 +73,9 @@ impl Objects<'_> {
             let (mut file, mut content) = (File::open(path)?, Vec::new());
             file.seek(SeekFrom::Start(start))?;
             match file.take(length).read_to_end(&mut content) {
-                Err(error) if is_range && error.raw_os_error() == Some(nix::libc::EIO) => Ok(content),
+                Err(error) if is_range && error.raw_os_error() == Some(nix::libc::EIO) => {
+                    Ok(content)
+                }
                 outcome => outcome.map(|_| content),
             }
         };
@@ -85,7 +93,12 @@ impl Objects<'_> {
                     Durable.create_directory(path.parent().unwrap_or(path), 0o700)?;
                     Durable.write(path, &content, 0o600)?;
                     // What is read back then comes from the disk.
-                    Ok(posix_fadvise(File::open(path)?, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+                    Ok(posix_fadvise(
+                        File::open(path)?,
+                        0,
+                        0,
+                        PosixFadviseAdvice::POSIX_FADV_DONTNEED,
+                    )?)
                 };
                 on_disk("write", top.join(name), write).await
             }
@@ -95,13 +108,17 @@ impl Objects<'_> {
 
     pub async fn remove(&self, name: &str) -> Result<()> {
         match self {
-            Self::Directory(top) => on_disk("remove", top.join(name), |path| Durable.remove(path)).await,
+            Self::Directory(top) => {
+                on_disk("remove", top.join(name), |path| Durable.remove(path)).await
+            }
             Self::S3(session) => session.remove(name).await,
         }
     }
 
     pub async fn remove_directory(&self, name: &str) -> Result<()> {
-        let Self::S3(session) = self else { return self.remove(name).await };
+        let Self::S3(session) = self else {
+            return self.remove(name).await;
+        };
         for (file, _) in session.list(name).await? {
             session.remove(&file).await?;
         }
@@ -116,7 +133,10 @@ fn files_at(path: &Path, name: String) -> io::Result<Vec<(String, u64)>> {
         Ok(found) if found.is_dir() => {
             for entry in std::fs::read_dir(path)? {
                 let entry = entry?;
-                files.extend(files_at(&entry.path(), format!("{name}/{}", entry.file_name().display()))?);
+                files.extend(files_at(
+                    &entry.path(),
+                    format!("{name}/{}", entry.file_name().display()),
+                )?);
             }
         }
         found => files.push((name, found?.len())),

@@ -1,4 +1,5 @@
-//! What the running store is asked before a backup: how far it has come, and whether anything but heartbeats has changed.
+//! What the running store is asked before a backup: how far it has come, and whether anything but
+//! heartbeats has changed.
 
 use std::time::Duration;
 
@@ -59,25 +60,64 @@ impl Present {
     async fn read(layout: &Layout, serializable: bool) -> Result<Present> {
         let channel = Access::own(layout)?.any().await?;
         let asked = async {
-            let request = RangeRequest { key: "/".into(), serializable, ..RangeRequest::default() };
-            let header = KvClient::new(channel.clone()).range(request).await?.into_inner().header.unwrap_or_default();
-            let status = MaintenanceClient::new(channel.clone()).status(StatusRequest {}).await?.into_inner();
+            let request = RangeRequest {
+                key: "/".into(),
+                serializable,
+                ..RangeRequest::default()
+            };
+            let header = KvClient::new(channel.clone())
+                .range(request)
+                .await?
+                .into_inner()
+                .header
+                .unwrap_or_default();
+            let status = MaintenanceClient::new(channel.clone())
+                .status(StatusRequest {})
+                .await?
+                .into_inner();
             Ok((header, status.db_size_in_use.unsigned_abs()))
         };
-        let asked = async { asked.await.map_err(|status: tonic::Status| status.message().to_owned()) };
+        let asked = async {
+            asked
+                .await
+                .map_err(|status: tonic::Status| status.message().to_owned())
+        };
         let (header, bytes) = in_time("read the store", TIMEOUT, asked).await?;
-        Ok(Present { channel, store: header.cluster_id, revision: header.revision, may_be_stale: serializable, bytes })
+        Ok(Present {
+            channel,
+            store: header.cluster_id,
+            revision: header.revision,
+            may_be_stale: serializable,
+            bytes,
+        })
     }
 
-    /// Returns true if the store has a PersistentVolume or the list of pushed images. It needs no API server.
+    /// Returns true if the store has a PersistentVolume or the list of pushed images. It needs no
+    /// API server.
     pub async fn has_volumes_or_images(&self) -> Result<bool> {
-        let images = format!("/registry/configmaps/{}/{}", catalog::NAMESPACE, catalog::NAME);
-        for (key, range_end) in [(VOLUMES.to_owned(), prefix_end(VOLUMES.as_bytes())), (images, Default::default())] {
+        let images = format!(
+            "/registry/configmaps/{}/{}",
+            catalog::NAMESPACE,
+            catalog::NAME
+        );
+        for (key, range_end) in [
+            (VOLUMES.to_owned(), prefix_end(VOLUMES.as_bytes())),
+            (images, Default::default()),
+        ] {
             let serializable = self.may_be_stale;
-            let request =
-                RangeRequest { key: key.into(), range_end, count_only: true, serializable, ..Default::default() };
-            let counted =
-                in_time("read the store", TIMEOUT, KvClient::new(self.channel.clone()).range(request)).await?;
+            let request = RangeRequest {
+                key: key.into(),
+                range_end,
+                count_only: true,
+                serializable,
+                ..Default::default()
+            };
+            let counted = in_time(
+                "read the store",
+                TIMEOUT,
+                KvClient::new(self.channel.clone()).range(request),
+            )
+            .await?;
             if counted.into_inner().count > 0 {
                 return Ok(true);
             }
@@ -89,15 +129,25 @@ impl Present {
     /// heartbeats and Events were written between them.
     pub async fn fingerprint(&self, contents: &Contents) -> Result<String> {
         let mut hash = Sha256::new();
-        let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), keys_only: true, ..Default::default() };
+        let all = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            keys_only: true,
+            ..Default::default()
+        };
         self.each(all, |pair| {
             if let Some(revision) = revision_that_counts(pair) {
                 hash.update([&pair.key[..], &[0], &revision.to_be_bytes()].concat());
             }
         })
         .await?;
-        let nodes = RangeRequest { key: NODES.into(), range_end: prefix_end(NODES.as_bytes()), ..Default::default() };
-        self.each(nodes, |node| hash.update(without_status(&node.value))).await?;
+        let nodes = RangeRequest {
+            key: NODES.into(),
+            range_end: prefix_end(NODES.as_bytes()),
+            ..Default::default()
+        };
+        self.each(nodes, |node| hash.update(without_status(&node.value)))
+            .await?;
         for entry in &contents.entries {
             hash.update(entry.path.as_os_str().as_encoded_bytes());
             hash.update(Sha256::digest(entry.content.as_deref().unwrap_or_default()));
@@ -106,7 +156,10 @@ impl Present {
     }
 
     async fn each(&self, range: RangeRequest, visit: impl FnMut(&KeyValue)) -> Result<()> {
-        let range = RangeRequest { revision: self.revision, ..range };
+        let range = RangeRequest {
+            revision: self.revision,
+            ..range
+        };
         each_pair(self.channel.clone(), range, "read the store's keys", visit).await
     }
 }
@@ -116,12 +169,24 @@ fn revision_that_counts(pair: &KeyValue) -> Option<i64> {
     let beats = pair.key.starts_with(LEASES) || pair.key.starts_with(NODES.as_bytes());
     // The schedules' record and their lock change with each scheduled backup.
     let beats = beats || pair.key.starts_with(SCHEDULES.as_bytes());
-    (pair.lease == 0 && pair.key != AUTHOR).then_some(if beats { pair.create_revision } else { pair.mod_revision })
+    (pair.lease == 0 && pair.key != AUTHOR).then_some(if beats {
+        pair.create_revision
+    } else {
+        pair.mod_revision
+    })
 }
 
 /// What people set on a Node. Nothing, if Nodes are encrypted.
 fn without_status(node: &[u8]) -> String {
-    let mut node = serde_json::from_slice(node).ok().filter(Value::is_object).unwrap_or_else(|| json!({}));
+    let mut node = serde_json::from_slice(node)
+        .ok()
+        .filter(Value::is_object)
+        .unwrap_or_else(|| json!({}));
     meta::remove_annotation(&mut node, meta::TRACEPARENT);
-    json!([node["metadata"]["labels"], node["metadata"]["annotations"], node["spec"]]).to_string()
+    json!([
+        node["metadata"]["labels"],
+        node["metadata"]["annotations"],
+        node["spec"]
+    ])
+    .to_string()
 }

@@ -1,4 +1,5 @@
-//! A server's X25519 key, for what only servers may read in the store. Encrypted backups hold it, and unencrypted ones do not.
+//! A server's X25519 key, for what only servers may read in the store. Encrypted backups hold it,
+//! and unencrypted ones do not.
 
 use std::path::PathBuf;
 
@@ -32,7 +33,8 @@ pub fn file(layout: &Layout) -> PathBuf {
     workspace::state(layout).join("server.key")
 }
 
-/// Returns the file in which an encrypted backup has the key of its server, and where a restore puts it.
+/// Returns the file in which an encrypted backup has the key of its server, and where a restore
+/// puts it.
 pub fn restored_file(layout: &Layout) -> PathBuf {
     layout.configuration().join("backups.key")
 }
@@ -40,17 +42,30 @@ pub fn restored_file(layout: &Layout) -> PathBuf {
 impl ServerKey {
     pub fn new(bytes: &[u8]) -> Option<ServerKey> {
         let private = PrivateKey::from_private_key(&X25519, bytes).ok()?;
-        Some(ServerKey { public: hex::encode(private.compute_public_key().ok()?), private })
+        Some(ServerKey {
+            public: hex::encode(private.compute_public_key().ok()?),
+            private,
+        })
     }
 
-    /// Returns this server's key, and after it the one that a restore has brought. A missing or damaged key is made anew.
+    /// Returns this server's key, and after it the one that a restore has brought. A missing or
+    /// damaged key is made anew.
     pub fn load(layout: &Layout) -> Result<Vec<ServerKey>> {
-        let (file, _alone) = (file(layout), files::lock(&workspace::state(layout).join("secret"))?);
-        if files::if_intact(&file, keelson_files::read)?.and_then(|bytes| ServerKey::new(&bytes)).is_none() {
+        let (file, _alone) = (
+            file(layout),
+            files::lock(&workspace::state(layout).join("secret"))?,
+        );
+        if files::if_intact(&file, keelson_files::read)?
+            .and_then(|bytes| ServerKey::new(&bytes))
+            .is_none()
+        {
             files::write(&file, &rand::random::<[u8; 32]>(), 0o600)?;
         }
-        let own = ServerKey::new(&files::read(&file)?).ok_or_else(|| Error::new("cannot make an X25519 key"))?;
-        let restored = files::read(&restored_file(layout)).ok().and_then(|bytes| ServerKey::new(&bytes));
+        let own = ServerKey::new(&files::read(&file)?)
+            .ok_or_else(|| Error::new("cannot make an X25519 key"))?;
+        let restored = files::read(&restored_file(layout))
+            .ok()
+            .and_then(|bytes| ServerKey::new(&bytes));
         Ok([own].into_iter().chain(restored).collect())
     }
 
@@ -61,13 +76,27 @@ impl ServerKey {
 
     pub fn seal(&self, recipient: &str, secrets: &impl Serialize) -> Option<Envelope> {
         let (text, mut sealed) = (serde_json::to_vec(secrets).ok()?, Vec::new());
-        seal::seal(&text[..], &mut sealed, &self.shared_with(recipient)?, ROUNDS).ok()?;
-        Some(Envelope { sender: self.public.clone(), sealed: hex::encode(sealed) })
+        seal::seal(
+            &text[..],
+            &mut sealed,
+            &self.shared_with(recipient)?,
+            ROUNDS,
+        )
+        .ok()?;
+        Some(Envelope {
+            sender: self.public.clone(),
+            sealed: hex::encode(sealed),
+        })
     }
 
     pub fn open<T: DeserializeOwned>(&self, envelope: &Envelope) -> Option<T> {
         let mut text = Vec::new();
-        seal::open(&hex::decode(&envelope.sealed).ok()?[..], &mut text, &self.shared_with(&envelope.sender)?).ok()?;
+        seal::open(
+            &hex::decode(&envelope.sealed).ok()?[..],
+            &mut text,
+            &self.shared_with(&envelope.sender)?,
+        )
+        .ok()?;
         serde_json::from_slice(&text).ok()
     }
 }

@@ -10,6 +10,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns true only if the API says that the server's Node is gone.
 pub async fn has_left(layout: &Layout, server: &str) -> bool {
-    let Ok(client) = api::client(layout) else { return false };
-    matches!(tokio::time::timeout(TIMEOUT, client.all::<Node>().find(server)).await, Ok(Ok(None)))
+    let Ok(client) = api::client(layout) else {
+        return false;
+    };
+    matches!(
+        tokio::time::timeout(TIMEOUT, client.all::<Node>().find(server)).await,
+        Ok(Ok(None))
+    )
 }

@@ -26,10 +26,11 @@ impl Shelf {
             _ => None,
         };
         match location.split_once("://") {
-            Some(("s3", rest)) => Bucket::new(rest, server, earlier).map(Box::new).map(Self::S3),
-            Some((scheme, _)) => {
-                Err(Error::new(format!("backups do not go to {scheme}://")).hint("name a path or s3://BUCKET/KEY"))
-            }
+            Some(("s3", rest)) => Bucket::new(rest, server, earlier)
+                .map(Box::new)
+                .map(Self::S3),
+            Some((scheme, _)) => Err(Error::new(format!("backups do not go to {scheme}://"))
+                .hint("name a path or s3://BUCKET/KEY")),
             None => std::path::absolute(location)
                 .map(Self::Directory)
                 .map_err(|error| Error::file("use", Path::new(location), error)),
@@ -39,7 +40,9 @@ impl Shelf {
     /// Returns true if a command line means this shelf by `location`.
     pub fn is_at(&self, location: &str) -> bool {
         match self {
-            Self::Directory(directory) => std::path::absolute(location).is_ok_and(|named| named == *directory),
+            Self::Directory(directory) => {
+                std::path::absolute(location).is_ok_and(|named| named == *directory)
+            }
             Self::S3(_) => Path::new(location) == Path::new(&self.to_string()),
         }
     }
@@ -54,18 +57,27 @@ impl Shelf {
 
     /// Returns the mount point of the file system that the directory is on, or would be created on.
     pub fn mount_point(&self) -> Option<PathBuf> {
-        let Self::Directory(directory) = self else { return None };
-        let existing = directory.ancestors().find_map(|above| above.canonicalize().ok())?;
+        let Self::Directory(directory) = self else {
+            return None;
+        };
+        let existing = directory
+            .ancestors()
+            .find_map(|above| above.canonicalize().ok())?;
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-        existing.ancestors().take_while(|above| device(above) == device(&existing)).last().map(Path::to_owned)
+        existing
+            .ancestors()
+            .take_while(|above| device(above) == device(&existing))
+            .last()
+            .map(Path::to_owned)
     }
 
     /// Returns the names that start with `beginning`, sorted.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
         let mut names = match self {
-            Self::Directory(directory) => {
-                files::all_names(directory)?.into_iter().flat_map(OsString::into_string).collect()
-            }
+            Self::Directory(directory) => files::all_names(directory)?
+                .into_iter()
+                .flat_map(OsString::into_string)
+                .collect(),
             Self::S3(bucket) => bucket.names(beginning).await?,
         };
         names.retain(|name| name.starts_with(beginning) && !keelson_files::is_draft(name));

@@ -1,4 +1,5 @@
-//! The records in a snapshot file of the store. `raftstore snapshot status` has checked the file before it is read here.
+//! The records in a snapshot file of the store. `raftstore snapshot status` has checked the file
+//! before it is read here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -40,15 +41,25 @@ pub fn summary(file: &Path) -> Result<Summary> {
     summary.revision = each_pair(file, |pair| {
         let prefix = keys::prefix_of(&pair.value);
         if is_secret(&pair) || !prefix.is_empty() || summary.newest.contains_key(&pair.key) {
-            let newest = summary.newest.entry(Bytes::copy_from_slice(&pair.key)).or_default();
+            let newest = summary
+                .newest
+                .entry(Bytes::copy_from_slice(&pair.key))
+                .or_default();
             *newest = pair.mod_revision.max(*newest);
         }
         if pair.key.starts_with(VOLUMES.as_bytes()) {
-            let newest = summary.volumes.entry(Bytes::copy_from_slice(&pair.key)).or_default();
+            let newest = summary
+                .volumes
+                .entry(Bytes::copy_from_slice(&pair.key))
+                .or_default();
             *newest = (pair.mod_revision, pair.version != 0).max(*newest);
         }
         if is_secret(&pair) && pair.version != 0 {
-            summary.encryption_keys.insert(if prefix.is_empty() { PLAIN.to_owned() } else { prefix });
+            summary.encryption_keys.insert(if prefix.is_empty() {
+                PLAIN.to_owned()
+            } else {
+                prefix
+            });
         }
         Ok(())
     })?;
@@ -61,26 +72,46 @@ impl Summary {
     }
 
     /// Hands over the present values that an API server would have to decrypt.
-    pub fn each_secret(&self, file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> Result<()> {
+    pub fn each_secret(
+        &self,
+        file: &Path,
+        mut each: impl FnMut(KeyValue) -> io::Result<()>,
+    ) -> Result<()> {
         // Version 0 marks a deletion.
-        let is_present = |pair: &KeyValue| pair.version != 0 && self.newest.get(&pair.key) == Some(&pair.mod_revision);
-        each_pair(file, |pair| if is_present(&pair) { each(pair) } else { Ok(()) }).map(drop)
+        let is_present = |pair: &KeyValue| {
+            pair.version != 0 && self.newest.get(&pair.key) == Some(&pair.mod_revision)
+        };
+        each_pair(file, |pair| {
+            if is_present(&pair) {
+                each(pair)
+            } else {
+                Ok(())
+            }
+        })
+        .map(drop)
     }
 }
 
-/// Returns the present values of a namespace and of what is in it, apart from what expires by itself, as Events do.
+/// Returns the present values of a namespace and of what is in it, apart from what expires by
+/// itself, as Events do.
 pub fn of_namespace(file: &Path, namespace: &str) -> Result<Vec<KeyValue>> {
     let mut pairs: BTreeMap<Bytes, KeyValue> = BTreeMap::new();
     each_pair(file, |pair| {
         let steps: Vec<&[u8]> = pair.key.split(|byte| *byte == b'/').collect();
-        let is_its =
-            matches!(steps[..], [_, _, b"namespaces", own] | [_, _, _, .., own, _] if own == namespace.as_bytes());
-        if is_its && pairs.get(&pair.key).is_none_or(|known| known.mod_revision < pair.mod_revision) {
+        let is_its = matches!(steps[..], [_, _, b"namespaces", own] | [_, _, _, .., own, _] if own == namespace.as_bytes());
+        if is_its
+            && pairs
+                .get(&pair.key)
+                .is_none_or(|known| known.mod_revision < pair.mod_revision)
+        {
             pairs.insert(pair.key.clone(), pair);
         }
         Ok(())
     })?;
-    Ok(pairs.into_values().filter(|pair| pair.version != 0 && pair.lease == 0).collect())
+    Ok(pairs
+        .into_values()
+        .filter(|pair| pair.version != 0 && pair.lease == 0)
+        .collect())
 }
 
 /// The revisions of one key come in any order. Returns the snapshot's revision.
@@ -88,7 +119,8 @@ fn each_pair(file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> R
     let mut read = || {
         let file = File::open(file)?;
         let length = file.metadata()?.len().saturating_sub(SUM_BYTES);
-        let (mut reader, mut revision) = (BufReader::with_capacity(1 << 20, file.take(length)), None);
+        let (mut reader, mut revision) =
+            (BufReader::with_capacity(1 << 20, file.take(length)), None);
         reader.read_exact(&mut [0; HEAD_BYTES as usize])?;
         while let Some(Record { key, value }) = next_record(&mut reader)? {
             match &key[..] {
@@ -104,7 +136,10 @@ fn each_pair(file: &Path, mut each: impl FnMut(KeyValue) -> io::Result<()>) -> R
 
 fn next_record(reader: &mut impl Read) -> io::Result<Option<Record>> {
     let (mut prefix, mut byte) = (Vec::new(), [0]);
-    while prefix.len() < 5 && prefix.last().is_none_or(|last| last & 0x80 != 0) && reader.read(&mut byte)? == 1 {
+    while prefix.len() < 5
+        && prefix.last().is_none_or(|last| last & 0x80 != 0)
+        && reader.read(&mut byte)? == 1
+    {
         prefix.push(byte[0]);
     }
     if matches!(prefix[..], [] | [0]) {
@@ -128,22 +163,53 @@ mod tests {
     fn snapshot() -> Vec<u8> {
         let mut bytes = b"KEELSNAP\0\0\0\x01".to_vec();
         let mut add = |key: &'static [u8], value: Vec<u8>| {
-            bytes.extend(Record { key: key.into(), value: value.into() }.encode_length_delimited_to_vec());
+            bytes.extend(
+                Record {
+                    key: key.into(),
+                    value: value.into(),
+                }
+                .encode_length_delimited_to_vec(),
+            );
         };
-        add(b"h", StateHead { revision: 9, ..StateHead::default() }.encode_to_vec());
+        add(
+            b"h",
+            StateHead {
+                revision: 9,
+                ..StateHead::default()
+            }
+            .encode_to_vec(),
+        );
         for (key, mod_revision, value) in [
             ("/registry/secrets/a/deleted", 2, "{}"),
             ("/registry/secrets/a/deleted", 3, ""),
-            ("/registry/secrets/a/rotated", 4, "k8s:enc:secretbox:v1:old:x"),
-            ("/registry/secrets/a/rotated", 5, "k8s:enc:secretbox:v1:new:x"),
-            ("/registry/configmaps/a/encrypted", 6, "k8s:enc:aesgcm:v1:own:x"),
+            (
+                "/registry/secrets/a/rotated",
+                4,
+                "k8s:enc:secretbox:v1:old:x",
+            ),
+            (
+                "/registry/secrets/a/rotated",
+                5,
+                "k8s:enc:secretbox:v1:new:x",
+            ),
+            (
+                "/registry/configmaps/a/encrypted",
+                6,
+                "k8s:enc:aesgcm:v1:own:x",
+            ),
             ("/registry/configmaps/a/plain", 7, "{}"),
             ("/registry/configmaps/a/plain", 1, "{}"),
             ("/registry/namespaces/a", 8, "{}"),
             ("/registry/configmaps/namespaces/a", 9, "{}"),
         ] {
             let version = i64::from(!value.is_empty());
-            let pair = KeyValue { key: key.into(), value: value.into(), mod_revision, version, ..Default::default() };
+            let pair = KeyValue {
+                key: key.into(),
+                value: value.into(),
+                mod_revision,
+                version,
+                ..Default::default()
+            };
             add(b"r", pair.encode_to_vec());
         }
         [bytes, vec![0; 7], vec![0xff; 32]].concat()
@@ -159,7 +225,11 @@ mod tests {
             Ok(())
         })?;
         assert_eq!((summary.revision, revisions), (9, vec![5, 6]));
-        let expected = ["k8s:enc:secretbox:v1:new:", "k8s:enc:secretbox:v1:old:", "plain"];
+        let expected = [
+            "k8s:enc:secretbox:v1:new:",
+            "k8s:enc:secretbox:v1:old:",
+            "plain",
+        ];
         assert_eq!(Vec::from_iter(summary.encryption_keys), expected);
         Ok(())
     }
@@ -169,7 +239,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, snapshot()).expect("written");
         let pairs = of_namespace(file.path(), "a").expect("read");
-        assert_eq!(Vec::from_iter(pairs.iter().map(|pair| pair.mod_revision)), [6, 7, 8, 5]);
+        assert_eq!(
+            Vec::from_iter(pairs.iter().map(|pair| pair.mod_revision)),
+            [6, 7, 8, 5]
+        );
     }
 
     #[test]

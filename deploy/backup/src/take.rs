@@ -31,7 +31,8 @@ pub struct Taken {
     _workspace: Workspace,
 }
 
-/// The most that a backup takes on a disk while it is made: the snapshot, the archive and, with a passphrase, that again.
+/// The most that a backup takes on a disk while it is made: the snapshot, the archive and, with a
+/// passphrase, that again.
 pub fn working_bytes(present: &Present, copies: u64) -> u64 {
     (present.bytes + present.bytes / 4 + (1 << 20)).saturating_mul(copies)
 }
@@ -39,7 +40,11 @@ pub fn working_bytes(present: &Present, copies: u64) -> u64 {
 /// Changes with the CA and with each step of `keelson keys`.
 pub fn credentials(layout: &Layout) -> Result<String> {
     let authorities = Sha256::digest(files::text(&layout.pki_file("ca", "crt"))?);
-    Ok(format!("{}-{}", keys::load(layout)?.generation, hex::encode(&authorities[..8])))
+    Ok(format!(
+        "{}-{}",
+        keys::load(layout)?.generation,
+        hex::encode(&authorities[..8])
+    ))
 }
 
 pub async fn take(
@@ -49,7 +54,15 @@ pub async fn take(
     volumes: Option<&Contents>,
 ) -> Result<Taken> {
     let workspace = Workspace::anywhere(layout, working_bytes(present, 3))?;
-    take_in(workspace, layout, present, passphrase, String::new(), volumes).await
+    take_in(
+        workspace,
+        layout,
+        present,
+        passphrase,
+        String::new(),
+        volumes,
+    )
+    .await
 }
 
 /// For an upgrade, which may be what mends the cluster: whatever the store has, verified or not.
@@ -65,12 +78,27 @@ pub async fn take_in(
     fingerprint: String,
     volumes: Option<&Contents>,
 ) -> Result<Taken> {
-    let [plain, sealed, opened] = ["plain", "sealed", "opened"].map(|name| workspace.path().join(name));
-    let index = save(layout, present, fingerprint, volumes, passphrase.is_some(), &plain).await?;
+    let [plain, sealed, opened] =
+        ["plain", "sealed", "opened"].map(|name| workspace.path().join(name));
+    let index = save(
+        layout,
+        present,
+        fingerprint,
+        volumes,
+        passphrase.is_some(),
+        &plain,
+    )
+    .await?;
     if let Some(passphrase) = passphrase {
         let seal = || {
             let mut draft = temporary(&sealed)?;
-            seal::seal(File::open(&plain)?, &mut draft, passphrase, seal::MANY_ROUNDS).and_then(|()| draft.commit())
+            seal::seal(
+                File::open(&plain)?,
+                &mut draft,
+                passphrase,
+                seal::MANY_ROUNDS,
+            )
+            .and_then(|()| draft.commit())
         };
         seal().map_err(|error| Error::file("write", &sealed, error))?;
         files::remove(&plain)?;
@@ -81,7 +109,12 @@ pub async fn take_in(
         .map_err(|error| Error::file("open the new backup", &file, error))?;
     let flaw = verify::unpacked(&Layout::new(&opened)).err();
     files::remove(&opened)?;
-    Ok(Taken { file, index, flaw, _workspace: workspace })
+    Ok(Taken {
+        file,
+        index,
+        flaw,
+        _workspace: workspace,
+    })
 }
 
 async fn save(
@@ -101,12 +134,16 @@ async fn save(
         let summary = snapshot::summary(&snapshot)?;
         // It may have come from another member than the one that has confirmed the revision.
         if summary.revision < present.revision {
-            obstacle = Some(Error::new("the store's member lags behind the others").hint("see `keelson store status`"));
+            obstacle = Some(
+                Error::new("the store's member lags behind the others")
+                    .hint("see `keelson store status`"),
+            );
             continue;
         }
         let cluster = Cluster::demand(layout)?;
         let (mut contents, keyring) = (contents::read(layout, &cluster)?, keys::load(layout)?);
-        // A rotation between the snapshot and the copy of the keys could drop the key that the snapshot's Secrets need.
+        // A rotation between the snapshot and the copy of the keys could drop the key that the
+        // snapshot's Secrets need.
         if credentials(layout)? != before {
             let error = Error::new("the cluster's keys keep changing");
             obstacle = Some(error.hint("take the backup when `keelson keys` has finished"));
@@ -128,20 +165,30 @@ async fn save(
         };
         if is_encrypted && let Ok(key) = files::read(&server_key::file(layout)) {
             let path = server_key::restored_file(&Layout::new(""));
-            contents.entries.push(Entry { path, mode: 0o600, content: Some(key) });
+            contents.entries.push(Entry {
+                path,
+                mode: 0o600,
+                content: Some(key),
+            });
         }
         if let Some(secret) = volumes.and_then(|volumes| volumes.secret.clone()) {
             let path = volumes::secret_file(&Layout::new(""));
             contents.entries.retain(|entry| entry.path != path);
-            contents.entries.push(Entry { path, mode: 0o600, content: Some(secret.into()) });
+            contents.entries.push(Entry {
+                path,
+                mode: 0o600,
+                content: Some(secret.into()),
+            });
         }
-        let listed = volumes.map(|volumes| serde_json::to_vec(volumes).expect("objects are always JSON"));
+        let listed =
+            volumes.map(|volumes| serde_json::to_vec(volumes).expect("objects are always JSON"));
         contents.entries.extend(listed.map(|json| Entry {
             path: Contents::FILE.into(),
             mode: 0o600,
             content: Some(json),
         }));
-        archive::pack(&index, &contents.entries, &snapshot, file).map_err(|error| Error::file("write", file, error))?;
+        archive::pack(&index, &contents.entries, &snapshot, file)
+            .map_err(|error| Error::file("write", file, error))?;
         return files::remove(&snapshot).map(|()| index);
     }
     Err(obstacle.expect("each attempt has met one"))
@@ -158,8 +205,10 @@ impl Taken {
     pub fn verified(self) -> Result<Taken> {
         match &self.flaw {
             None => Ok(self),
-            Some(flaw) => Err(Error::new(format!("the new backup does not verify: {flaw}"))
-                .hint("mend that; until then `keelson backup FILE` saves one all the same")),
+            Some(flaw) => Err(
+                Error::new(format!("the new backup does not verify: {flaw}"))
+                    .hint("mend that; until then `keelson backup FILE` saves one all the same"),
+            ),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Private directories in which backups are put together and opened. They hold keys and Secrets, so each goes with its owner, and
-//! one that a crash has left goes with the next.
+//! Private directories in which backups are put together and opened. They hold keys and Secrets, so
+//! each goes with its owner, and one that a crash has left goes with the next.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,8 @@ fn restoring(layout: &Layout) -> PathBuf {
     state(layout).join("restoring")
 }
 
-/// Holds scheduled backups back until the result is dropped, so that none is taken of a restored cluster without its volumes.
+/// Holds scheduled backups back until the result is dropped, so that none is taken of a restored
+/// cluster without its volumes.
 pub fn hold_for_restore(layout: &Layout) -> Result<Flock<File>> {
     files::lock(&restoring(layout))
 }
@@ -53,8 +54,12 @@ pub fn temporary(path: &Path) -> std::io::Result<Draft> {
 
 /// On the disk that has this path, or would have it.
 pub fn free_bytes(path: &Path) -> u64 {
-    let disk = path.ancestors().find_map(|path| nix::sys::statvfs::statvfs(path).ok());
-    disk.map_or(0, |disk| disk.blocks_available().saturating_mul(disk.fragment_size()))
+    let disk = path
+        .ancestors()
+        .find_map(|path| nix::sys::statvfs::statvfs(path).ok());
+    disk.map_or(0, |disk| {
+        disk.blocks_available().saturating_mul(disk.fragment_size())
+    })
 }
 
 /// Fails unless a store on the same disk would stay clear of its reserve after `bytes` more.
@@ -64,8 +69,10 @@ pub fn require_room(path: &Path, bytes: u64) -> Result<()> {
         return Ok(());
     }
     let (path, free, needed) = (path.display(), free >> 20, needed.div_ceil(1 << 20));
-    Err(Error::new(format!("the disk of {path} has {free} MiB free, and {needed} MiB are needed"))
-        .hint("make room on that disk"))
+    Err(Error::new(format!(
+        "the disk of {path} has {free} MiB free, and {needed} MiB are needed"
+    ))
+    .hint("make room on that disk"))
 }
 
 impl Workspace {
@@ -76,7 +83,8 @@ impl Workspace {
         Self::below(&parent(layout))
     }
 
-    /// For work that somebody has asked for, and that matters most when the cluster's disk is full or gone.
+    /// For work that somebody has asked for, and that matters most when the cluster's disk is full
+    /// or gone.
     pub fn anywhere(layout: &Layout, bytes: u64) -> Result<Self> {
         let (temporary, has_state) = (std::env::temp_dir(), layout.state().is_dir());
         match has_state.then(|| Self::in_state(layout, bytes)) {
@@ -91,7 +99,10 @@ impl Workspace {
     fn below(parent: &Path) -> Result<Self> {
         files::directory(parent, 0o700)?;
         let directory = parent.join(format!("keelson-backup-{:016x}", rand::random::<u64>()));
-        let workspace = Self { _owned: files::lock(&directory)?, directory };
+        let workspace = Self {
+            _owned: files::lock(&directory)?,
+            directory,
+        };
         // Others can search the directory that is locked.
         files::directory(&workspace.path(), 0o700).map(|()| workspace)
     }
@@ -115,8 +126,11 @@ pub fn try_lock(directory: &Path) -> Option<Flock<File>> {
 
 /// Removes the workspaces whose owners have died, and the one of earlier releases.
 pub fn sweep(layout: &Layout) {
-    let own = files::entries(&parent(layout)).into_iter().map(|directory| (directory.clone(), directory));
-    let earlier = Some((state(layout).join("draft"), state(layout))).filter(|(draft, _)| draft.exists());
+    let own = files::entries(&parent(layout))
+        .into_iter()
+        .map(|directory| (directory.clone(), directory));
+    let earlier =
+        Some((state(layout).join("draft"), state(layout))).filter(|(draft, _)| draft.exists());
     for (directory, locked) in own.chain(earlier) {
         if let Some(_unowned) = try_lock(&locked) {
             let _ = files::remove(&directory);
@@ -133,8 +147,12 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let used = Workspace::below(&parent(&layout))?;
-        let left = [parent(&layout).join("left/store.db"), state(&layout).join("draft/plain")];
-        left.iter().try_for_each(|file| files::write(file, b"secret", 0o600))?;
+        let left = [
+            parent(&layout).join("left/store.db"),
+            state(&layout).join("draft/plain"),
+        ];
+        left.iter()
+            .try_for_each(|file| files::write(file, b"secret", 0o600))?;
         sweep(&layout);
         assert!(used.path().is_dir() && !left.iter().any(|file| file.exists()));
         drop(used);

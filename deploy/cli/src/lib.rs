@@ -1,4 +1,5 @@
-//! What of the `keelson` command works from a kubeconfig, on any system: `why`, `plan`, `trace`, the history and the web page.
+//! What of the `keelson` command works from a kubeconfig, on any system: `why`, `plan`, `trace`,
+//! the history and the web page.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]

@@ -1,6 +1,8 @@
-//! An HTTP server on 127.0.0.1 that lends the caller's rights to one other program: a browser, or the command of `keelson at`.
+//! An HTTP server on 127.0.0.1 that lends the caller's rights to one other program: a browser, or
+//! the command of `keelson at`.
 //!
-//! Every local user and every web page can reach the port, so whatever uses those rights must show the [`Listener::token`].
+//! Every local user and every web page can reach the port, so whatever uses those rights must show
+//! the [`Listener::token`].
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -35,30 +37,50 @@ impl Listener {
     /// Port 0 is any free one.
     pub async fn bind(port: u16) -> Result<Listener> {
         let failed = |error| Error::tried(format!("listen on 127.0.0.1:{port}"), error);
-        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
+        let socket = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .await
+            .map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
-        Ok(Listener { socket, address, token: hex::encode(rand::random::<[u8; 24]>()) })
+        Ok(Listener {
+            socket,
+            address,
+            token: hex::encode(rand::random::<[u8; 24]>()),
+        })
     }
 
     pub fn has_token(&self, headers: &HeaderMap) -> bool {
-        let shown = headers.get(header::AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        aws_lc_rs::constant_time::verify_slices_are_equal(shown.unwrap_or_default(), self.token.as_bytes()).is_ok()
+        let shown = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+        aws_lc_rs::constant_time::verify_slices_are_equal(
+            shown.unwrap_or_default(),
+            self.token.as_bytes(),
+        )
+        .is_ok()
     }
 
     /// Serves until it is dropped.
-    pub async fn serve(&self, tls: Option<TlsAcceptor>, respond: impl AsyncFn(Request<Incoming>) -> Response) {
+    pub async fn serve(
+        &self,
+        tls: Option<TlsAcceptor>,
+        respond: impl AsyncFn(Request<Incoming>) -> Response,
+    ) {
         let accepted = futures::stream::repeat(()).then(|()| self.socket.accept());
-        let each = accepted.for_each_concurrent(CONNECTIONS, async |accepted| match (accepted, &tls) {
-            // Out of file descriptors, most likely.
-            (Err(_), _) => tokio::time::sleep(Duration::from_millis(100)).await,
-            (Ok((stream, _)), tls) => {
-                let _ = stream.set_nodelay(true);
-                let Some(tls) = tls else { return connection(Box::new(stream), &respond).await };
-                if let Ok(Ok(stream)) = tokio::time::timeout(TIMEOUT, tls.accept(stream)).await {
-                    connection(Box::new(stream), &respond).await;
+        let each =
+            accepted.for_each_concurrent(CONNECTIONS, async |accepted| match (accepted, &tls) {
+                // Out of file descriptors, most likely.
+                (Err(_), _) => tokio::time::sleep(Duration::from_millis(100)).await,
+                (Ok((stream, _)), tls) => {
+                    let _ = stream.set_nodelay(true);
+                    let Some(tls) = tls else {
+                        return connection(Box::new(stream), &respond).await;
+                    };
+                    if let Ok(Ok(stream)) = tokio::time::timeout(TIMEOUT, tls.accept(stream)).await
+                    {
+                        connection(Box::new(stream), &respond).await;
+                    }
                 }
-            }
-        });
+            });
         each.await;
     }
 }
@@ -68,23 +90,39 @@ trait Io: AsyncRead + AsyncWrite + Unpin {}
 impl<Stream: AsyncRead + AsyncWrite + Unpin> Io for Stream {}
 
 async fn connection(stream: Box<dyn Io>, respond: &impl AsyncFn(Request<Incoming>) -> Response) {
-    let service = hyper::service::service_fn(|request| async { Ok::<_, !>(respond(request).await) });
+    let service =
+        hyper::service::service_fn(|request| async { Ok::<_, !>(respond(request).await) });
     let mut builder = hyper::server::conn::http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(TIMEOUT);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(TIMEOUT);
     // A client that leaves in the middle of a response is no error of ours.
-    let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+    let _ = builder
+        .serve_connection(TokioIo::new(stream), service)
+        .await;
 }
 
-/// Whether the path that is checked here is the one that the API server will see: URL libraries resolve dots and backslashes.
+/// Whether the path that is checked here is the one that the API server will see: URL libraries
+/// resolve dots and backslashes.
 pub fn is_plain(path: &str) -> bool {
     let path = path.to_ascii_lowercase().replace("%2e", ".");
-    !path.contains('\\') && !path.contains("%2f") && path.split('/').all(|segment| !matches!(segment, "." | ".."))
+    !path.contains('\\')
+        && !path.contains("%2f")
+        && path
+            .split('/')
+            .all(|segment| !matches!(segment, "." | ".."))
 }
 
 pub fn whole(code: StatusCode, media_type: &'static str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
+    let mut response = Response::new(
+        Full::new(body.into())
+            .map_err(|never| match never {})
+            .boxed_unsync(),
+    );
     *response.status_mut() = code;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
 }
 
@@ -108,7 +146,11 @@ pub fn passed_on(sent: Result<reqwest::Response>, names: &[HeaderName]) -> Respo
         Err(error) => return failure(StatusCode::BAD_GATEWAY, error),
     };
     let (code, mut headers) = (upstream.status(), HeaderMap::new());
-    for (name, value) in upstream.headers().iter().filter(|(name, _)| names.contains(name)) {
+    for (name, value) in upstream
+        .headers()
+        .iter()
+        .filter(|(name, _)| names.contains(name))
+    {
         headers.append(name, value.clone());
     }
     let mut response = streamed(upstream.bytes_stream().map_err(io::Error::other));

@@ -1,4 +1,5 @@
-//! `kubectl keelson` for machines without Keelson. On one that has it, the plugin is a link to `keelson`.
+//! `kubectl keelson` for machines without Keelson. On one that has it, the plugin is a link to
+//! `keelson`.
 
 #![forbid(unsafe_code)]
 
@@ -34,7 +35,10 @@ fn main() -> std::process::ExitCode {
     version::set_commit(version::head!());
     command::run(async {
         match help::parse(std::env::args_os()) {
-            Command::Why(it) => why::show(&why::fetch(&it.cluster, &it.options).await?, it.cluster.output),
+            Command::Why(it) => why::show(
+                &why::fetch(&it.cluster, &it.options).await?,
+                it.cluster.output,
+            ),
             Command::Plan(it) => plan::plan(&it.cluster, it.options.action).await,
             Command::Network(it) => network::network(&it.cluster, it.options.action).await,
             Command::Trace(it) => trace::trace(&it.cluster, &it.options.object).await,

@@ -1,4 +1,5 @@
-//! `keelson volumes`: where each claim's data is, how much it is, the state of its backups, and which retired copies the nodes keep.
+//! `keelson volumes`: where each claim's data is, how much it is, the state of its backups, and
+//! which retired copies the nodes keep.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -23,12 +24,14 @@ use serde_json::{Value, json};
 use crate::history::when;
 
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After a node's power cut, each idle connection that the API server still has to it fails one request.
+/// After a node's power cut, each idle connection that the API server still has to it fails one
+/// request.
 const NODE_ATTEMPTS: usize = 8;
 const PARALLEL_NODES: usize = 32;
 const UNKNOWN: &str = "-";
 
-/// Show the node, the use and the last backup of each PersistentVolumeClaim, and the retired copies, in all namespaces unless one is named
+/// Show the node, the use and the last backup of each PersistentVolumeClaim, and the retired
+/// copies, in all namespaces unless one is named
 #[derive(Args)]
 #[group(id = "volumes")]
 pub struct Options {}
@@ -53,7 +56,8 @@ pub(crate) struct Claim {
     standby: Option<Summary>,
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     moving: Option<Moving>,
-    /// This is false for a claim that is not bound, and for a user who may not read PersistentVolumes.
+    /// This is false for a claim that is not bound, and for a user who may not read
+    /// PersistentVolumes.
     #[serde(skip)]
     pub is_volume_known: bool,
 }
@@ -70,12 +74,17 @@ impl Moving {
     fn of(moves: &moves::State) -> Option<Moving> {
         moves.phase()?;
         let copied = match moves.stage() {
-            Some(Stage::Copying { sent, total }) => (*sent as f64 / (*total).max(1) as f64).min(1.0),
+            Some(Stage::Copying { sent, total }) => {
+                (*sent as f64 / (*total).max(1) as f64).min(1.0)
+            }
             Some(Stage::Ready) => 1.0,
             _ if moves.left_for().is_some() => 1.0,
             _ => 0.0,
         };
-        Some(Moving { progress: moves.progress(), copied })
+        Some(Moving {
+            progress: moves.progress(),
+            copied,
+        })
     }
 }
 
@@ -83,11 +92,23 @@ impl Claim {
     pub const COLUMNS: [&str; 4] = ["Node", "Used", "Backup", "Last backup"];
 
     pub fn cells(&self) -> [String; 4] {
-        let has_none = self.backup.as_ref().is_some_and(|it| it.taken.is_none() && it.severity != Severity::None);
-        let last_backup = self.last_backup.as_deref().map(when::shown).or(has_none.then(|| "never".to_owned()));
+        let has_none = self
+            .backup
+            .as_ref()
+            .is_some_and(|it| it.taken.is_none() && it.severity != Severity::None);
+        let last_backup = self
+            .last_backup
+            .as_deref()
+            .map(when::shown)
+            .or(has_none.then(|| "never".to_owned()));
         let state = self.backup.as_ref().map(|backup| backup.state.to_string());
-        [self.node.clone(), self.used_bytes.map(output::size), state, last_backup]
-            .map(|cell| cell.unwrap_or(UNKNOWN.to_owned()))
+        [
+            self.node.clone(),
+            self.used_bytes.map(output::size),
+            state,
+            last_backup,
+        ]
+        .map(|cell| cell.unwrap_or(UNKNOWN.to_owned()))
     }
 }
 
@@ -101,10 +122,19 @@ struct Backups {
     claims: Vec<ClaimReport>,
 }
 
-/// Returns the backup states of the claims. The API server also tells them to a user who may not read PersistentVolumes. If it is of
-/// an earlier release, they are derived here from the volumes that the user could list.
-async fn backups(remote: &Remote, namespace: &str, claims: &[Value], volumes: &[Value]) -> Vec<ClaimReport> {
-    match remote.get(&keelson_path("backups", &[("namespace", namespace)])).await {
+/// Returns the backup states of the claims. The API server also tells them to a user who may not
+/// read PersistentVolumes. If it is of an earlier release, they are derived here from the volumes
+/// that the user could list.
+async fn backups(
+    remote: &Remote,
+    namespace: &str,
+    claims: &[Value],
+    volumes: &[Value],
+) -> Vec<ClaimReport> {
+    match remote
+        .get(&keelson_path("backups", &[("namespace", namespace)]))
+        .await
+    {
         Ok(Backups { claims }) => claims,
         Err(_) if volumes.is_empty() => Vec::new(),
         Err(_) => {
@@ -116,25 +146,56 @@ async fn backups(remote: &Remote, namespace: &str, claims: &[Value], volumes: &[
 
 /// An empty namespace stands for all.
 pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim>> {
-    let within = if namespace.is_empty() { String::new() } else { format!("/namespaces/{namespace}") };
-    let listed: List = remote.get(&format!("/api/v1{within}/persistentvolumeclaims")).await?;
-    let volumes: List = remote.get("/api/v1/persistentvolumes").await.unwrap_or_default();
+    let within = if namespace.is_empty() {
+        String::new()
+    } else {
+        format!("/namespaces/{namespace}")
+    };
+    let listed: List = remote
+        .get(&format!("/api/v1{within}/persistentvolumeclaims"))
+        .await?;
+    let volumes: List = remote
+        .get("/api/v1/persistentvolumes")
+        .await
+        .unwrap_or_default();
     let backups = backups(remote, namespace, &listed.items, &volumes.items).await;
-    let backups: HashMap<_, _> = backups.iter().map(|it| ((&*it.namespace, &*it.name), &it.report)).collect();
+    let backups: HashMap<_, _> = backups
+        .iter()
+        .map(|it| ((&*it.namespace, &*it.name), &it.report))
+        .collect();
     let in_seconds = |time: Timestamp| format!("{time:.0}");
-    let volumes: HashMap<_, _> =
-        volumes.items.iter().filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it))).collect();
-    let has_standbys = volumes.values().any(|volume| meta::label(volume, keelson_volumes::standby::NODE).is_some());
-    let known: List =
-        if has_standbys { remote.get("/api/v1/nodes").await.unwrap_or_default() } else { List::default() };
-    let find_node = |name: &str| known.items.iter().find(|node| meta::name(node) == name).cloned();
+    let volumes: HashMap<_, _> = volumes
+        .items
+        .iter()
+        .filter_map(|it| Some((it["spec"]["claimRef"]["uid"].as_str()?, it)))
+        .collect();
+    let has_standbys = volumes
+        .values()
+        .any(|volume| meta::label(volume, keelson_volumes::standby::NODE).is_some());
+    let known: List = if has_standbys {
+        remote.get("/api/v1/nodes").await.unwrap_or_default()
+    } else {
+        List::default()
+    };
+    let find_node = |name: &str| {
+        known
+            .items
+            .iter()
+            .find(|node| meta::name(node) == name)
+            .cloned()
+    };
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let mut claims = Vec::new();
     let mut nodes = BTreeSet::new();
     for claim in &listed.items {
-        let volume = volumes.get(meta::uid(claim)).copied().unwrap_or(&Value::Null);
+        let volume = volumes
+            .get(meta::uid(claim))
+            .copied()
+            .unwrap_or(&Value::Null);
         let state = Volume::of_value(volume);
-        let backup = backups.get(&(meta::namespace(claim), meta::name(claim))).copied();
+        let backup = backups
+            .get(&(meta::namespace(claim), meta::name(claim)))
+            .copied();
         nodes.extend(meta::label(volume, NODE));
         claims.push(Claim {
             namespace: meta::namespace(claim).to_owned(),
@@ -154,21 +215,33 @@ pub(crate) async fn claims(remote: &Remote, namespace: &str) -> Result<Vec<Claim
         });
     }
     let measure = async |node: &str| (node.to_owned(), used_bytes(remote, node).await);
-    let used: HashMap<String, HashMap<String, u64>> =
-        futures::stream::iter(nodes).map(&measure).buffer_unordered(PARALLEL_NODES).collect().await;
+    let used: HashMap<String, HashMap<String, u64>> = futures::stream::iter(nodes)
+        .map(&measure)
+        .buffer_unordered(PARALLEL_NODES)
+        .collect()
+        .await;
     for claim in &mut claims {
-        claim.used_bytes = claim.node.as_ref().and_then(|node| used.get(node)?.get(claim.volume.as_ref()?).copied());
+        claim.used_bytes = claim
+            .node
+            .as_ref()
+            .and_then(|node| used.get(node)?.get(claim.volume.as_ref()?).copied());
     }
     Ok(claims)
 }
 
 /// Returns the state of the claim's volume, or else the claim's phase.
 fn status<'a>(claim: &'a Value, volume: &Volume) -> &'a str {
-    let state = volume.states().chain(volume.is_missing().then_some(State::Lost)).find_map(State::status);
-    state.or(claim["status"]["phase"].as_str()).unwrap_or_default()
+    let state = volume
+        .states()
+        .chain(volume.is_missing().then_some(State::Lost))
+        .find_map(State::status);
+    state
+        .or(claim["status"]["phase"].as_str())
+        .unwrap_or_default()
 }
 
-/// Returns the bytes in each of a node's volumes by its name, and nothing if the node does not respond.
+/// Returns the bytes in each of a node's volumes by its name, and nothing if the node does not
+/// respond.
 pub async fn used_bytes(remote: &Remote, node: &str) -> HashMap<String, u64> {
     read_stats(remote, node, "volumes").await
 }
@@ -188,7 +261,9 @@ async fn read_stats<T: DeserializeOwned + Default>(remote: &Remote, node: &str, 
         }
         remote.get(&path).await
     };
-    in_time("ask a node", NODE_TIMEOUT, read).await.unwrap_or_default()
+    in_time("ask a node", NODE_TIMEOUT, read)
+        .await
+        .unwrap_or_default()
 }
 
 #[derive(Serialize)]
@@ -202,25 +277,48 @@ struct RetiredOn {
 async fn retired(remote: &Remote, namespace: &str) -> Vec<RetiredOn> {
     let nodes: List = remote.get("/api/v1/nodes").await.unwrap_or_default();
     let is_ready = |node: &&Value| {
-        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        let mut conditions = node["status"]["conditions"]
+            .as_array()
+            .into_iter()
+            .flatten();
         conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
     };
     let list = async |node: &Value| {
         let copies = retired_on(remote, meta::name(node)).await;
-        Vec::from_iter(copies.into_iter().map(|copy| RetiredOn { node: meta::name(node).to_owned(), copy }))
+        Vec::from_iter(copies.into_iter().map(|copy| RetiredOn {
+            node: meta::name(node).to_owned(),
+            copy,
+        }))
     };
-    let mut all =
-        futures::stream::iter(nodes.items.iter().filter(is_ready)).map(&list).buffered(PARALLEL_NODES).concat().await;
-    all.retain(|it| namespace.is_empty() || it.copy.owner.as_ref().is_some_and(|owner| owner.namespace == namespace));
+    let mut all = futures::stream::iter(nodes.items.iter().filter(is_ready))
+        .map(&list)
+        .buffered(PARALLEL_NODES)
+        .concat()
+        .await;
+    all.retain(|it| {
+        namespace.is_empty()
+            || it
+                .copy
+                .owner
+                .as_ref()
+                .is_some_and(|owner| owner.namespace == namespace)
+    });
     all
 }
 
 fn time_of(second: i64) -> String {
-    when::shown(&Timestamp::from_second(second).unwrap_or_default().to_string())
+    when::shown(
+        &Timestamp::from_second(second)
+            .unwrap_or_default()
+            .to_string(),
+    )
 }
 
 fn last_check(checks: Checks) -> String {
-    let damage = checks.damaged_at.map(|time| format!(", damage found {}", time_of(time))).unwrap_or_default();
+    let damage = checks
+        .damaged_at
+        .map(|time| format!(", damage found {}", time_of(time)))
+        .unwrap_or_default();
     checks.checked_at.map_or("never".to_owned(), time_of) + &damage
 }
 
@@ -232,9 +330,25 @@ fn retired_table(retired: Vec<RetiredOn>) -> Vec<String> {
             None => "only by you".to_owned(),
         };
         let size = copy.bytes.map_or(UNKNOWN.to_owned(), output::size);
-        [copy.id.clone(), copy.title(), node, copy.kind.to_string(), size, time_of(copy.since), freed]
+        [
+            copy.id.clone(),
+            copy.title(),
+            node,
+            copy.kind.to_string(),
+            size,
+            time_of(copy.since),
+            freed,
+        ]
     };
-    let heading = ["RETIRED COPY", "OF", "NODE", "KIND", "SIZE", "RETIRED", "FREED"];
+    let heading = [
+        "RETIRED COPY",
+        "OF",
+        "NODE",
+        "KIND",
+        "SIZE",
+        "RETIRED",
+        "FREED",
+    ];
     let advice = "`keelson volume recover ID` makes a claim of one, and `keelson volume erase ID` frees it now.";
     [String::new()]
         .into_iter()
@@ -244,19 +358,33 @@ fn retired_table(retired: Vec<RetiredOn>) -> Vec<String> {
 }
 
 pub async fn volumes(common: &keelson_remote::Options) -> Result<()> {
-    let (remote, namespace) = (Remote::connect(common).await?, common.namespace.as_deref().unwrap_or_default());
+    let (remote, namespace) = (
+        Remote::connect(common).await?,
+        common.namespace.as_deref().unwrap_or_default(),
+    );
     let (claims, retired) = futures::join!(claims(&remote, namespace), retired(&remote, namespace));
     let claims = claims?;
     let row = |claim: Claim| {
         let [node, used, backup, last_backup] = claim.cells();
         let Report { place, seen, .. } = claim.backup.unwrap_or_default();
         let class = claim.storage_class.unwrap_or(UNKNOWN.to_owned());
-        let protected = claim
+        let protected = claim.standby.as_ref().map(|it| {
+            it.unprotected
+                .as_ref()
+                .map_or("yes".to_owned(), |why| format!("no: {why}"))
+        });
+        let checked = claim
             .standby
             .as_ref()
-            .map(|it| it.unprotected.as_ref().map_or("yes".to_owned(), |why| format!("no: {why}")));
-        let checked = claim.standby.as_ref().filter(|it| it.node.is_some()).map(|it| last_check(it.checks));
-        let standby = claim.standby.map(|it| if it.node.is_some() { it.to_string() } else { "no node".to_owned() });
+            .filter(|it| it.node.is_some())
+            .map(|it| last_check(it.checks));
+        let standby = claim.standby.map(|it| {
+            if it.node.is_some() {
+                it.to_string()
+            } else {
+                "no node".to_owned()
+            }
+        });
         [
             claim.namespace,
             claim.name,
@@ -268,7 +396,10 @@ pub async fn volumes(common: &keelson_remote::Options) -> Result<()> {
             last_backup,
             class,
             standby.unwrap_or(UNKNOWN.to_owned()),
-            claim.read_back.as_deref().map_or(UNKNOWN.to_owned(), when::shown),
+            claim
+                .read_back
+                .as_deref()
+                .map_or(UNKNOWN.to_owned(), when::shown),
             place.map_or(UNKNOWN.to_owned(), |place| place.to_string()),
             seen.map_or(UNKNOWN.to_owned(), |time| time_of(time.as_second())),
             checked.unwrap_or(UNKNOWN.to_owned()),
@@ -296,7 +427,11 @@ pub async fn volumes(common: &keelson_remote::Options) -> Result<()> {
         Format::Json => output::json(&json!({ "claims": claims, "retiredCopies": retired })),
         Format::Text => {
             output::lines(output::table(heading, claims.into_iter().map(row)))?;
-            if retired.is_empty() { Ok(()) } else { output::lines(retired_table(retired)) }
+            if retired.is_empty() {
+                Ok(())
+            } else {
+                output::lines(retired_table(retired))
+            }
         }
     }
 }
@@ -310,15 +445,28 @@ mod tests {
         let copied = |report: Value| {
             let current = json!({ "id": "1", "to": "b" }).to_string();
             let annotations = json!({ moves::MOVE: current, moves::REPORT: report.to_string() });
-            Moving::of(&Volume::of_value(&json!({ "metadata": { "annotations": annotations } })).moves)
-                .map(|it| it.copied)
+            Moving::of(
+                &Volume::of_value(&json!({ "metadata": { "annotations": annotations } })).moves,
+            )
+            .map(|it| it.copied)
         };
         let copying = |sent: u64, total: u64| {
-            copied(json!({ "progress": { "id": "1", "stage": { "copying": { "sent": sent, "total": total } } } }))
+            copied(
+                json!({ "progress": { "id": "1", "stage": { "copying": { "sent": sent, "total": total } } } }),
+            )
         };
-        assert_eq!([copying(1, 4), copying(5, 4), copying(0, 0)], [Some(0.25), Some(1.0), Some(0.0)]);
-        assert_eq!(copied(json!({ "progress": { "id": "earlier", "stage": "ready" } })), Some(0.0));
-        assert_eq!(copied(json!({ "left": { "to": "b", "generation": 1 } })), Some(1.0));
+        assert_eq!(
+            [copying(1, 4), copying(5, 4), copying(0, 0)],
+            [Some(0.25), Some(1.0), Some(0.0)]
+        );
+        assert_eq!(
+            copied(json!({ "progress": { "id": "earlier", "stage": "ready" } })),
+            Some(0.0)
+        );
+        assert_eq!(
+            copied(json!({ "left": { "to": "b", "generation": 1 } })),
+            Some(1.0)
+        );
         assert!(Moving::of(&moves::State::default()).is_none());
     }
 }

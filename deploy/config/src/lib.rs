@@ -1,7 +1,9 @@
-//! A machine's configuration file: the cluster's [`shared`] one, `config.yaml` and the files of `config.yaml.d`.
+//! A machine's configuration file: the cluster's [`shared`] one, `config.yaml` and the files of
+//! `config.yaml.d`.
 //!
-//! The commands add the keys that are flags of `up` and `join` to their command lines. The rest becomes the components' settings,
-//! which are stored with the cluster, so that the supervisor never reads the file.
+//! The commands add the keys that are flags of `up` and `join` to their command lines. The rest
+//! becomes the components' settings, which are stored with the cluster, so that the supervisor
+//! never reads the file.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]

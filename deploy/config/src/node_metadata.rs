@@ -1,4 +1,5 @@
-//! Gives this machine's nodes the labels and taints of the configuration, and takes away those that it no longer has.
+//! Gives this machine's nodes the labels and taints of the configuration, and takes away those that
+//! it no longer has.
 
 use std::time::Duration;
 
@@ -19,7 +20,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 5;
 
 pub fn label_error(key: &str, value: &str) -> Option<String> {
-    names::qualified_name(key).into_iter().chain(names::label_value(value)).next()
+    names::qualified_name(key)
+        .into_iter()
+        .chain(names::label_value(value))
+        .next()
 }
 
 /// From `key[=value]:effect`.
@@ -36,7 +40,8 @@ pub fn taint(text: &str) -> Result<Value, String> {
     label_error(key, value).map_or(Ok(taint), Err)
 }
 
-/// A failure is a warning: a worker may not change its own taints and roles, and its pods run without them.
+/// A failure is a warning: a worker may not change its own taints and roles, and its pods run
+/// without them.
 pub async fn apply(client: &Client, cluster: &Cluster) {
     withdraw(client, cluster).await;
     let nodes = client.dynamic(&Resource::new("", "v1", "nodes"), "");
@@ -46,15 +51,23 @@ pub async fn apply(client: &Client, cluster: &Cluster) {
             settings.labels.entry(CONTROL_PLANE.to_owned()).or_default();
         }
         if settings.autonomous {
-            settings.labels.insert(KEEP_PODS_LABEL.to_owned(), true.to_string());
+            settings
+                .labels
+                .insert(KEEP_PODS_LABEL.to_owned(), true.to_string());
         }
         for (what, verb, patch_of) in [
-            ("labels", "label", labels_patch as fn(&Value, &Settings) -> Option<Value>),
+            (
+                "labels",
+                "label",
+                labels_patch as fn(&Value, &Settings) -> Option<Value>,
+            ),
             ("taints", "taint", taints_patch),
         ] {
             let patched = async {
                 for attempt in 1.. {
-                    let Some(patch) = patch_of(&nodes.get(name).await?, &settings) else { break };
+                    let Some(patch) = patch_of(&nodes.get(name).await?, &settings) else {
+                        break;
+                    };
                     match nodes.patch(name, &Patch::Merge(patch)).await {
                         Err(error) if error.is_conflict() && attempt < ATTEMPTS => {}
                         outcome => return outcome.map(drop),
@@ -62,7 +75,9 @@ pub async fn apply(client: &Client, cluster: &Cluster) {
                 }
                 Ok(())
             };
-            if let Err(error) = in_time(&format!("set the {what} of {name}"), TIMEOUT, patched).await {
+            if let Err(error) =
+                in_time(&format!("set the {what} of {name}"), TIMEOUT, patched).await
+            {
                 say!("Warning: {error}. An administrator can: kubectl {verb} node {name} ...");
             }
         }
@@ -81,43 +96,90 @@ fn listed<'a>(node: &'a Value, annotation: &str) -> Vec<&'a str> {
 /// Returns the items as a comma-separated annotation value. An empty list becomes null, which
 /// removes the annotation in a merge patch.
 fn list(items: &[&str]) -> Value {
-    if items.is_empty() { Value::Null } else { items.join(",").into() }
+    if items.is_empty() {
+        Value::Null
+    } else {
+        items.join(",").into()
+    }
 }
 
 fn labels_patch(node: &Value, settings: &Settings) -> Option<Value> {
     let (before, wanted) = (listed(node, LABELS), &settings.labels);
-    let mut labels: Map<String, Value> = before.iter().map(|key| ((*key).to_owned(), Value::Null)).collect();
-    labels.extend(wanted.iter().map(|(key, value)| (key.clone(), value.as_str().into())));
+    let mut labels: Map<String, Value> = before
+        .iter()
+        .map(|key| ((*key).to_owned(), Value::Null))
+        .collect();
+    labels.extend(
+        wanted
+            .iter()
+            .map(|(key, value)| (key.clone(), value.as_str().into())),
+    );
     labels.retain(|key, value| node["metadata"]["labels"][key] != *value);
-    let keys: Vec<&str> = wanted.keys().map(String::as_str).filter(|key| *key != CONTROL_PLANE).collect();
-    (!labels.is_empty() || keys != before)
-        .then(|| json!({ "metadata": { "labels": labels, "annotations": { LABELS: list(&keys) } } }))
+    let keys: Vec<&str> = wanted
+        .keys()
+        .map(String::as_str)
+        .filter(|key| *key != CONTROL_PLANE)
+        .collect();
+    (!labels.is_empty() || keys != before).then(
+        || json!({ "metadata": { "labels": labels, "annotations": { LABELS: list(&keys) } } }),
+    )
 }
 
 fn taints_patch(node: &Value, settings: &Settings) -> Option<Value> {
-    let (before, wanted) = (listed(node, TAINTS), settings.taints.iter().map(String::as_str).collect::<Vec<_>>());
-    let parsed = |texts: &[&str]| -> Vec<Value> { texts.iter().filter_map(|text| taint(text).ok()).collect() };
+    let (before, wanted) = (
+        listed(node, TAINTS),
+        settings
+            .taints
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>(),
+    );
+    let parsed = |texts: &[&str]| -> Vec<Value> {
+        texts.iter().filter_map(|text| taint(text).ok()).collect()
+    };
     let (ours, new) = (parsed(&[&before[..], &wanted].concat()), parsed(&wanted));
-    let is_same = |one: &Value, other: &Value| one["key"] == other["key"] && one["effect"] == other["effect"];
-    let is_equal = |one: &Value, other: &Value| is_same(one, other) && one["value"] == other["value"];
-    let own = node["spec"]["taints"].as_array().cloned().unwrap_or_default();
+    let is_same =
+        |one: &Value, other: &Value| one["key"] == other["key"] && one["effect"] == other["effect"];
+    let is_equal =
+        |one: &Value, other: &Value| is_same(one, other) && one["value"] == other["value"];
+    let own = node["spec"]["taints"]
+        .as_array()
+        .cloned()
+        .unwrap_or_default();
     let mut taints = own.clone();
-    taints.retain(|it| new.iter().any(|new| is_equal(it, new)) || !ours.iter().any(|ours| is_same(it, ours)));
-    let missing: Vec<Value> = new.into_iter().filter(|new| !taints.iter().any(|it| is_equal(it, new))).collect();
+    taints.retain(|it| {
+        new.iter().any(|new| is_equal(it, new)) || !ours.iter().any(|ours| is_same(it, ours))
+    });
+    let missing: Vec<Value> = new
+        .into_iter()
+        .filter(|new| !taints.iter().any(|it| is_equal(it, new)))
+        .collect();
     taints.extend(missing);
-    let metadata =
-        json!({ "resourceVersion": node["metadata"]["resourceVersion"], "annotations": { TAINTS: list(&wanted) } });
-    (taints != own || wanted != before).then(|| json!({ "metadata": metadata, "spec": { "taints": taints } }))
+    let metadata = json!({ "resourceVersion": node["metadata"]["resourceVersion"], "annotations": { TAINTS: list(&wanted) } });
+    (taints != own || wanted != before)
+        .then(|| json!({ "metadata": metadata, "spec": { "taints": taints } }))
 }
 
 /// Takes the nodes that run no gateway out of the addresses of Ingresses and Gateways.
 async fn withdraw(client: &Client, cluster: &Cluster) {
     let nodes = client.dynamic(&Resource::new("", "v1", "nodes"), "");
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { GATEWAY_PORTS: null } } }));
-    for node in cluster.node_names().iter().filter(|node| !runs_on(cluster, node)) {
+    for node in cluster
+        .node_names()
+        .iter()
+        .filter(|node| !runs_on(cluster, node))
+    {
         let what = format!("note that {node} runs no gateway");
-        if let Err(error) = in_time(&what, std::time::Duration::from_secs(10), nodes.patch(node, &patch)).await {
-            say!("Warning: {error}. An administrator can: kubectl annotate node {node} {GATEWAY_PORTS}-");
+        if let Err(error) = in_time(
+            &what,
+            std::time::Duration::from_secs(10),
+            nodes.patch(node, &patch),
+        )
+        .await
+        {
+            say!(
+                "Warning: {error}. An administrator can: kubectl annotate node {node} {GATEWAY_PORTS}-"
+            );
         }
     }
 }
@@ -128,8 +190,8 @@ mod tests {
 
     #[test]
     fn only_what_came_from_the_configuration_is_taken_away() {
-        let [old, foreign, new] =
-            ["old:NoSchedule", "foreign:NoExecute", "new=1:NoSchedule"].map(|text| taint(text).expect("a taint"));
+        let [old, foreign, new] = ["old:NoSchedule", "foreign:NoExecute", "new=1:NoSchedule"]
+            .map(|text| taint(text).expect("a taint"));
         let metadata = json!({ "labels": { "old": "1", "foreign": "1" }, "annotations": { LABELS: "old", TAINTS: "old:NoSchedule" } });
         let node = json!({ "metadata": metadata, "spec": { "taints": [old, foreign] } });
         let settings = Settings {
@@ -141,9 +203,19 @@ mod tests {
             labels_patch(&node, &settings).expect("a change")["metadata"]["labels"],
             json!({ "old": null, "new": "2" })
         );
-        assert_eq!(taints_patch(&node, &settings).expect("a change")["spec"]["taints"], json!([foreign, new]));
+        assert_eq!(
+            taints_patch(&node, &settings).expect("a change")["spec"]["taints"],
+            json!([foreign, new])
+        );
         let untouched = json!({ "metadata": { "labels": { "foreign": "1" } }, "spec": { "taints": [foreign] } });
-        assert_eq!([labels_patch, taints_patch].map(|patch| patch(&untouched, &Settings::default())), [None, None]);
-        assert!(["a", "a:Never", "a b:NoSchedule"].iter().all(|text| taint(text).is_err()));
+        assert_eq!(
+            [labels_patch, taints_patch].map(|patch| patch(&untouched, &Settings::default())),
+            [None, None]
+        );
+        assert!(
+            ["a", "a:Never", "a b:NoSchedule"]
+                .iter()
+                .all(|text| taint(text).is_err())
+        );
     }
 }

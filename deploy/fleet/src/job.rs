@@ -1,6 +1,7 @@
 //! Carries out one order on this machine, and undoes the change if it fails its [`probation`].
 //!
-//! The job's file says how far it has come. After a power cut the supervisor starts the job again, and it repeats its last step.
+//! The job's file says how far it has come. After a power cut the supervisor starts the job again,
+//! and it repeats its last step.
 
 use keelson_config::shared;
 use keelson_machine::cluster::{Cluster, Layout};
@@ -16,7 +17,8 @@ use crate::baseline::Baseline;
 use crate::protocol::{Action, Order, Outcome};
 use crate::{installation, probation};
 
-/// How often a change is attempted. A change that is interrupted this often may be what brings the machine down.
+/// How often a change is attempted. A change that is interrupted this often may be what brings the
+/// machine down.
 const MAX_ATTEMPTS: u32 = 6;
 const LOCK: &str = "lock";
 const OUTCOME: &str = "outcome.json";
@@ -32,14 +34,19 @@ struct Job {
     /// How the pods fared before the change. A change that undoes another has none.
     #[serde(default)]
     baseline: Option<Baseline>,
-    /// The ID of the upgrade that going back removes. A repeated step must not remove the upgrade before it too.
+    /// The ID of the upgrade that going back removes. A repeated step must not remove the upgrade
+    /// before it too.
     #[serde(default)]
     upgrade: Option<String>,
 }
 
 impl Job {
     fn save(&self, layout: &Layout) -> Result<()> {
-        files::write(&Task::Apply.file(layout), &serde_json::to_vec(self).expect("a job is always JSON"), 0o600)
+        files::write(
+            &Task::Apply.file(layout),
+            &serde_json::to_vec(self).expect("a job is always JSON"),
+            0o600,
+        )
     }
 }
 
@@ -62,11 +69,20 @@ pub fn accept(layout: &Layout, cluster: &Cluster, order: Order) -> Result<()> {
         Action::Uninstall => installation::current(layout, cluster).map(|(upgrade, _)| upgrade),
         Action::Configure { .. } => None,
     };
-    Job { order, attempts: 0, undo: None, failure: None, baseline: None, upgrade }.save(layout)?;
+    Job {
+        order,
+        attempts: 0,
+        undo: None,
+        failure: None,
+        baseline: None,
+        upgrade,
+    }
+    .save(layout)?;
     Task::Apply.start(layout)
 }
 
-/// Lets this server delete the objects that its manifests have lost, if it has the settings with which the last rollout ended.
+/// Lets this server delete the objects that its manifests have lost, if it has the settings with
+/// which the last rollout ended.
 pub fn confirm_settings(layout: &Layout, revision: Option<&String>) -> Result<()> {
     let mark = manifests::provisional_mark(layout);
     if !mark.exists() {
@@ -74,20 +90,36 @@ pub fn confirm_settings(layout: &Layout, revision: Option<&String>) -> Result<()
     }
     // The next rollout may have begun since the caller read the record.
     let _alone = files::lock(&fleet::path(layout, LOCK))?;
-    if !is_pending(layout) && shared::revision(layout).as_ref() == revision { files::remove(&mark) } else { Ok(()) }
+    if !is_pending(layout) && shared::revision(layout).as_ref() == revision {
+        files::remove(&mark)
+    } else {
+        Ok(())
+    }
 }
 
 pub async fn run(layout: &Layout) -> Result<()> {
-    let Some(_claim) = Task::Apply.claim(layout)? else { return Ok(()) };
+    let Some(_claim) = Task::Apply.claim(layout)? else {
+        return Ok(());
+    };
     let file = Task::Apply.file(layout);
     // A damaged job is dropped, and the servers deliver its order again.
     let job: Option<Job> = files::json_or_default(&file)?;
     let cluster = Cluster::demand(layout)?;
     if let Some(mut job) = job.filter(|job| job.order.turn > last_outcome(layout).turn) {
-        let error = carry_out(layout, &cluster, &mut job).await.err().map(|error| error.to_string());
-        say!("This machine's step of a rollout has ended: {}", error.as_deref().unwrap_or("it is healthy"));
+        let error = carry_out(layout, &cluster, &mut job)
+            .await
+            .err()
+            .map(|error| error.to_string());
+        say!(
+            "This machine's step of a rollout has ended: {}",
+            error.as_deref().unwrap_or("it is healthy")
+        );
         let had_no_pods = job.baseline.is_some_and(|baseline| !baseline.has_pods());
-        let outcome = Outcome { turn: job.order.turn, error, had_no_pods };
+        let outcome = Outcome {
+            turn: job.order.turn,
+            error,
+            had_no_pods,
+        };
         let outcome = serde_json::to_vec(&outcome).expect("texts are always JSON");
         // On a full disk, there is room for the outcome only after the clean-up.
         let save = || files::write(&fleet::path(layout, OUTCOME), &outcome, 0o600);
@@ -119,7 +151,9 @@ async fn carry_out(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<
     if let Some(undo) = &job.undo
         && let Err(error) = perform(layout, cluster, job, undo).await
     {
-        return Err(Error::new(format!("{failure}; and after going back: {error}")));
+        return Err(Error::new(format!(
+            "{failure}; and after going back: {error}"
+        )));
     }
     Err(Error::new(failure))
 }
@@ -127,23 +161,31 @@ async fn carry_out(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<
 async fn attempt(layout: &Layout, cluster: &Cluster, job: &mut Job) -> Result<()> {
     job.attempts += 1;
     if job.attempts > MAX_ATTEMPTS {
-        return Err(Error::new(format!("the change was interrupted {MAX_ATTEMPTS} times")));
+        return Err(Error::new(format!(
+            "the change was interrupted {MAX_ATTEMPTS} times"
+        )));
     }
     job.save(layout)?;
     perform(layout, cluster, job, &job.order.action).await
 }
 
-/// Does the part of an action that can fail without changing the machine. Returns the action that undoes it.
+/// Does the part of an action that can fail without changing the machine. Returns the action that
+/// undoes it.
 async fn prepare(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<Option<Action>> {
     match action {
         Action::Install { upgrade, package } => {
-            installation::prepare(layout, cluster, upgrade, package).await.map(|()| Some(Action::Uninstall))
+            installation::prepare(layout, cluster, upgrade, package)
+                .await
+                .map(|()| Some(Action::Uninstall))
         }
         Action::Configure { is_undo: false, .. } => {
             if cluster.is_server() {
                 files::write(&manifests::provisional_mark(layout), b"", 0o600)?;
             }
-            Ok(Some(Action::Configure { bundle: shared::installed(layout)?, is_undo: true }))
+            Ok(Some(Action::Configure {
+                bundle: shared::installed(layout)?,
+                is_undo: true,
+            }))
         }
         Action::Configure { is_undo: true, .. } | Action::Uninstall => Ok(None),
     }
@@ -151,14 +193,17 @@ async fn prepare(layout: &Layout, cluster: &Cluster, action: &Action) -> Result<
 
 async fn perform(layout: &Layout, cluster: &Cluster, job: &Job, action: &Action) -> Result<()> {
     let baseline = job.baseline.as_ref().filter(|_| !action.is_undo());
-    let is_installed = |(upgrade, _): (String, bool)| job.upgrade.as_ref().is_none_or(|own| *own == upgrade);
+    let is_installed =
+        |(upgrade, _): (String, bool)| job.upgrade.as_ref().is_none_or(|own| *own == upgrade);
     match action {
         Action::Install { package, .. } => {
             installation::install(layout, cluster, package).await?;
             restart(layout, cluster, "upgrade", baseline).await?;
             installation::confirm(layout, cluster)
         }
-        Action::Uninstall if !installation::current(layout, cluster).is_some_and(is_installed) => Ok(()),
+        Action::Uninstall if !installation::current(layout, cluster).is_some_and(is_installed) => {
+            Ok(())
+        }
         Action::Uninstall => {
             installation::reinstall_previous(layout, cluster).await?;
             restart(layout, cluster, "upgrade", baseline).await?;
@@ -175,12 +220,27 @@ async fn perform(layout: &Layout, cluster: &Cluster, job: &Job, action: &Action)
     }
 }
 
-/// Runs the command that a person would type on this machine, and waits for the machine to be healthy.
-async fn restart(layout: &Layout, cluster: &Cluster, subcommand: &str, baseline: Option<&Baseline>) -> Result<()> {
+/// Runs the command that a person would type on this machine, and waits for the machine to be
+/// healthy.
+async fn restart(
+    layout: &Layout,
+    cluster: &Cluster,
+    subcommand: &str,
+    baseline: Option<&Baseline>,
+) -> Result<()> {
     let installed = installation::path_of(cluster, "keelson");
-    let keelson = if installed.exists() { installed } else { host::this_binary()? };
+    let keelson = if installed.exists() {
+        installed
+    } else {
+        host::this_binary()?
+    };
     let mut command = Command::new(&keelson);
-    command.arg(subcommand).arg("--root").arg(layout.root()).arg("--binaries").arg(&cluster.binaries);
+    command
+        .arg(subcommand)
+        .arg("--root")
+        .arg(layout.root())
+        .arg("--binaries")
+        .arg(&cluster.binaries);
     let outcome = installation::run(command.env_remove("SUDO_USER")).await;
     if !kept::filters_strangers(&keelson) {
         host::firewall::admit_strangers(cluster);

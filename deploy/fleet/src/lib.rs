@@ -1,9 +1,11 @@
-//! Runs many machines as one: it rolls out upgrades and settings to one machine after another, and responds to queries about them.
+//! Runs many machines as one: it rolls out upgrades and settings to one machine after another, and
+//! responds to queries about them.
 //!
-//! A command writes a rollout into the store's [`record`], and then only shows its progress. Every server runs a
-//! [`coordinator`], which asks machines for reports, lets the pure [`plan`] decide, and writes the decision by compare-and-swap.
-//! So no server is special, and each can be upgraded or lose its power. A machine carries out its order as a [`job`] of its own,
-//! and undoes a failed change without anybody's help, because the change may have broken the store or the network.
+//! A command writes a rollout into the store's [`record`], and then only shows its progress. Every
+//! server runs a [`coordinator`], which asks machines for reports, lets the pure [`plan`] decide,
+//! and writes the decision by compare-and-swap. So no server is special, and each can be upgraded
+//! or lose its power. A machine carries out its order as a [`job`] of its own, and undoes a failed
+//! change without anybody's help, because the change may have broken the store or the network.
 //!
 //! The supervisor runs this code as `keelson fleet`.
 

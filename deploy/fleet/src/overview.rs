@@ -49,8 +49,15 @@ impl Progress {
             State::Behind(_) => "behind",
             State::Failed(_) => "failed",
         };
-        let machines = rollout.entries.iter().map(|it| (it.machine.name.clone(), state(&it.state).to_owned()));
-        Progress { subject: subject(rollout), is_back: rollout.is_back, machines: machines.collect() }
+        let machines = rollout
+            .entries
+            .iter()
+            .map(|it| (it.machine.name.clone(), state(&it.state).to_owned()));
+        Progress {
+            subject: subject(rollout),
+            is_back: rollout.is_back,
+            machines: machines.collect(),
+        }
     }
 }
 
@@ -76,13 +83,18 @@ impl Overview {
                 machines::voters(layout, cluster).await?
             }
         };
-        let (reports, record) = tokio::join!(machines::reports(layout, &all), Record::read(layout, cluster));
+        let (reports, record) = tokio::join!(
+            machines::reports(layout, &all),
+            Record::read(layout, cluster)
+        );
         let (mut machines, mut fingerprints) = (Vec::new(), Vec::new());
         for (machine, report) in all.iter().zip(reports) {
             let (state, problem) = match &report {
                 Err(error) => ("unreachable", Some(error.to_string())),
                 Ok(Report { is_busy: true, .. }) => ("changing", None),
-                Ok(Report { fault: Some(fault), .. }) => ("unhealthy", Some(fault.clone())),
+                Ok(Report {
+                    fault: Some(fault), ..
+                }) => ("unhealthy", Some(fault.clone())),
                 Ok(_) => ("healthy", None),
             };
             problems.extend(problem.map(|problem| format!("{}: {problem}", machine.name)));
@@ -91,48 +103,89 @@ impl Overview {
                 name: machine.name.clone(),
                 role: machine.role,
                 address: machine.location.address.to_string(),
-                version: report
-                    .as_ref()
-                    .map(|it| format!("{} {}", it.version, it.commit.as_deref().unwrap_or_default())),
+                version: report.as_ref().map(|it| {
+                    format!(
+                        "{} {}",
+                        it.version,
+                        it.commit.as_deref().unwrap_or_default()
+                    )
+                }),
                 settings: report.as_ref().and_then(|report| report.settings.clone()),
                 state: state.to_owned(),
                 tunnel: report.as_ref().and_then(|report| report.tunnel.clone()),
             });
             fingerprints.extend(report.map(|report| (machine, report.fingerprints)));
         }
-        let record = record.inspect_err(|error| problems.push(error.to_string())).unwrap_or_default();
+        let record = record
+            .inspect_err(|error| problems.push(error.to_string()))
+            .unwrap_or_default();
         let rollouts = record.rollouts().flat_map(describe).collect();
-        let progress = record.rollouts().filter(|rollout| rollout.is_active()).map(Progress::of).collect();
-        Ok(Overview { machines, differences: differences(&fingerprints), rollouts, problems, progress })
+        let progress = record
+            .rollouts()
+            .filter(|rollout| rollout.is_active())
+            .map(Progress::of)
+            .collect();
+        Ok(Overview {
+            machines,
+            differences: differences(&fingerprints),
+            rollouts,
+            problems,
+            progress,
+        })
     }
 }
 
-/// Returns what a server's own `keelson status` says: where the servers differ, and what is left of rollouts.
+/// Returns what a server's own `keelson status` says: where the servers differ, and what is left of
+/// rollouts.
 pub async fn notes(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     if !cluster.is_server() || cluster.is_alone() {
         return Vec::new();
     }
     let fetch = async |server: &Machine| match server.name == cluster.machine_name() {
         true => Some(keelson_config::fingerprints(cluster)),
-        false => timeout(NOTES_TIMEOUT / 2, server.call(layout, &Request::Fingerprints)).await.ok()?.ok(),
+        false => timeout(
+            NOTES_TIMEOUT / 2,
+            server.call(layout, &Request::Fingerprints),
+        )
+        .await
+        .ok()?
+        .ok(),
     };
     let collect = async {
         let mut servers = machines::voters(layout, cluster).await.ok()?;
         servers.retain(|machine| machine.role == Role::Server);
-        let responses = servers.iter().zip(join_all(servers.iter().map(&fetch)).await);
-        let mut known = Vec::from_iter(responses.filter_map(|(server, response)| Some((server, response?))));
+        let responses = servers
+            .iter()
+            .zip(join_all(servers.iter().map(&fetch)).await);
+        let mut known =
+            Vec::from_iter(responses.filter_map(|(server, response)| Some((server, response?))));
         // Nodes often differ on purpose, so only `--cluster` shows that.
-        known.iter_mut().for_each(|(_, fingerprints)| fingerprints.retain(|key, _| !shared::is_for_nodes(key)));
+        known
+            .iter_mut()
+            .for_each(|(_, fingerprints)| fingerprints.retain(|key, _| !shared::is_for_nodes(key)));
         let mut notes = differences(&known);
-        notes.extend(Record::read(layout, cluster).await.ok()?.rollouts().flat_map(describe));
+        notes.extend(
+            Record::read(layout, cluster)
+                .await
+                .ok()?
+                .rollouts()
+                .flat_map(describe),
+        );
         Some(notes)
     };
-    timeout(NOTES_TIMEOUT, collect).await.ok().flatten().unwrap_or_default()
+    timeout(NOTES_TIMEOUT, collect)
+        .await
+        .ok()
+        .flatten()
+        .unwrap_or_default()
 }
 
 fn subject(rollout: &Rollout) -> String {
     match &rollout.change {
-        Change::Upgrade { packages, .. } => format!("The upgrade to {}", packages.first().map_or("", |it| &it.version)),
+        Change::Upgrade { packages, .. } => format!(
+            "The upgrade to {}",
+            packages.first().map_or("", |it| &it.version)
+        ),
         Change::Settings { .. } => "The last change of the shared settings".to_owned(),
     }
 }
@@ -145,26 +198,51 @@ fn describe(rollout: &Rollout) -> Vec<String> {
         (Some(failure), false) => Some(format!("{subject} is being undone, because {failure}")),
         (Some(failure), true) => Some(format!("{subject} was undone, because {failure}")),
     });
-    lines.extend(rollout.waits_for.iter().map(|what| format!("{subject} waits for {what}.")));
-    lines.extend(rollout.entries.iter().filter_map(|entry| match &entry.state {
-        State::Behind(reason) => Some(format!("{subject} has passed over {}, which {reason}.", entry.machine.name)),
-        State::Failed(error) => Some(format!("{subject} has failed on {}: {error}", entry.machine.name)),
-        _ => None,
-    }));
+    lines.extend(
+        rollout
+            .waits_for
+            .iter()
+            .map(|what| format!("{subject} waits for {what}.")),
+    );
+    lines.extend(
+        rollout
+            .entries
+            .iter()
+            .filter_map(|entry| match &entry.state {
+                State::Behind(reason) => Some(format!(
+                    "{subject} has passed over {}, which {reason}.",
+                    entry.machine.name
+                )),
+                State::Failed(error) => Some(format!(
+                    "{subject} has failed on {}: {error}",
+                    entry.machine.name
+                )),
+                _ => None,
+            }),
+    );
     lines
 }
 
-/// Returns a line for each setting that differs among the machines that use it. Values are left out, since some are secret.
+/// Returns a line for each setting that differs among the machines that use it. Values are left
+/// out, since some are secret.
 fn differences(machines: &[(&Machine, Fingerprints)]) -> Vec<String> {
-    let keys: BTreeSet<&String> = machines.iter().flat_map(|(_, fingerprints)| fingerprints.keys()).collect();
+    let keys: BTreeSet<&String> = machines
+        .iter()
+        .flat_map(|(_, fingerprints)| fingerprints.keys())
+        .collect();
     let compare = |key: &String| {
         let uses = |role| role == Role::Server || role == Role::Worker && shared::is_for_nodes(key);
         let mut groups = BTreeMap::<Option<&String>, Vec<&str>>::new();
         for (machine, fingerprints) in machines.iter().filter(|(machine, _)| uses(machine.role)) {
-            groups.entry(fingerprints.get(key)).or_default().push(&machine.name);
+            groups
+                .entry(fingerprints.get(key))
+                .or_default()
+                .push(&machine.name);
         }
-        let mut parts: Vec<String> =
-            groups.iter().map(|(value, names)| describe_group(value.is_some(), names)).collect();
+        let mut parts: Vec<String> = groups
+            .iter()
+            .map(|(value, names)| describe_group(value.is_some(), names))
+            .collect();
         parts.sort();
         (parts.len() > 1).then(|| format!("{key} differs: {}", parts.join("; ")))
     };
@@ -173,6 +251,14 @@ fn differences(machines: &[(&Machine, Fingerprints)]) -> Vec<String> {
 
 fn describe_group(is_set: bool, names: &[&str]) -> String {
     let (named, rest) = names.split_at(names.len().min(MAX_NAMED));
-    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-    format!("{} on {}{more}", if is_set { "one value" } else { "unset" }, named.join(", "))
+    let more = if rest.is_empty() {
+        String::new()
+    } else {
+        format!(" and {} more", rest.len())
+    };
+    format!(
+        "{} on {}{more}",
+        if is_set { "one value" } else { "unset" },
+        named.join(", ")
+    )
 }

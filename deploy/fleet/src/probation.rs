@@ -1,6 +1,8 @@
-//! A change is on probation until the machine is healthy with it, and the pods that ran before still run.
+//! A change is on probation until the machine is healthy with it, and the pods that ran before
+//! still run.
 //!
-//! Meanwhile the node agents report pressure, but evict nothing. So a mistaken threshold is undone before it has cost a pod.
+//! Meanwhile the node agents report pressure, but evict nothing. So a mistaken threshold is undone
+//! before it has cost a pod.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +20,8 @@ use crate::readiness;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const HEALTHY_WITHIN: Duration = Duration::from_secs(90);
-/// The minimum time for which a machine must stay healthy, since a process may fail only at its first real work.
+/// The minimum time for which a machine must stay healthy, since a process may fail only at its
+/// first real work.
 const STEADY_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,10 +32,17 @@ fn mark(layout: &Layout, node: &str) -> PathBuf {
 
 /// Notes how the pods fare before the change.
 pub async fn begin(layout: &Layout, cluster: &Cluster) -> Result<Baseline> {
-    let before = retry(HEALTHY_WITHIN, PAUSE, async || workload(layout, cluster).await).await?;
+    let before = retry(HEALTHY_WITHIN, PAUSE, async || {
+        workload(layout, cluster).await
+    })
+    .await?;
     let baseline = Baseline::of(&before, jiff::Timestamp::now());
     // A node that is short of something already has to go on evicting.
-    for node in before.nodes.iter().filter_map(|node| node.metadata.name.as_ref()).filter(|_| !baseline.has_troubles())
+    for node in before
+        .nodes
+        .iter()
+        .filter_map(|node| node.metadata.name.as_ref())
+        .filter(|_| !baseline.has_troubles())
     {
         files::write(&mark(layout, node), b"", 0o600)?;
     }
@@ -40,7 +50,10 @@ pub async fn begin(layout: &Layout, cluster: &Cluster) -> Result<Baseline> {
 }
 
 pub fn end(layout: &Layout, cluster: &Cluster) -> Result<()> {
-    cluster.node_names().iter().try_for_each(|node| files::remove(&mark(layout, node)))
+    cluster
+        .node_names()
+        .iter()
+        .try_for_each(|node| files::remove(&mark(layout, node)))
 }
 
 /// What must stay the same while the machine is watched.
@@ -54,20 +67,26 @@ impl Running {
         if self.pids != before.pids {
             return Some("a process keeps restarting".to_owned());
         }
-        let restarted = self.restarts.iter().find(|(pod, count)| before.restarts.get(*pod) != Some(count));
+        let restarted = self
+            .restarts
+            .iter()
+            .find(|(pod, count)| before.restarts.get(*pod) != Some(count));
         restarted.map(|(pod, _)| format!("the pod {pod} keeps restarting"))
     }
 }
 
-/// Waits until the machine and its pods have been healthy, without a restart, for as long as the pods' probes need.
-/// Without a baseline, only the machine counts.
+/// Waits until the machine and its pods have been healthy, without a restart, for as long as the
+/// pods' probes need. Without a baseline, only the machine counts.
 pub async fn pass(layout: &Layout, cluster: &Cluster, baseline: Option<&Baseline>) -> Result<()> {
     let needed = STEADY_FOR.max(baseline.map(Baseline::probe_time).unwrap_or_default());
     let attempt = async || {
         let (first, since) = (examine(layout, cluster, baseline).await?, Instant::now());
         while since.elapsed() < needed {
             sleep(PAUSE).await;
-            if let Some(change) = examine(layout, cluster, baseline).await?.describe_change(&first) {
+            if let Some(change) = examine(layout, cluster, baseline)
+                .await?
+                .describe_change(&first)
+            {
                 return Err(Harm::Passing(change));
             }
         }
@@ -81,12 +100,29 @@ pub async fn pass(layout: &Layout, cluster: &Cluster, baseline: Option<&Baseline
     retry(HEALTHY_WITHIN, PAUSE, verdict).await?
 }
 
-async fn examine(layout: &Layout, cluster: &Cluster, baseline: Option<&Baseline>) -> Result<Running, Harm> {
+async fn examine(
+    layout: &Layout,
+    cluster: &Cluster,
+    baseline: Option<&Baseline>,
+) -> Result<Running, Harm> {
     let passing = |error: Error| Harm::Passing(error.to_string());
     let pids = readiness::check(layout).await.map_err(passing)?;
-    let Some(baseline) = baseline else { return Ok(Running { pids, restarts: BTreeMap::new() }) };
+    let Some(baseline) = baseline else {
+        return Ok(Running {
+            pids,
+            restarts: BTreeMap::new(),
+        });
+    };
     let workload = workload(layout, cluster).await.map_err(passing)?;
-    baseline.harm(&workload).map_or_else(|| Ok(Running { pids, restarts: baseline.restarts(&workload) }), Err)
+    baseline.harm(&workload).map_or_else(
+        || {
+            Ok(Running {
+                pids,
+                restarts: baseline.restarts(&workload),
+            })
+        },
+        Err,
+    )
 }
 
 async fn workload(layout: &Layout, cluster: &Cluster) -> Result<Workload> {
@@ -94,8 +130,18 @@ async fn workload(layout: &Layout, cluster: &Cluster) -> Result<Workload> {
     for name in cluster.node_names() {
         let client = api::client(layout)?;
         let bound_here = ListOptions::fields(format!("spec.nodeName={name}"));
-        workload.nodes.extend(in_time("read its Node", TIMEOUT, client.all::<Node>().find(&name)).await?);
-        workload.pods.extend(in_time("list its pods", TIMEOUT, client.all::<Pod>().list(&bound_here)).await?.items);
+        workload
+            .nodes
+            .extend(in_time("read its Node", TIMEOUT, client.all::<Node>().find(&name)).await?);
+        workload.pods.extend(
+            in_time(
+                "list its pods",
+                TIMEOUT,
+                client.all::<Pod>().list(&bound_here),
+            )
+            .await?
+            .items,
+        );
     }
     Ok(workload)
 }

@@ -30,7 +30,8 @@ pub enum Request {
     Report,
     Fingerprints,
     Inspect(Inspection),
-    /// Offers a package. The response is a [`Transfer`]; after `Send`, the package follows, and another response.
+    /// Offers a package. The response is a [`Transfer`]; after `Send`, the package follows, and
+    /// another response.
     Receive(Package),
     Apply(Order),
     Coordinate,
@@ -54,7 +55,8 @@ pub enum Pending {
     Network,
 }
 
-/// What a server asks of a machine before it turns such a default on. Each step but the last has an empty response.
+/// What a server asks of a machine before it turns such a default on. Each step but the last has an
+/// empty response.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Step {
     /// Fails if the machine cannot take the default.
@@ -69,8 +71,13 @@ pub enum Step {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Inspection {
-    Status { json: bool },
-    Logs { component: Option<String>, tail: usize },
+    Status {
+        json: bool,
+    },
+    Logs {
+        component: Option<String>,
+        tail: usize,
+    },
     Doctor,
     Support,
 }
@@ -84,8 +91,8 @@ pub struct Printed {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Order {
-    /// The turn of the rollout. A machine ignores an order unless its turn is later than that of the last order, so a slow server
-    /// cannot undo newer work.
+    /// The turn of the rollout. A machine ignores an order unless its turn is later than that of
+    /// the last order, so a slow server cannot undo newer work.
     pub turn: i64,
     pub action: Action,
 }
@@ -97,7 +104,8 @@ pub enum Action {
         package: Package,
     },
     Uninstall,
-    /// Installs shared settings. Settings that undo others stay even if the machine is not healthy with them.
+    /// Installs shared settings. Settings that undo others stay even if the machine is not healthy
+    /// with them.
     Configure {
         bundle: Option<Bundle>,
         is_undo: bool,
@@ -106,7 +114,10 @@ pub enum Action {
 
 impl Action {
     pub fn is_undo(&self) -> bool {
-        matches!(self, Action::Uninstall | Action::Configure { is_undo: true, .. })
+        matches!(
+            self,
+            Action::Uninstall | Action::Configure { is_undo: true, .. }
+        )
     }
 }
 
@@ -114,7 +125,8 @@ impl Action {
 pub struct Outcome {
     pub turn: i64,
     pub error: Option<String>,
-    /// True if the machine had no steady pods, so that the change has yet to show what it does to pods.
+    /// True if the machine had no steady pods, so that the change has yet to show what it does to
+    /// pods.
     #[serde(default)]
     pub had_no_pods: bool,
 }
@@ -139,7 +151,8 @@ pub struct Report {
     /// What the machine does not take from the cluster, and why.
     pub declined: BTreeMap<OptOut, String>,
     pub fingerprints: Fingerprints,
-    /// The state of the machine's tunnel. A witness has none, and an earlier release does not report it.
+    /// The state of the machine's tunnel. A witness has none, and an earlier release does not
+    /// report it.
     pub tunnel: Option<Tunnel>,
     /// The machine knows [`Request::Defaults`].
     pub adopts_defaults: bool,
@@ -157,26 +170,45 @@ impl Connection {
 
     /// Takes the socket that the supervisor has given this process.
     pub fn from_standard_input() -> Result<Self> {
-        let socket = std::io::stdin().as_fd().try_clone_to_owned().map(std::os::unix::net::UnixStream::from);
-        let socket = socket.and_then(|socket| socket.local_addr().and_then(|_| UnixStream::from_std(socket)));
-        socket.map(Self::new).map_err(|error| Error::tried("use standard input as a socket", error))
+        let socket = std::io::stdin()
+            .as_fd()
+            .try_clone_to_owned()
+            .map(std::os::unix::net::UnixStream::from);
+        let socket = socket.and_then(|socket| {
+            socket
+                .local_addr()
+                .and_then(|_| UnixStream::from_std(socket))
+        });
+        socket
+            .map(Self::new)
+            .map_err(|error| Error::tried("use standard input as a socket", error))
     }
 
     pub async fn send(&mut self, message: &impl Serialize) -> Result<()> {
-        let mut line = serde_json::to_vec(message).map_err(|error| Error::tried("write JSON", error))?;
+        let mut line =
+            serde_json::to_vec(message).map_err(|error| Error::tried("write JSON", error))?;
         line.push(b'\n');
         self.send_bytes(&line[..]).await
     }
 
     pub async fn respond(&mut self, response: Result<impl Serialize>) -> Result<()> {
-        self.send(&response.map_err(|error| error.to_string())).await
+        self.send(&response.map_err(|error| error.to_string()))
+            .await
     }
 
     pub async fn receive<T: DeserializeOwned>(&mut self, max_bytes: u64) -> Result<T> {
         let mut line = Vec::new();
-        in_time("read a message", TIMEOUT, (&mut self.0).take(max_bytes).read_until(b'\n', &mut line)).await?;
+        in_time(
+            "read a message",
+            TIMEOUT,
+            (&mut self.0).take(max_bytes).read_until(b'\n', &mut line),
+        )
+        .await?;
         if !line.ends_with(b"\n") {
-            return Err(Error::new(format!("a message was cut off after {} bytes", line.len())));
+            return Err(Error::new(format!(
+                "a message was cut off after {} bytes",
+                line.len()
+            )));
         }
         serde_json::from_slice(&line).map_err(|error| Error::tried("read a message", error))
     }
@@ -184,19 +216,28 @@ impl Connection {
     pub async fn send_bytes(&mut self, mut source: impl std::io::Read) -> Result<()> {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
-            match source.read(&mut piece).map_err(|error| Error::tried("read", error))? {
+            match source
+                .read(&mut piece)
+                .map_err(|error| Error::tried("read", error))?
+            {
                 0 => return in_time("send", TIMEOUT, self.0.flush()).await,
                 length => in_time("send", TIMEOUT, self.0.write_all(&piece[..length])).await?,
             }
         }
     }
 
-    /// Copies `count` bytes from the connection into `target`. Returns false if the sender has gone away; only a failure of
-    /// `target` is an error.
-    pub async fn receive_bytes(&mut self, count: u64, target: &mut impl std::io::Write) -> std::io::Result<bool> {
+    /// Copies `count` bytes from the connection into `target`. Returns false if the sender has gone
+    /// away; only a failure of `target` is an error.
+    pub async fn receive_bytes(
+        &mut self,
+        count: u64,
+        target: &mut impl std::io::Write,
+    ) -> std::io::Result<bool> {
         let mut rest = (&mut self.0).take(count);
         while rest.limit() > 0 {
-            let Ok(piece @ [_, ..]) = in_time("receive", TIMEOUT, rest.fill_buf()).await else { return Ok(false) };
+            let Ok(piece @ [_, ..]) = in_time("receive", TIMEOUT, rest.fill_buf()).await else {
+                return Ok(false);
+            };
             target.write_all(piece)?;
             let length = piece.len();
             rest.consume(length);

@@ -1,6 +1,7 @@
 //! Responds to read-only queries about the cluster's machines, on a server.
 //!
-//! The API server authorizes a query, and has its supervisor run `keelson fleet query`. No query can change a machine.
+//! The API server authorizes a query, and has its supervisor run `keelson fleet query`. No query
+//! can change a machine.
 
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_terminal::Result;
@@ -23,10 +24,18 @@ pub async fn execute(layout: &Layout, query: Query) -> Result<Value> {
     let cluster = Cluster::demand(layout)?;
     match query {
         Query::Overview => Ok(json!(Overview::collect(layout, &cluster).await?)),
-        Query::Names => Ok(machines::all(layout, &cluster).await?.into_iter().map(|machine| machine.name).collect()),
+        Query::Names => Ok(machines::all(layout, &cluster)
+            .await?
+            .into_iter()
+            .map(|machine| machine.name)
+            .collect()),
         Query::Inspect(name, what) => {
             let machine = machines::named(layout, &cluster, &name).await?;
-            Ok(json!(machine.call::<Printed>(layout, &Request::Inspect(what)).await?))
+            Ok(json!(
+                machine
+                    .call::<Printed>(layout, &Request::Inspect(what))
+                    .await?
+            ))
         }
     }
 }

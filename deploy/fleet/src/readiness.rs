@@ -1,4 +1,5 @@
-//! Checks whether this machine is healthy enough for a rollout to go on. Unlike `keelson status`, it ignores the other machines.
+//! Checks whether this machine is healthy enough for a rollout to go on. Unlike `keelson status`,
+//! it ignores the other machines.
 
 use std::time::Duration;
 
@@ -19,20 +20,44 @@ pub async fn check(layout: &Layout) -> Result<Vec<i32>> {
     let mut pids = Vec::new();
     for process in plan::processes(&cluster, layout, &host::facts()) {
         let record = health::probe(layout, &process).await;
-        pids.push(record.map_err(|fault| Error::new(format!("{}: {fault}", process.name)))?.pid);
+        pids.push(
+            record
+                .map_err(|fault| Error::new(format!("{}: {fault}", process.name)))?
+                .pid,
+        );
     }
-    if cluster.has_store() && Access::own(layout)?.status(&cluster.client_url(0)).await?.leader == 0 {
+    if cluster.has_store()
+        && Access::own(layout)?
+            .status(&cluster.client_url(0))
+            .await?
+            .leader
+            == 0
+    {
         return Err(Error::new("its store member knows no leader"));
     }
     if cluster.is_server() {
-        let admin =
-            Remote::connect(&Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Options::default() }).await?;
+        let admin = Remote::connect(&Options {
+            kubeconfig: Some(layout.kubeconfig("admin")),
+            ..Options::default()
+        })
+        .await?;
         let namespace = admin.get::<serde_json::Value>("/api/v1/namespaces/kube-system");
         in_time("use the API as the administrator", TIMEOUT, namespace).await?;
     }
     // With another CNI plugin, a node may wait for the very manifests that a rollout brings.
-    for name in cluster.node_names().iter().filter(|_| cluster.networking.has(Part::Cni)) {
-        if !is_ready(&in_time("read its Node", TIMEOUT, api::client(layout)?.all::<Node>().get(name)).await?) {
+    for name in cluster
+        .node_names()
+        .iter()
+        .filter(|_| cluster.networking.has(Part::Cni))
+    {
+        if !is_ready(
+            &in_time(
+                "read its Node",
+                TIMEOUT,
+                api::client(layout)?.all::<Node>().get(name),
+            )
+            .await?,
+        ) {
             return Err(Error::new(format!("the node {name} is not Ready")));
         }
     }

@@ -22,19 +22,30 @@ const API_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum Action {
     #[command(flatten)]
     Pushed(pushed::Action),
-    /// Import images on every node of this machine. Archives in /var/lib/keelson/images are loaded when a node starts
+    /// Import images on every node of this machine. Archives in /var/lib/keelson/images are loaded
+    /// when a node starts
     Load {
-        /// An archive of `docker save`, or an OCI layout: a directory or a tar, also compressed by gzip or zstd
+        /// An archive of `docker save`, or an OCI layout: a directory or a tar, also compressed by
+        /// gzip or zstd
         #[arg(value_name = "FILE", required = true)]
         archives: Vec<PathBuf>,
     },
-    /// Give every node of this machine an empty containerd. Containers restart, loaded images are kept, and the others are pulled again
+    /// Give every node of this machine an empty containerd. Containers restart, loaded images are
+    /// kept, and the others are pulled again
     Reset,
 }
 
-/// `given` has the flags as they were typed, and `remote` the same with this machine's kubeconfig where that is meant.
-pub async fn act(layout: Option<Layout>, given: &Options, remote: &Options, action: &Action) -> Result<()> {
-    let is_remote = [&given.namespace, &given.context, &given.as_user].iter().any(|flag| flag.is_some())
+/// `given` has the flags as they were typed, and `remote` the same with this machine's kubeconfig
+/// where that is meant.
+pub async fn act(
+    layout: Option<Layout>,
+    given: &Options,
+    remote: &Options,
+    action: &Action,
+) -> Result<()> {
+    let is_remote = [&given.namespace, &given.context, &given.as_user]
+        .iter()
+        .any(|flag| flag.is_some())
         || given.kubeconfig.is_some();
     match (action, &layout.filter(|_| !is_remote)) {
         (Action::Pushed(pushed::Action::Remove { name }), Some(layout))
@@ -49,8 +60,12 @@ pub async fn act(layout: Option<Layout>, given: &Options, remote: &Options, acti
         (Action::Pushed(action), _) => pushed::images(remote, action).await,
         (Action::Load { archives }, Some(layout)) => load(layout, archives),
         (Action::Reset, Some(layout)) => reset(layout).await,
-        (_, None) => Err(Error::new("this command acts on the nodes of this machine, for all namespaces")
-            .hint("leave out --namespace, --kubeconfig, --context and --as, or use `keelson images push`")),
+        (_, None) => Err(Error::new(
+            "this command acts on the nodes of this machine, for all namespaces",
+        )
+        .hint(
+            "leave out --namespace, --kubeconfig, --context and --as, or use `keelson images push`",
+        )),
     }
 }
 
@@ -66,27 +81,45 @@ fn require_running(layout: &Layout, node: &str) -> Result<()> {
         return Ok(());
     }
     runtime::obstacle(layout, node).map_or(Ok(()), Err)?;
-    Err(Error::new(format!("{node} does not run"))
-        .hint(format!("type `keelson up`, which also loads the archives in {}", layout.images().display())))
+    Err(Error::new(format!("{node} does not run")).hint(format!(
+        "type `keelson up`, which also loads the archives in {}",
+        layout.images().display()
+    )))
 }
 
 fn load(layout: &Layout, archives: &[PathBuf]) -> Result<()> {
     for node in own_cluster(layout)?.node_names() {
         require_running(layout, &node)?;
         for archive in archives {
-            say!("{node}: {}", load_durably(layout, &node, archive)?.join(", "));
+            say!(
+                "{node}: {}",
+                load_durably(layout, &node, archive)?.join(", ")
+            );
         }
         loaded_images::drop_loss_note(layout, &node)?;
     }
     Ok(())
 }
 
-/// Returns whether the name was that of a pushed image. A worker has no kubeconfig with which to ask.
+/// Returns whether the name was that of a pushed image. A worker has no kubeconfig with which to
+/// ask.
 async fn remove_pushed(options: &Options, name: &str) -> bool {
-    let Ok(remote) = Remote::connect(options).await else { return false };
-    let api = Api { remote: &remote, namespace: "" };
-    let removed = in_time("ask for a pushed image of that name", API_TIMEOUT, pushed::remove(&api, name)).await;
-    removed.inspect_err(|error| output::warn(format_args!("Warning: {error}"))).unwrap_or(false)
+    let Ok(remote) = Remote::connect(options).await else {
+        return false;
+    };
+    let api = Api {
+        remote: &remote,
+        namespace: "",
+    };
+    let removed = in_time(
+        "ask for a pushed image of that name",
+        API_TIMEOUT,
+        pushed::remove(&api, name),
+    )
+    .await;
+    removed
+        .inspect_err(|error| output::warn(format_args!("Warning: {error}")))
+        .unwrap_or(false)
 }
 
 fn remove_loaded(layout: &Layout, name: &str) -> Result<()> {
@@ -97,7 +130,14 @@ fn remove_loaded(layout: &Layout, name: &str) -> Result<()> {
             .map_err(|error| Error::tried(format!("remove {name}"), error))?;
         loaded_images::drop_salvage(layout, &node, &whole)?;
         note_loaded(layout, &node)?;
-        say!("{node}: {}", if was_there { "removed" } else { "has no such image" });
+        say!(
+            "{node}: {}",
+            if was_there {
+                "removed"
+            } else {
+                "has no such image"
+            }
+        );
     }
     Ok(())
 }
@@ -106,13 +146,17 @@ async fn reset(layout: &Layout) -> Result<()> {
     let cluster = own_cluster(layout)?;
     for node in cluster.node_names() {
         // If containerd cannot tell either, `keelson status` reports the loss.
-        if loaded_images::read(layout, &node).is_none() && UnixStream::connect(layout.containerd_socket(&node)).is_ok()
+        if loaded_images::read(layout, &node).is_none()
+            && UnixStream::connect(layout.containerd_socket(&node)).is_ok()
         {
             let _ = note_loaded(layout, &node);
         }
         runtime::request(layout, &node, "`keelson images reset` asked for it")?;
         let processes = plan::processes(&cluster, layout, &host::facts());
-        for process in processes.iter().filter(|process| process.is("containerd") && process.owner() == node) {
+        for process in processes
+            .iter()
+            .filter(|process| process.is("containerd") && process.owner() == node)
+        {
             processes::end_process(layout, process).await;
         }
         say!("{node}: containerd is reset as it starts again");
@@ -120,10 +164,14 @@ async fn reset(layout: &Layout) -> Result<()> {
     Ok(())
 }
 
-/// For `keelson status`: what a reset of containerd has lost on this machine, and what keeps containerd from starting.
+/// For `keelson status`: what a reset of containerd has lost on this machine, and what keeps
+/// containerd from starting.
 pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
-    let mut problems: Vec<String> =
-        cluster.node_names().iter().flat_map(|node| loaded_images::problems(layout, node)).collect();
+    let mut problems: Vec<String> = cluster
+        .node_names()
+        .iter()
+        .flat_map(|node| loaded_images::problems(layout, node))
+        .collect();
     problems.extend(runtime::problems(layout, cluster));
     problems
 }
@@ -133,9 +181,14 @@ pub fn damage_of_nodes<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<String>
     let mut problems = Vec::new();
     for node in nodes {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let conditions = node
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
         for condition in conditions.filter(|condition| condition.status == "True") {
-            let known = damage::CONDITIONS.iter().find(|(kind, _)| *kind == condition.type_);
+            let known = damage::CONDITIONS
+                .iter()
+                .find(|(kind, _)| *kind == condition.type_);
             let message = condition.message.as_deref().unwrap_or_default();
             problems.extend(known.map(|(_, next)| format!("node {name}: {message}; {next}")));
         }

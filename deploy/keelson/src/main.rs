@@ -56,7 +56,13 @@ struct Command {
 #[derive(Args)]
 struct Root {
     /// Root directory of all of the cluster's files. Each cluster on a machine has its own
-    #[arg(long, value_name = "DIR", default_value = "/", env = "KEELSON_ROOT", global = true)]
+    #[arg(
+        long,
+        value_name = "DIR",
+        default_value = "/",
+        env = "KEELSON_ROOT",
+        global = true
+    )]
     root: PathBuf,
 }
 
@@ -64,7 +70,8 @@ struct Root {
 enum Action {
     /// Create or start the cluster, and apply changes of its configuration. Safe to run at any time
     Up(With<Root, up::Options>),
-    /// Take over a cluster of k3s or kubeadm with its objects, keys, volumes and images, or go back to it
+    /// Take over a cluster of k3s or kubeadm with its objects, keys, volumes and images, or go back
+    /// to it
     Import(With<Root, import::Options>),
     /// Stop the cluster's processes and containers, and keep its data
     Down(With<Root, down::Options>),
@@ -72,11 +79,13 @@ enum Action {
     Kubeconfig(With<Root, kubeconfig::Options>),
     /// Create, list and revoke the tokens with which machines join as workers, servers or witnesses
     Token(With<Root, Nested<token::TokenAction>>),
-    /// Join this machine to an existing cluster as a worker, a server or a witness; one that has been in it keeps its volumes
+    /// Join this machine to an existing cluster as a worker, a server or a witness; one that has
+    /// been in it keeps its volumes
     Join(With<Root, join::Options>),
     /// Drain or reboot a node, or remove a node or a witness from the cluster
     Node(With<Root, Nested<node::Action>>),
-    /// Show processes, store members, API servers and nodes. Exits with an error if something is wrong
+    /// Show processes, store members, API servers and nodes. Exits with an error if something is
+    /// wrong
     Status {
         #[command(flatten)]
         location: Root,
@@ -102,14 +111,16 @@ enum Action {
         /// A process as `keelson status` names it, or all of a kind, such as nodeagent
         component: String,
     },
-    /// Show the settings that are in force, and where each comes from; or change those that all machines share
+    /// Show the settings that are in force, and where each comes from; or change those that all
+    /// machines share
     Config {
         #[command(flatten)]
         location: Root,
         #[command(subcommand)]
         action: Option<ConfigAction>,
     },
-    /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk, clock, address ranges and firewalls
+    /// Check whether this machine can run a node: cgroups, kernel modules, containerd, ports, disk,
+    /// clock, address ranges and firewalls
     Doctor {
         #[command(flatten)]
         location: Root,
@@ -121,7 +132,8 @@ enum Action {
     Why(With<Target, why::Options>),
     Plan(With<Target, Nested<plan::Action>>),
     Network(With<Target, Nested<network::Action>>),
-    /// Write one archive for a bug report: versions, status, configuration, logs and `keelson why`, without Secrets or keys
+    /// Write one archive for a bug report: versions, status, configuration, logs and `keelson why`,
+    /// without Secrets or keys
     Support {
         #[command(flatten)]
         target: Target,
@@ -136,7 +148,8 @@ enum Action {
     Undelete(With<Target, history::UndeleteOptions>),
     Revert(With<Target, history::RevertOptions>),
     Volumes(With<Target, volumes::Options>),
-    /// Move a claim's local volume to another node, take a snapshot of it, roll it back, or convert it to the class sized
+    /// Move a claim's local volume to another node, take a snapshot of it, roll it back, or convert
+    /// it to the class sized
     Volume(With<Root, Nested<volume::Action>>),
     Ui(With<Target, ui::Options>),
     /// Show when certificates expire, renew or revoke them, or rotate the CA
@@ -146,21 +159,25 @@ enum Action {
         #[command(subcommand)]
         action: Option<certs::Action>,
     },
-    /// Show, turn on and rotate the keys that encrypt Secrets at rest and that sign service account tokens
+    /// Show, turn on and rotate the keys that encrypt Secrets at rest and that sign service account
+    /// tokens
     Keys {
         #[command(flatten)]
         location: Root,
         #[command(subcommand)]
         action: Option<keys::Action>,
     },
-    /// Back up the store, the CA, keys and configuration to one file, and the volumes beside it, once or on a schedule
+    /// Back up the store, the CA, keys and configuration to one file, and the volumes beside it,
+    /// once or on a schedule
     Backup(With<Root, keelson_backup::command::Options>),
-    /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a claim or files
+    /// Restore a cluster from a backup on this machine, and start it; or restore a namespace, a
+    /// claim or files
     Restore(With<Root, keelson_backup::restore::RestoreOptions>),
     /// Push images to the cluster, or load them on this machine, so that nodes need no registry
     #[command(mut_arg("namespace", keelson_cli::images::describe_namespace))]
     Images(With<Target, Nested<images::Action>>),
-    /// Restart this machine's components with the installed binaries, one at a time, or upgrade the whole cluster. Pods keep running
+    /// Restart this machine's components with the installed binaries, one at a time, or upgrade the
+    /// whole cluster. Pods keep running
     Upgrade {
         #[command(flatten)]
         location: Root,
@@ -224,13 +241,19 @@ async fn act(action: Action) -> Result<()> {
         Err(error) => Err(Error::file("use", &location.root, error)),
     };
     match action {
-        Action::Up(With { cluster: location, options }) => {
+        Action::Up(With {
+            cluster: location,
+            options,
+        }) => {
             let layout = layout(location)?;
             upgrade::hand_over(&layout, std::env::args_os().skip(1))?;
             up::up(&layout, options).await
         }
         Action::Import(it) => import::import(&layout(it.cluster)?, &it.options).await,
-        Action::Down(With { cluster: location, options }) => {
+        Action::Down(With {
+            cluster: location,
+            options,
+        }) => {
             let layout = layout(location)?;
             if options.purge {
                 import::refuse_purge(&layout)?;
@@ -240,35 +263,69 @@ async fn act(action: Action) -> Result<()> {
         Action::Node(it) => node::act(&layout(it.cluster)?, it.options.action).await,
         Action::Kubeconfig(it) => kubeconfig::print(&layout(it.cluster)?, &it.options),
         Action::Token(it) => token::act(&layout(it.cluster)?, it.options.action).await,
-        Action::Join(With { cluster: location, options }) => {
+        Action::Join(With {
+            cluster: location,
+            options,
+        }) => {
             let layout = layout(location)?;
             doctor::preflight(&layout, options.witness)?;
             join::join(&layout, options).await
         }
-        Action::Status { location, output, elsewhere } if elsewhere.selection.is_given() => {
-            elsewhere.status(layout(location)?, output).await
-        }
-        Action::Status { location, output, .. } => status::status(&layout(location)?, output).await,
-        Action::Logs { location, options, elsewhere } if elsewhere.selection.is_given() => {
-            let inspection = Inspection::Logs { component: options.component, tail: options.tail };
+        Action::Status {
+            location,
+            output,
+            elsewhere,
+        } if elsewhere.selection.is_given() => elsewhere.status(layout(location)?, output).await,
+        Action::Status {
+            location, output, ..
+        } => status::status(&layout(location)?, output).await,
+        Action::Logs {
+            location,
+            options,
+            elsewhere,
+        } if elsewhere.selection.is_given() => {
+            let inspection = Inspection::Logs {
+                component: options.component,
+                tail: options.tail,
+            };
             elsewhere.show(layout(location)?, inspection).await
         }
-        Action::Logs { location, options, .. } => logs::logs(&layout(location)?, &options).await,
-        Action::Restart { location, component } => restart::restart(&layout(location)?, &component).await,
-        Action::Config { location, action: None } => config::show(&layout(location)?),
-        Action::Config { location, action: Some(action) } => {
+        Action::Logs {
+            location, options, ..
+        } => logs::logs(&layout(location)?, &options).await,
+        Action::Restart {
+            location,
+            component,
+        } => restart::restart(&layout(location)?, &component).await,
+        Action::Config {
+            location,
+            action: None,
+        } => config::show(&layout(location)?),
+        Action::Config {
+            location,
+            action: Some(action),
+        } => {
             let layout = layout(location)?;
             fleet::commands::configure(&layout, &node::demand_server(&layout)?, action).await
         }
-        Action::Doctor { location, elsewhere } if elsewhere.selection.is_given() => {
+        Action::Doctor {
+            location,
+            elsewhere,
+        } if elsewhere.selection.is_given() => {
             elsewhere.show(layout(location)?, Inspection::Doctor).await
         }
-        Action::Doctor { location, .. } => doctor::doctor(&layout(location)?, &host::binaries(None)?).await,
+        Action::Doctor { location, .. } => {
+            doctor::doctor(&layout(location)?, &host::binaries(None)?).await
+        }
         Action::Check(it) => check::check(&layout(it.cluster)?, &it.options).await,
         Action::Why(it) => remote::why(&it.cluster, &it.options).await,
         Action::Plan(it) => plan::plan(&it.cluster.remote(), it.options.action).await,
         Action::Network(it) => network::network(&it.cluster.remote(), it.options.action).await,
-        Action::Support { target, file, selection } => remote::support(&target, &selection, file).await,
+        Action::Support {
+            target,
+            file,
+            selection,
+        } => remote::support(&target, &selection, file).await,
         Action::Trace(it) => remote::trace_here(&it.cluster, &it.options.object).await,
         Action::History(it) => history::history(&it.cluster.remote(), &it.options).await,
         Action::At(it) => history::at(&it.cluster.remote(), &it.options).await,
@@ -281,11 +338,20 @@ async fn act(action: Action) -> Result<()> {
             volume::act(&layout, it.options.action).await
         }
         Action::Ui(it) => ui::ui(&it.cluster.remote(), &it.options).await,
-        Action::Store { location, endpoints, action } => store::act(&layout(location)?, endpoints, action).await,
+        Action::Store {
+            location,
+            endpoints,
+            action,
+        } => store::act(&layout(location)?, endpoints, action).await,
         Action::Certs { location, action } => certs::act(&layout(location)?, action).await,
         Action::Keys { location, action } => keys::act(&layout(location)?, action).await,
-        Action::Backup(it) => keelson_backup::command::backup(&layout(it.cluster)?, it.options).await,
-        Action::Restore(With { cluster: location, options }) => {
+        Action::Backup(it) => {
+            keelson_backup::command::backup(&layout(it.cluster)?, it.options).await
+        }
+        Action::Restore(With {
+            cluster: location,
+            options,
+        }) => {
             let layout = layout(location)?;
             if let Ok(Some(cluster)) = Cluster::load(&layout) {
                 cluster.refuse_witness(
@@ -296,18 +362,35 @@ async fn act(action: Action) -> Result<()> {
             let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
             let up = Box::pin(up::up(&layout, up::Options::of_binaries(None)));
             let report = async |lost: &[&str]| {
-                volume::accept::report_after_restore(&keelson_machine::api::client(&layout)?, lost).await
+                volume::accept::report_after_restore(&keelson_machine::api::client(&layout)?, lost)
+                    .await
             };
             keelson_backup::restore::restore(&layout, &options, up, report).await
         }
         Action::Images(it) => {
-            images::act(it.cluster.layout(), &it.cluster.given, &it.cluster.remote(), &it.options.action).await
+            images::act(
+                it.cluster.layout(),
+                &it.cluster.given,
+                &it.cluster.remote(),
+                &it.options.action,
+            )
+            .await
         }
-        Action::Upgrade { location, back, all, .. } if all.cluster => {
+        Action::Upgrade {
+            location,
+            back,
+            all,
+            ..
+        } if all.cluster => {
             let layout = layout(location)?;
             fleet::commands::upgrade(&layout, &node::demand_server(&layout)?, &all, back).await
         }
-        Action::Upgrade { location, back, binaries, .. } => {
+        Action::Upgrade {
+            location,
+            back,
+            binaries,
+            ..
+        } => {
             let layout = layout(location)?;
             upgrade::turn(&layout, back).await?;
             up::up(&layout, up::Options::of_binaries(binaries)).await
@@ -346,14 +429,27 @@ mod tests {
         let top = help::with_help(Command::command());
         let overview = top.clone().render_long_help().to_string();
         assert!(overview.lines().all(|line| line.len() <= 80), "{overview}");
-        let mut commands = Vec::from_iter(top.get_subcommands().filter(|command| !command.is_hide_set()));
+        let mut commands = Vec::from_iter(
+            top.get_subcommands()
+                .filter(|command| !command.is_hide_set()),
+        );
         for command in &commands {
-            assert!(overview.contains(&format!("\n  {command}  ")), "the overview lacks {command}");
+            assert!(
+                overview.contains(&format!("\n  {command}  ")),
+                "the overview lacks {command}"
+            );
         }
         let token = format!("1a2b3c4d.{0}.{0}", "0".repeat(32));
         while let Some(command) = commands.pop() {
-            commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
-            let examples = command.get_after_help().unwrap_or_else(|| panic!("{command} has no example")).to_string();
+            commands.extend(
+                command
+                    .get_subcommands()
+                    .filter(|command| !command.is_hide_set()),
+            );
+            let examples = command
+                .get_after_help()
+                .unwrap_or_else(|| panic!("{command} has no example"))
+                .to_string();
             for example in examples.replace("TOKEN", &token).lines().skip(1) {
                 if let Err(error) = Command::try_parse_from(example.split_whitespace()) {
                     panic!("{example}: {error}");

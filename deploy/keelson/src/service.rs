@@ -1,4 +1,5 @@
-//! What the systemd unit runs. A stop ends the pods. A restart replaces Keelson's processes one at a time, and the pods keep running.
+//! What the systemd unit runs. A stop ends the pods. A restart replaces Keelson's processes one at
+//! a time, and the pods keep running.
 
 use std::path::PathBuf;
 
@@ -12,7 +13,8 @@ use keelson_terminal::{Result, output};
 use crate::down;
 use crate::up::restart;
 
-/// Seconds. systemd cuts the power 30 minutes after a shutdown has begun, and critical pods and the store come after the others.
+/// Seconds. systemd cuts the power 30 minutes after a shutdown has begun, and critical pods and the
+/// store come after the others.
 const GRACE_AT_SHUTDOWN: u32 = 25 * 60;
 
 /// Tells the start that it is the second half of a restart.
@@ -21,7 +23,11 @@ fn restart_mark(layout: &Layout) -> PathBuf {
 }
 
 pub async fn boot(layout: &Layout) -> Result<()> {
-    let earlier = if restart_mark(layout).exists() { running(layout) } else { Vec::new() };
+    let earlier = if restart_mark(layout).exists() {
+        running(layout)
+    } else {
+        Vec::new()
+    };
     files::remove(&restart_mark(layout))?;
     daemon::boot(layout, kept::returned_to(layout))?;
     // Processes with new settings or binaries have just been replaced, so only the others are
@@ -29,7 +35,9 @@ pub async fn boot(layout: &Layout) -> Result<()> {
     for (name, _) in earlier.iter().filter(|(_, record)| record.is_alive()) {
         if let Err(error) = restart::restart(layout, name).await {
             // A unit that fails would leave its supervisor behind.
-            output::warn(format_args!("The remaining processes are not restarted: {error}"));
+            output::warn(format_args!(
+                "The remaining processes are not restarted: {error}"
+            ));
             break;
         }
     }
@@ -37,14 +45,22 @@ pub async fn boot(layout: &Layout) -> Result<()> {
 }
 
 fn running(layout: &Layout) -> Vec<(String, Record)> {
-    let Ok(Some(cluster)) = Cluster::load(layout) else { return Vec::new() };
+    let Ok(Some(cluster)) = Cluster::load(layout) else {
+        return Vec::new();
+    };
     let processes = plan::processes(&cluster, layout, &host::facts()).into_iter();
-    processes.filter_map(|process| Record::of_running(layout, &process.name).map(|it| (process.name, it))).collect()
+    processes
+        .filter_map(|process| {
+            Record::of_running(layout, &process.name).map(|it| (process.name, it))
+        })
+        .collect()
 }
 
 /// Runs whenever the supervisor has ended, or the start has.
 pub async fn after_stop(layout: &Layout) -> Result<()> {
-    let Some(job) = unit::job().await? else { return Ok(()) };
+    let Some(job) = unit::job().await? else {
+        return Ok(());
+    };
     if let Err(error) = unit::end_start().await {
         output::warn(format_args!("{error}"));
     }
@@ -52,7 +68,11 @@ pub async fn after_stop(layout: &Layout) -> Result<()> {
         Job::Restart => files::write_volatile(&restart_mark(layout), b"", 0o600),
         Job::Stop if unit::is_cancelled(layout) => Ok(()),
         Job::Stop => {
-            down::down(layout, &down::Options::with_grace(unit::is_shutting_down().then_some(GRACE_AT_SHUTDOWN))).await
+            down::down(
+                layout,
+                &down::Options::with_grace(unit::is_shutting_down().then_some(GRACE_AT_SHUTDOWN)),
+            )
+            .await
         }
     }
 }

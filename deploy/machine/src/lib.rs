@@ -1,4 +1,5 @@
-//! One machine of a cluster: its settings, files, certificates and processes, and its connections to the store and the API.
+//! One machine of a cluster: its settings, files, certificates and processes, and its connections
+//! to the store and the API.
 //!
 //! The supervisor and the commands of `keelson` both work on these.
 

@@ -17,24 +17,43 @@ pub const POLL: Duration = Duration::from_millis(500);
 const REACH: Duration = Duration::from_secs(3);
 
 /// Repeats a request until it succeeds, for up to [`TIMEOUT`].
-pub async fn retried<T>(what: &str, request: impl AsyncFn() -> Result<T, keelson_client::Error>) -> Result<T> {
-    retry(TIMEOUT, POLL, async || in_time(what, TIMEOUT, request()).await).await
+pub async fn retried<T>(
+    what: &str,
+    request: impl AsyncFn() -> Result<T, keelson_client::Error>,
+) -> Result<T> {
+    retry(TIMEOUT, POLL, async || {
+        in_time(what, TIMEOUT, request()).await
+    })
+    .await
 }
 
 /// Returns true if something accepts connections at the address of a node's agent.
 pub async fn is_open(address: Option<SocketAddr>) -> bool {
     let Some(address) = address else { return false };
-    matches!(tokio::time::timeout(REACH, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(
+        tokio::time::timeout(REACH, TcpStream::connect(address)).await,
+        Ok(Ok(_))
+    )
 }
 
 /// Connects to the REST API, through which a node's pages are read.
 pub async fn as_admin(layout: &Layout) -> Result<Remote> {
-    Remote::connect(&keelson_remote::Options { kubeconfig: Some(layout.kubeconfig("admin")), ..Default::default() })
-        .await
+    Remote::connect(&keelson_remote::Options {
+        kubeconfig: Some(layout.kubeconfig("admin")),
+        ..Default::default()
+    })
+    .await
 }
 
 /// Returns the local volumes of a node.
 pub async fn volumes_on(client: &Client, node: &str) -> Result<Vec<PersistentVolume>> {
-    let (volumes, own) = (client.all::<PersistentVolume>(), ListOptions::labels(format!("{NODE}={node}")));
-    Ok(retried("list the volumes", async || volumes.list(&own).await).await?.items)
+    let (volumes, own) = (
+        client.all::<PersistentVolume>(),
+        ListOptions::labels(format!("{NODE}={node}")),
+    );
+    Ok(
+        retried("list the volumes", async || volumes.list(&own).await)
+            .await?
+            .items,
+    )
 }

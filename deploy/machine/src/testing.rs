@@ -8,7 +8,10 @@ use crate::cluster::Layout;
 pub fn in_a_namespace(test: impl FnOnce(&Layout, &dyn Fn(&str)) + Send) {
     let root = tempfile::tempdir().expect("a directory");
     let shell = |script: &str| {
-        let ran = std::process::Command::new("sh").args(["-ec", script]).current_dir(root.path()).status();
+        let ran = std::process::Command::new("sh")
+            .args(["-ec", script])
+            .current_dir(root.path())
+            .status();
         assert!(ran.expect("a shell").success(), "{script}");
     };
     std::thread::scope(|scope| {

@@ -1,5 +1,5 @@
-//! What makes machines one cluster, and keeps them so: joining, the renewal of certificates and keys, incarnations, the detection of
-//! clones, and the channel between their supervisors.
+//! What makes machines one cluster, and keeps them so: joining, the renewal of certificates and
+//! keys, incarnations, the detection of clones, and the channel between their supervisors.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)]

@@ -1,4 +1,5 @@
-//! A connection with the credentials of a kubeconfig's user: a certificate, a token, a password, or what a plugin prints.
+//! A connection with the credentials of a kubeconfig's user: a certificate, a token, a password, or
+//! what a plugin prints.
 
 use std::io::IsTerminal;
 use std::process::Stdio;
@@ -37,39 +38,63 @@ impl Session {
         let pem = |field: &str| text(&issued, field).map(|text| text.as_bytes().to_vec());
         let pair = match pem("clientCertificateData").zip(pem("clientKeyData")) {
             Some(pair) => Some(pair),
-            None => user.certificate().map_err(explained)?.zip(user.key().map_err(explained)?),
+            None => user
+                .certificate()
+                .map_err(explained)?
+                .zip(user.key().map_err(explained)?),
         };
-        let identity = pair.map(|(certificate, key)| TlsMaterial { ca: Vec::new(), certificate, key });
-        let trust = Trust { ca, anybody: cluster.insecure_skip_tls_verify };
+        let identity = pair.map(|(certificate, key)| TlsMaterial {
+            ca: Vec::new(),
+            certificate,
+            key,
+        });
+        let trust = Trust {
+            ca,
+            anybody: cluster.insecure_skip_tls_verify,
+        };
         let tls = trust.client_config(identity.as_ref());
         let mut builder = Client::builder()
-            .tls_backend_preconfigured(tls.map_err(|error| Error::tried("use the kubeconfig's certificates", error))?)
+            .tls_backend_preconfigured(
+                tls.map_err(|error| Error::tried("use the kubeconfig's certificates", error))?,
+            )
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .user_agent(USER_AGENT);
 
-        let unusable =
-            |error: &dyn std::fmt::Display| Error::tried(format!("use the server {:?}", cluster.server), error);
+        let unusable = |error: &dyn std::fmt::Display| {
+            Error::tried(format!("use the server {:?}", cluster.server), error)
+        };
         let mut url = Url::parse(&cluster.server).map_err(|error| unusable(&error))?;
         let host = without_brackets(url.host_str().unwrap_or_default()).to_owned();
-        let is_loopback =
-            host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
+        let is_loopback = host == "localhost"
+            || host
+                .parse()
+                .is_ok_and(|address: std::net::IpAddr| address.is_loopback());
         builder = match given(&cluster.proxy_url) {
-            Some(proxy) => builder.proxy(Proxy::all(proxy).map_err(|error| Error::tried("use proxy-url", error))?),
+            Some(proxy) => builder
+                .proxy(Proxy::all(proxy).map_err(|error| Error::tried("use proxy-url", error))?),
             // As for kubectl, HTTPS_PROXY is not for this machine.
             None if is_loopback => builder.no_proxy(),
             None => builder,
         };
         if let Some(name) = given(&cluster.tls_server_name).filter(|name| *name != host) {
-            let addresses = url.socket_addrs(|| None).map_err(|error| unusable(&error))?;
+            let addresses = url
+                .socket_addrs(|| None)
+                .map_err(|error| unusable(&error))?;
             url.set_host(Some(name)).map_err(|error| unusable(&error))?;
             if url.domain().is_none() || !cluster.proxy_url.is_empty() {
-                return Err(unusable(&"tls-server-name must be a DNS name, and cannot be used with proxy-url"));
+                return Err(unusable(
+                    &"tls-server-name must be a DNS name, and cannot be used with proxy-url",
+                ));
             }
             builder = builder.no_proxy().resolve_to_addrs(name, &addresses);
         }
         let client = builder.build().map_err(|error| unusable(&error))?;
-        Ok(Session { client, server: url.as_str().trim_end_matches('/').to_owned(), headers: headers(user, &issued)? })
+        Ok(Session {
+            client,
+            server: url.as_str().trim_end_matches('/').to_owned(),
+            headers: headers(user, &issued)?,
+        })
     }
 
     /// Whether opening it again may come to other credentials.
@@ -78,7 +103,9 @@ impl Session {
     }
 
     pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        self.client.request(method, format!("{}{path}", self.server)).headers(self.headers.clone())
+        self.client
+            .request(method, format!("{}{path}", self.server))
+            .headers(self.headers.clone())
     }
 }
 
@@ -88,7 +115,10 @@ fn headers(user: &User, issued: &Value) -> Result<HeaderMap> {
             .map_err(|_| Error::new("the kubeconfig's user has a control character"))
     };
     let own = user.bearer_token().map_err(explained)?;
-    let token = own.as_deref().or(text(issued, "token")).or(text(&user.auth_provider["config"], "id-token"));
+    let token = own
+        .as_deref()
+        .or(text(issued, "token"))
+        .or(text(&user.auth_provider["config"], "id-token"));
     let bearer = token.map(|token| format!("Bearer {token}"));
     let mut headers = HeaderMap::new();
     if let Some(authorization) = bearer.or_else(|| user.basic_authorization()) {
@@ -108,33 +138,48 @@ fn headers(user: &User, issued: &Value) -> Result<HeaderMap> {
 /// The status of the ExecCredential that the user's plugin prints, or null without a plugin.
 async fn run_plugin(context: &Context, ca: &[u8]) -> Result<Value> {
     let exec = &context.user.exec;
-    let Some(binary) = text(exec, "command") else { return Ok(Value::Null) };
+    let Some(binary) = text(exec, "command") else {
+        return Ok(Value::Null);
+    };
     let is_interactive = exec["interactiveMode"] != "Never" && std::io::stdin().is_terminal();
     let mut info = json!({ "apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": { "interactive": is_interactive } });
     if exec["provideClusterInfo"] == true {
-        info["spec"]["cluster"] =
-            json!({ "server": context.cluster.server, "certificate-authority-data": STANDARD.encode(ca) });
+        info["spec"]["cluster"] = json!({ "server": context.cluster.server, "certificate-authority-data": STANDARD.encode(ca) });
     }
     let list = |field: &str| exec[field].as_array().into_iter().flatten();
     let mut command = tokio::process::Command::new(binary);
     command
         .args(list("args").filter_map(Value::as_str))
-        .envs(list("env").filter_map(|variable| variable["name"].as_str().zip(variable["value"].as_str())))
+        .envs(
+            list("env")
+                .filter_map(|variable| variable["name"].as_str().zip(variable["value"].as_str())),
+        )
         .env("KUBERNETES_EXEC_INFO", info.to_string())
-        .stdin(if is_interactive { Stdio::inherit() } else { Stdio::null() })
+        .stdin(if is_interactive {
+            Stdio::inherit()
+        } else {
+            Stdio::null()
+        })
         .stdout(Stdio::piped())
         .kill_on_drop(true);
     let what = format!("run the credential plugin {binary}");
     let running = async { command.spawn()?.wait_with_output().await };
     let output = in_time(&what, PLUGIN_TIMEOUT, running).await;
-    let output = output.map_err(|error| error.quoting(text(exec, "installHint").unwrap_or_default()))?;
+    let output =
+        output.map_err(|error| error.quoting(text(exec, "installHint").unwrap_or_default()))?;
     if !output.status.success() {
         return Err(Error::tried(what, output.status));
     }
     let mut credential: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    match credential.get_mut("status").filter(|status| status.is_object()) {
+    match credential
+        .get_mut("status")
+        .filter(|status| status.is_object())
+    {
         Some(status) => Ok(status.take()),
-        None => Err(Error::tried(what, "it printed no ExecCredential with a status")),
+        None => Err(Error::tried(
+            what,
+            "it printed no ExecCredential with a status",
+        )),
     }
 }
 
@@ -152,25 +197,31 @@ mod tests {
     use super::*;
 
     fn context(user: Value) -> Context {
-        Context { user: serde_json::from_value(user).expect("a user"), ..Context::default() }
+        Context {
+            user: serde_json::from_value(user).expect("a user"),
+            ..Context::default()
+        }
     }
 
     #[tokio::test]
     async fn a_plugin_gets_its_arguments_and_its_token_is_sent() -> Result<()> {
-        let script =
-            r#"case $KUBERNETES_EXEC_INFO in *ExecCredential*) echo "{\"status\": {\"token\": \"$0-$WHO\"}}";; esac"#;
+        let script = r#"case $KUBERNETES_EXEC_INFO in *ExecCredential*) echo "{\"status\": {\"token\": \"$0-$WHO\"}}";; esac"#;
         let exec = json!({ "command": "sh", "args": ["-c", script, "t"], "env": [{ "name": "WHO", "value": "me" }] });
         let context = context(json!({ "exec": exec }));
         let issued = run_plugin(&context, b"").await?;
-        assert_eq!(headers(&context.user, &issued)?[AUTHORIZATION], "Bearer t-me");
+        assert_eq!(
+            headers(&context.user, &issued)?[AUTHORIZATION],
+            "Bearer t-me"
+        );
         Ok(())
     }
 
     #[tokio::test]
     async fn a_plugin_that_fails_is_named() {
         for command in ["false", "true", "/no/such/plugin"] {
-            let failure =
-                run_plugin(&context(json!({ "exec": { "command": command } })), b"").await.expect_err(command);
+            let failure = run_plugin(&context(json!({ "exec": { "command": command } })), b"")
+                .await
+                .expect_err(command);
             assert!(failure.to_string().contains(command), "{failure}");
         }
     }

@@ -37,22 +37,39 @@ pub struct Target {
 
 impl Target {
     pub fn new(resource: &Resource, namespace: &str, name: &str) -> Target {
-        let namespace = if resource.is_namespaced { namespace } else { "" };
-        Target { resource: resource.clone(), namespace: namespace.to_owned(), name: name.to_owned() }
+        let namespace = if resource.is_namespaced {
+            namespace
+        } else {
+            ""
+        };
+        Target {
+            resource: resource.clone(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
     }
 
     /// As the routes below `/keelson/v1/` take it.
     pub fn query(&self) -> Vec<(&str, &str)> {
-        let Resource { group, resource, .. } = &self.resource;
-        vec![("group", group.as_str()), ("resource", resource), ("namespace", &self.namespace), ("name", &self.name)]
+        let Resource {
+            group, resource, ..
+        } = &self.resource;
+        vec![
+            ("group", group.as_str()),
+            ("resource", resource),
+            ("namespace", &self.namespace),
+            ("name", &self.name),
+        ]
     }
 }
 
 pub fn split_object(object: &str) -> Result<(&str, &str)> {
-    let parts =
-        object.split_once('/').filter(|(kind, name)| !kind.is_empty() && !name.is_empty() && !name.contains('/'));
+    let parts = object
+        .split_once('/')
+        .filter(|(kind, name)| !kind.is_empty() && !name.is_empty() && !name.contains('/'));
     parts.ok_or_else(|| {
-        Error::new(format!("{object} names no object")).hint("write KIND/NAME, such as deployment/test-nginx")
+        Error::new(format!("{object} names no object"))
+            .hint("write KIND/NAME, such as deployment/test-nginx")
     })
 }
 
@@ -61,29 +78,49 @@ impl Remote {
     pub async fn resources(&self) -> Result<Vec<Resource>> {
         let list = async |path: &str| {
             let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(AGGREGATED))]);
-            decode::<Value>(path, self.send(Method::GET, path, headers, Vec::new()).await?).await
+            decode::<Value>(
+                path,
+                self.send(Method::GET, path, headers, Vec::new()).await?,
+            )
+            .await
         };
-        Ok([list("/api").await?, list("/apis").await?].iter().flat_map(listed).collect())
+        Ok([list("/api").await?, list("/apis").await?]
+            .iter()
+            .flat_map(listed)
+            .collect())
     }
 
-    /// KIND/NAME, where KIND is what kubectl takes: `deploy`, `Deployment`, `deployments.apps`, `deployment.v1.apps`.
+    /// KIND/NAME, where KIND is what kubectl takes: `deploy`, `Deployment`, `deployments.apps`,
+    /// `deployment.v1.apps`.
     pub async fn resolve(&self, object: &str) -> Result<Target> {
         let (kind, name) = split_object(object)?;
-        Ok(Target::new(resource_named(&self.resources().await?, kind)?, &self.namespace, name))
+        Ok(Target::new(
+            resource_named(&self.resources().await?, kind)?,
+            &self.namespace,
+            name,
+        ))
     }
 }
 
-/// Returns the resources of a category such as `all`, each in its preferred version, or else the one of that name.
+/// Returns the resources of a category such as `all`, each in its preferred version, or else the
+/// one of that name.
 pub fn resources_named<'a>(resources: &'a [Resource], name: &str) -> Result<Vec<&'a Resource>> {
     let mut seen = HashSet::new();
-    let members = resources.iter().filter(|it| it.categories.iter().any(|category| category == name));
+    let members = resources
+        .iter()
+        .filter(|it| it.categories.iter().any(|category| category == name));
     let members = Vec::from_iter(members.filter(|it| seen.insert((&it.group, &it.resource))));
-    if members.is_empty() { Ok(vec![resource_named(resources, name)?]) } else { Ok(members) }
+    if members.is_empty() {
+        Ok(vec![resource_named(resources, name)?])
+    } else {
+        Ok(members)
+    }
 }
 
 fn resource_named<'a>(resources: &'a [Resource], kind: &str) -> Result<&'a Resource> {
     find(resources, kind).ok_or_else(|| {
-        Error::new(format!("the cluster has no kind {kind:?}")).hint("`kubectl api-resources` lists its kinds")
+        Error::new(format!("the cluster has no kind {kind:?}"))
+            .hint("`kubectl api-resources` lists its kinds")
     })
 }
 
@@ -120,9 +157,13 @@ fn find<'a>(resources: &'a [Resource], kind: &str) -> Option<&'a Resource> {
     let (name, qualifier) = kind.split_once('.').unwrap_or((&kind, ""));
     let is_in = |resource: &Resource| {
         let with_version = format!("{}.{}", resource.version, resource.group);
-        qualifier.is_empty() || qualifier == resource.group || qualifier == with_version.trim_end_matches('.')
+        qualifier.is_empty()
+            || qualifier == resource.group
+            || qualifier == with_version.trim_end_matches('.')
     };
-    resources.iter().find(|resource| resource.names.iter().any(|own| own == name) && is_in(resource))
+    resources
+        .iter()
+        .find(|resource| resource.names.iter().any(|own| own == name) && is_in(resource))
 }
 
 #[cfg(test)]
@@ -138,17 +179,26 @@ mod tests {
                                    "responseKind": { "kind": kind }, "scope": "Namespaced", "categories": ["all"] });
             json!({ "metadata": { "name": name }, "versions": [{ "version": "v1", "resources": [resource] }] })
         };
-        let groups =
-            [group("", "services", "Service", "svc"), group("serving.knative.dev", "services", "Service", "ksvc")];
+        let groups = [
+            group("", "services", "Service", "svc"),
+            group("serving.knative.dev", "services", "Service", "ksvc"),
+        ];
         let resources = listed(&json!({ "items": groups }));
         let group_of = |kind: &str| find(&resources, kind).map(|resource| resource.group.as_str());
         for kind in ["svc", "Service", "services", "service.v1"] {
             assert_eq!(group_of(kind), Some(""), "{kind}");
         }
-        for kind in ["ksvc", "service.serving.knative.dev", "services.v1.serving.knative.dev"] {
+        for kind in [
+            "ksvc",
+            "service.serving.knative.dev",
+            "services.v1.serving.knative.dev",
+        ] {
             assert_eq!(group_of(kind), Some("serving.knative.dev"), "{kind}");
         }
         assert_eq!(group_of("service.apps"), None);
-        assert_eq!(["all", "svc"].map(|name| resources_named(&resources, name).unwrap().len()), [2, 1]);
+        assert_eq!(
+            ["all", "svc"].map(|name| resources_named(&resources, name).unwrap().len()),
+            [2, 1]
+        );
     }
 }

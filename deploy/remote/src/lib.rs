@@ -1,4 +1,5 @@
-//! The REST API of any cluster, with the rights of a kubeconfig. It needs neither root nor a cluster on this machine.
+//! The REST API of any cluster, with the rights of a kubeconfig. It needs neither root nor a
+//! cluster on this machine.
 //!
 //! What a response holds is other people's text: print it through [`keelson_terminal::output`].
 
@@ -43,32 +44,59 @@ pub fn keelson_path(route: &str, query: &[(&str, &str)]) -> String {
 /// Appends the parameters that are not empty.
 pub fn with_query(path: &str, query: &[(&str, &str)]) -> String {
     let mut url = Url::parse("https://server").expect("a constant URL");
-    url.query_pairs_mut().extend_pairs(query.iter().filter(|(_, value)| !value.is_empty()));
+    url.query_pairs_mut()
+        .extend_pairs(query.iter().filter(|(_, value)| !value.is_empty()));
     format!("{path}?{}", url.query().unwrap_or_default())
 }
 
 impl Remote {
     /// Reads the kubeconfig and runs its credential plugin, if it has one. Nothing is sent yet.
     pub async fn connect(options: &Options) -> Result<Remote> {
-        let mut context = Context::read(&options.kubeconfigs()?, options.context.as_deref()).map_err(explained)?;
+        let mut context = Context::read(&options.kubeconfigs()?, options.context.as_deref())
+            .map_err(explained)?;
         if let Some(user) = &options.as_user {
             context.user.as_user = user.clone();
             context.user.as_groups = options.as_groups.clone();
         }
         let session = Mutex::new(Session::open(&context).await?);
         let of_context = Some(context.namespace.clone()).filter(|namespace| !namespace.is_empty());
-        let namespace = options.namespace.clone().or(of_context).unwrap_or_else(|| "default".to_owned());
-        Ok(Remote { context, session, namespace })
+        let namespace = options
+            .namespace
+            .clone()
+            .or(of_context)
+            .unwrap_or_else(|| "default".to_owned());
+        Ok(Remote {
+            context,
+            session,
+            namespace,
+        })
     }
 
-    /// One request, whatever its status. `path` has its query. The response's body has no timeout, so it may be a watch.
-    pub async fn send(&self, method: Method, path: &str, headers: HeaderMap, body: Vec<u8>) -> Result<Response> {
+    /// One request, whatever its status. `path` has its query. The response's body has no timeout,
+    /// so it may be a watch.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Vec<u8>,
+    ) -> Result<Response> {
         let what = format!("reach {}", self.context.cluster.server);
         let attempt = async |session: Session| {
-            let request = session.request(method.clone(), path).headers(headers.clone()).body(body.clone());
-            in_time(&what, TIMEOUT, async { request.send().await.map_err(|error| with_causes(&error)) }).await
+            let request = session
+                .request(method.clone(), path)
+                .headers(headers.clone())
+                .body(body.clone());
+            in_time(&what, TIMEOUT, async {
+                request.send().await.map_err(|error| with_causes(&error))
+            })
+            .await
         };
-        let session = self.session.lock().expect("nothing panics under the lock").clone();
+        let session = self
+            .session
+            .lock()
+            .expect("nothing panics under the lock")
+            .clone();
         let response = attempt(session).await?;
         if response.status() != StatusCode::UNAUTHORIZED || !Session::can_renew(&self.context) {
             return Ok(response);
@@ -87,7 +115,9 @@ impl Remote {
     ) -> Result<Reply> {
         let json = HeaderValue::from_static("application/json");
         let headers = HeaderMap::from_iter([(ACCEPT, json.clone()), (CONTENT_TYPE, json)]);
-        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+        let body = body
+            .map(|body| body.to_string().into_bytes())
+            .unwrap_or_default();
         decode(path, self.send(method, path, headers, body).await?).await
     }
 
@@ -101,7 +131,8 @@ pub async fn decode<Reply: DeserializeOwned>(path: &str, response: Response) -> 
     let status = response.status();
     let body = in_time("read the response", TIMEOUT, response.bytes()).await?;
     if status.is_success() {
-        return serde_json::from_slice(&body).map_err(|error| Error::tried("read the response", error));
+        return serde_json::from_slice(&body)
+            .map_err(|error| Error::tried("read the response", error));
     }
     let failure: Value = serde_json::from_slice(&body).unwrap_or_default();
     let route = path.split('?').next().unwrap_or(path);
@@ -130,14 +161,18 @@ pub async fn with_status(path: &str, response: Response) -> Result<Value, (Statu
 /// reqwest's own message names only the URL.
 fn with_causes(error: &reqwest::Error) -> String {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
-    causes.last().map_or_else(|| error.to_string(), ToString::to_string)
+    causes
+        .last()
+        .map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 fn explained(cause: kubeconfig::Error) -> Error {
     let error = Error::new(cause.to_string());
     match cause {
         kubeconfig::Error::NoCurrentContext { .. } => error.hint("give --context"),
-        kubeconfig::Error::Missing { .. } => error.hint("`kubectl config view` shows what there is"),
+        kubeconfig::Error::Missing { .. } => {
+            error.hint("`kubectl config view` shows what there is")
+        }
         _ => error,
     }
 }

@@ -17,7 +17,8 @@ pub struct Options {
     #[arg(short, long, value_enum, default_value_t, global = true)]
     pub output: Format,
 
-    /// Kubeconfig to use [default: the files in KUBECONFIG; for root, the cluster of this machine; ~/.kube/config]
+    /// Kubeconfig to use [default: the files in KUBECONFIG; for root, the cluster of this machine;
+    /// ~/.kube/config]
     #[arg(long, value_name = "FILE", global = true)]
     pub kubeconfig: Option<PathBuf>,
 
@@ -30,7 +31,12 @@ pub struct Options {
     pub as_user: Option<String>,
 
     /// Group to impersonate; may be given again
-    #[arg(long = "as-group", value_name = "GROUP", requires = "as_user", global = true)]
+    #[arg(
+        long = "as-group",
+        value_name = "GROUP",
+        requires = "as_user",
+        global = true
+    )]
     pub as_groups: Vec<String>,
 }
 
@@ -38,9 +44,13 @@ impl Options {
     /// Whether the user has chosen a kubeconfig, so that a cluster on this machine is not meant.
     pub fn names_a_cluster(&self) -> bool {
         // `kubectl keelson` speaks with the cluster that kubectl does.
-        let is_plugin =
-            std::env::args_os().next().is_some_and(|binary| Path::new(&binary).ends_with("kubectl-keelson"));
-        is_plugin || self.kubeconfig.is_some() || self.context.is_some() || variable("KUBECONFIG").is_some()
+        let is_plugin = std::env::args_os()
+            .next()
+            .is_some_and(|binary| Path::new(&binary).ends_with("kubectl-keelson"));
+        is_plugin
+            || self.kubeconfig.is_some()
+            || self.context.is_some()
+            || variable("KUBECONFIG").is_some()
     }
 
     /// The files to merge; the first has precedence.
@@ -53,9 +63,16 @@ impl Options {
             None => Vec::from_iter(std::env::home_dir().map(|home| home.join(".kube/config"))),
         };
         // As for kubectl, a file of the list may be missing.
-        let found: Vec<PathBuf> = named.iter().filter(|file| file.try_exists().unwrap_or(true)).cloned().collect();
+        let found: Vec<PathBuf> = named
+            .iter()
+            .filter(|file| file.try_exists().unwrap_or(true))
+            .cloned()
+            .collect();
         if found.is_empty() {
-            let tried: Vec<String> = named.iter().map(|file| file.display().to_string()).collect();
+            let tried: Vec<String> = named
+                .iter()
+                .map(|file| file.display().to_string())
+                .collect();
             return Err(Error::new(format!("there is no kubeconfig at {}", tried.join(" or ")))
                 .hint("give --kubeconfig or set KUBECONFIG; `keelson kubeconfig` on a server prints one"));
         }

@@ -1,5 +1,5 @@
-//! The supervisor of a machine. [`daemon`] is its process, which keeps the components and the container [`runtime`] running, replaces
-//! what [`hangs`], and applies the [`manifests`].
+//! The supervisor of a machine. [`daemon`] is its process, which keeps the components and the
+//! container [`runtime`] running, replaces what [`hangs`], and applies the [`manifests`].
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

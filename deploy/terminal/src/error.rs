@@ -19,7 +19,11 @@ pub struct Error {
 
 impl Error {
     pub fn new(what: impl Into<String>) -> Self {
-        Self { what: what.into(), quoted: Vec::new(), hint: None }
+        Self {
+            what: what.into(),
+            quoted: Vec::new(),
+            hint: None,
+        }
     }
 
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
@@ -34,7 +38,12 @@ impl Error {
 
     /// Adds the output of another process, which may have several lines.
     pub fn quoting(mut self, output: &str) -> Self {
-        self.quoted.extend(output.lines().filter(|line| !line.trim().is_empty()).map(str::to_owned));
+        self.quoted.extend(
+            output
+                .lines()
+                .filter(|line| !line.trim().is_empty())
+                .map(str::to_owned),
+        );
         self
     }
 
@@ -54,15 +63,20 @@ impl Error {
 
     /// `cannot <verb> <path>: <why>`.
     pub fn file(verb: &str, path: &Path, error: std::io::Error) -> Self {
-        let because = |why: &dyn Display| Self::new(format!("cannot {verb} {}: {why}", path.display()));
+        let because =
+            |why: &dyn Display| Self::new(format!("cannot {verb} {}: {why}", path.display()));
         let this = because(&error);
         match error.kind() {
             ErrorKind::StorageFull if crate::platform::lacks_inodes(path) => {
                 because(&"its file system has no free inodes")
                     .hint("delete files on that disk and type the command again")
             }
-            ErrorKind::PermissionDenied => this.hint("run the command as root, for example with sudo"),
-            ErrorKind::StorageFull => this.hint("make room on that disk and type the command again"),
+            ErrorKind::PermissionDenied => {
+                this.hint("run the command as root, for example with sudo")
+            }
+            ErrorKind::StorageFull => {
+                this.hint("make room on that disk and type the command again")
+            }
             _ => this,
         }
     }
@@ -81,12 +95,19 @@ pub async fn in_time<Done>(
 ) -> Result<Done> {
     match tokio::time::timeout(limit, work).await {
         Ok(outcome) => outcome.map_err(|error| Error::tried(what, error)),
-        Err(_) => Err(Error::tried(what, format!("no response in {} s", limit.as_secs()))),
+        Err(_) => Err(Error::tried(
+            what,
+            format!("no response in {} s", limit.as_secs()),
+        )),
     }
 }
 
 /// Makes attempts until one succeeds. After `limit` it returns the error of the last.
-pub async fn retry<T, E>(limit: Duration, pause: Duration, attempt: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+pub async fn retry<T, E>(
+    limit: Duration,
+    pause: Duration,
+    attempt: impl AsyncFn() -> Result<T, E>,
+) -> Result<T, E> {
     let started = std::time::Instant::now();
     loop {
         match attempt().await {

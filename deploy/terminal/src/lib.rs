@@ -1,4 +1,5 @@
-//! How `keelson` talks to the person at the terminal: its [`Error`], its [`output`], prompts and progress.
+//! How `keelson` talks to the person at the terminal: its [`Error`], its [`output`], prompts and
+//! progress.
 //!
 //! It is built for macOS and Windows too. Whatever differs between systems is in [`platform`].
 

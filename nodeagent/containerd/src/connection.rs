@@ -1,7 +1,8 @@
 //! One connection to containerd, shared by all calls.
 //!
-//! The channel connects again by itself when containerd was restarted; calls that were under way fail and are the
-//! caller's to repeat. Each call has a deadline, which containerd passes on to the shim, and at which the shim kills runc.
+//! The channel connects again by itself when containerd was restarted; calls that were under way
+//! fail and are the caller's to repeat. Each call has a deadline, which containerd passes on to the
+//! shim, and at which the shim kills runc.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use containerd_client::services::v1::snapshots::snapshots_client::SnapshotsClien
 use containerd_client::services::v1::tasks_client::TasksClient;
 use containerd_client::services::v1::version_client::VersionClient;
 use containerd_client::services::v1::{
-    AbortRequest, CreateNamespaceRequest, CreateRequest, DeleteRequest, ListRequest, ListStatusesRequest, Namespace,
+    AbortRequest, CreateNamespaceRequest, CreateRequest, DeleteRequest, ListRequest,
+    ListStatusesRequest, Namespace,
 };
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -34,7 +36,8 @@ use super::error::is_inconclusive;
 pub const OURS: &str = "keelson-";
 /// containerd's own limit, in both directions.
 const MESSAGE_LIMIT: usize = 16 << 20;
-/// The kubelet's `--runtime-request-timeout`. runc waits for ever where a volume gives it a named pipe as /etc/passwd.
+/// The kubelet's `--runtime-request-timeout`. runc waits for ever where a volume gives it a named
+/// pipe as /etc/passwd.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// For calls that only ask whether containerd or a shim responds.
 pub const QUICK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,7 +61,9 @@ pub struct Headers {
 
 impl Interceptor for Headers {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("containerd-namespace", self.namespace.clone());
+        request
+            .metadata_mut()
+            .insert("containerd-namespace", self.namespace.clone());
         if let Some(timeout) = self.timeout {
             request.set_timeout(timeout);
         }
@@ -81,12 +86,25 @@ impl Containerd {
             endpoint: socket.display().to_string(),
             reason: super::error::chain(error),
         };
-        let channel = channel_to(socket).await.map_err(|error| unreachable(&error))?;
-        let value =
-            namespace.parse().map_err(|_| Error::InvalidSpec(format!("{namespace:?} is no containerd namespace")))?;
-        let containerd = Containerd { channel, headers: Headers { namespace: value, timeout: Some(TIMEOUT) } };
+        let channel = channel_to(socket)
+            .await
+            .map_err(|error| unreachable(&error))?;
+        let value = namespace
+            .parse()
+            .map_err(|_| Error::InvalidSpec(format!("{namespace:?} is no containerd namespace")))?;
+        let containerd = Containerd {
+            channel,
+            headers: Headers {
+                namespace: value,
+                timeout: Some(TIMEOUT),
+            },
+        };
         // The kernel accepts connections for a process that hangs.
-        let version = containerd.with_timeout(Some(QUICK_TIMEOUT)).version().version(()).await;
+        let version = containerd
+            .with_timeout(Some(QUICK_TIMEOUT))
+            .version()
+            .version(())
+            .await;
         version.map_err(|status| unreachable(&status))?;
         containerd.ensure_namespace(namespace).await?;
         Ok(containerd)
@@ -94,14 +112,27 @@ impl Containerd {
 
     /// The same connection with another deadline. `None` is for calls that wait for an event.
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Containerd {
-        Containerd { channel: self.channel.clone(), headers: Headers { timeout, ..self.headers.clone() } }
+        Containerd {
+            channel: self.channel.clone(),
+            headers: Headers {
+                timeout,
+                ..self.headers.clone()
+            },
+        }
     }
 
     async fn ensure_namespace(&self, name: &str) -> Result<(), Error> {
-        let namespace = Namespace { name: name.to_string(), labels: Default::default() };
-        let request = CreateNamespaceRequest { namespace: Some(namespace) };
+        let namespace = Namespace {
+            name: name.to_string(),
+            labels: Default::default(),
+        };
+        let request = CreateNamespaceRequest {
+            namespace: Some(namespace),
+        };
         match self.namespaces().create(request).await {
-            Err(status) if status.code() != Code::AlreadyExists => Err(failed("creating namespace")(status)),
+            Err(status) if status.code() != Code::AlreadyExists => {
+                Err(failed("creating namespace")(status))
+            }
             _ => Ok(()),
         }
     }
@@ -119,10 +150,13 @@ impl Containerd {
     service!(tasks, TasksClient);
     service!(version, VersionClient);
 
-    /// What the request makes is kept from containerd's garbage collector as long as the lease lives.
+    /// What the request makes is kept from containerd's garbage collector as long as the lease
+    /// lives.
     pub fn leased<T>(&self, message: T, lease: &Lease) -> Request<T> {
         let mut request = Request::new(message);
-        request.metadata_mut().insert("containerd-lease", lease.value.clone());
+        request
+            .metadata_mut()
+            .insert("containerd-lease", lease.value.clone());
         request
     }
 
@@ -135,8 +169,13 @@ impl Containerd {
             labels: [("containerd.io/gc.expire".to_string(), expiry.to_string())].into(),
         };
         let id = request.id.clone();
-        self.leases().create(request).await.map_err(failed("creating lease"))?;
-        let value = id.parse().map_err(|_| Error::InvalidSpec(format!("lease id {id:?}")))?;
+        self.leases()
+            .create(request)
+            .await
+            .map_err(failed("creating lease"))?;
+        let value = id
+            .parse()
+            .map_err(|_| Error::InvalidSpec(format!("lease id {id:?}")))?;
         Ok(Lease { id, value })
     }
 
@@ -144,17 +183,42 @@ impl Containerd {
     /// half-pulled content.
     pub async fn drop_leases(&self) -> Result<(), Error> {
         let mut leases = self.leases();
-        let listed = leases.list(ListRequest { filters: Vec::new() }).await;
-        let listed = listed.map_err(failed("listing leases"))?.into_inner().leases;
-        for lease in listed.into_iter().filter(|lease| lease.id.starts_with(OURS)) {
-            let request = DeleteRequest { id: lease.id, sync: false };
+        let listed = leases
+            .list(ListRequest {
+                filters: Vec::new(),
+            })
+            .await;
+        let listed = listed
+            .map_err(failed("listing leases"))?
+            .into_inner()
+            .leases;
+        for lease in listed
+            .into_iter()
+            .filter(|lease| lease.id.starts_with(OURS))
+        {
+            let request = DeleteRequest {
+                id: lease.id,
+                sync: false,
+            };
             missing_is_fine(leases.delete(request).await, "removing lease")?;
         }
         let mut content = self.content();
-        let listed = content.list_statuses(ListStatusesRequest { filters: Vec::new() }).await;
-        let listed = listed.map_err(failed("listing unfinished content"))?.into_inner().statuses;
-        for unfinished in listed.into_iter().filter(|status| status.r#ref.starts_with(OURS)) {
-            let request = AbortRequest { r#ref: unfinished.r#ref };
+        let listed = content
+            .list_statuses(ListStatusesRequest {
+                filters: Vec::new(),
+            })
+            .await;
+        let listed = listed
+            .map_err(failed("listing unfinished content"))?
+            .into_inner()
+            .statuses;
+        for unfinished in listed
+            .into_iter()
+            .filter(|status| status.r#ref.starts_with(OURS))
+        {
+            let request = AbortRequest {
+                r#ref: unfinished.r#ref,
+            };
             missing_is_fine(content.abort(request).await, "dropping unfinished content")?;
         }
         Ok(())
@@ -164,14 +228,20 @@ impl Containerd {
     #[keelson_process::boxed]
     pub async fn collect_garbage(&self) -> Result<(), Error> {
         // No call asks for just that.
-        let request = DeleteRequest { id: self.lease("collect").await?.id, sync: true };
+        let request = DeleteRequest {
+            id: self.lease("collect").await?.id,
+            sync: true,
+        };
         let deleted = self.leases().delete(request).await;
         deleted.map(drop).map_err(failed("collecting garbage"))
     }
 
     #[keelson_process::boxed]
     pub async fn release(&self, lease: Lease) {
-        let request = DeleteRequest { id: lease.id, sync: false };
+        let request = DeleteRequest {
+            id: lease.id,
+            sync: false,
+        };
         if let Err(status) = self.leases().delete(request).await {
             tracing::debug!(%status, "cannot delete a lease; it expires by itself");
         }
@@ -191,23 +261,32 @@ pub struct Lease {
 
 /// Turns a status into our error.
 pub fn failed(action: &'static str) -> impl Fn(Status) -> Error {
-    move |status| Error::Containerd { action, status: Box::new(status) }
+    move |status| Error::Containerd {
+        action,
+        status: Box::new(status),
+    }
 }
 
-/// Converts containerd's error for creating or starting a task into an error in upstream's wording. An inconclusive error stays
-/// inconclusive.
+/// Converts containerd's error for creating or starting a task into an error in upstream's wording.
+/// An inconclusive error stays inconclusive.
 pub fn oci_failure(status: tonic::Status) -> Error {
     if is_inconclusive(&status) {
         return failed("starting task")(status);
     }
-    Error::Oci(format!("failed to create containerd task: {}", status.message()))
+    Error::Oci(format!(
+        "failed to create containerd task: {}",
+        status.message()
+    ))
 }
 
 pub fn no_response(action: &'static str) -> Error {
     failed(action)(Status::deadline_exceeded("no response"))
 }
 
-pub fn missing_is_fine<T>(outcome: Result<T, Status>, action: &'static str) -> Result<Option<T>, Error> {
+pub fn missing_is_fine<T>(
+    outcome: Result<T, Status>,
+    action: &'static str,
+) -> Result<Option<T>, Error> {
     match outcome {
         Ok(value) => Ok(Some(value)),
         Err(status) if status.code() == Code::NotFound => Ok(None),

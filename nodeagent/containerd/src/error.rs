@@ -23,8 +23,11 @@ pub enum Error {
     /// `CreateContainerConfigError`.
     #[error("container's runAsUser breaks non-root policy")]
     RunAsUserRoot,
-    /// `CreateContainerConfigError`: the image names a user in words, so nobody can tell that it is not root.
-    #[error("container has runAsNonRoot and image has non-numeric user ({0}), cannot verify user is non-root")]
+    /// `CreateContainerConfigError`: the image names a user in words, so nobody can tell that it is
+    /// not root.
+    #[error(
+        "container has runAsNonRoot and image has non-numeric user ({0}), cannot verify user is non-root"
+    )]
     RunAsNonNumericUser(String),
     /// The container cannot be described to the OCI runtime: `CreateContainerError`.
     #[error("{0}")]
@@ -40,15 +43,23 @@ pub enum Error {
     /// A command run to completion took longer than its limit; it was killed.
     #[error("command timed out after {0:?}")]
     ExecTimeout(std::time::Duration),
-    /// The OCI runtime refused: the text says what (`exec: "nope": executable file not found in $PATH`).
+    /// The OCI runtime refused: the text says what (`exec: "nope": executable file not found in
+    /// $PATH`).
     #[error("{0}")]
     Oci(String),
     #[error("containerd: {action}: {} ({:?})", status.message(), status.code())]
-    Containerd { action: &'static str, status: Box<tonic::Status> },
+    Containerd {
+        action: &'static str,
+        status: Box<tonic::Status>,
+    },
     #[error("cannot reach containerd at {endpoint}: {reason}")]
     Unreachable { endpoint: String, reason: String },
     #[error("{action} {path}: {source}")]
-    Io { action: &'static str, path: String, source: io::Error },
+    Io {
+        action: &'static str,
+        path: String,
+        source: io::Error,
+    },
 }
 
 impl Error {
@@ -65,19 +76,30 @@ impl Error {
         matches!(self, Error::Containerd { status, .. } if is_inconclusive(status))
     }
 
-    pub fn io(action: &'static str, path: impl AsRef<std::path::Path>) -> impl FnOnce(io::Error) -> Error {
+    pub fn io(
+        action: &'static str,
+        path: impl AsRef<std::path::Path>,
+    ) -> impl FnOnce(io::Error) -> Error {
         let path = path.as_ref().display().to_string();
-        move |source| Error::Io { action, source: name_lack_of_inodes(source, path.as_ref()), path }
+        move |source| Error::Io {
+            action,
+            source: name_lack_of_inodes(source, path.as_ref()),
+            path,
+        }
     }
 }
 
-/// Whether a status tells of a deadline or a broken connection, to containerd or from there to a shim, and not of the request.
+/// Whether a status tells of a deadline or a broken connection, to containerd or from there to a
+/// shim, and not of the request.
 pub fn is_inconclusive(status: &tonic::Status) -> bool {
     use tonic::Code::{Cancelled, DeadlineExceeded, Unavailable};
     // Only a status that tonic has made of a transport error has a source.
     matches!(status.code(), Cancelled | DeadlineExceeded | Unavailable)
         || std::error::Error::source(status).is_some()
-        || status.message().trim_end_matches(": unknown").ends_with("ttrpc: closed")
+        || status
+            .message()
+            .trim_end_matches(": unknown")
+            .ends_with("ttrpc: closed")
 }
 
 /// An error and its causes in one line.

@@ -1,4 +1,5 @@
-//! The node agent's connection to containerd, its content store, and the error type that images and containers share.
+//! The node agent's connection to containerd, its content store, and the error type that images and
+//! containers share.
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 
@@ -14,8 +15,12 @@ pub use error::Error;
 use rand::Rng;
 
 /// Work on files that a pod or an image controls.
-pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
-    nodeagent_host::untrusted::blocking(work).await.map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    nodeagent_host::untrusted::blocking(work)
+        .await
+        .map_err(|error| Error::Oci(format!("work was cut off: {error}")))?
 }
 
 /// `bytes` of randomness in hexadecimal.

@@ -21,11 +21,13 @@ pub struct Options {
     /// Name of the Node, as its agent registers it.
     #[arg(long)]
     pub(crate) hostname_override: String,
-    /// IP address of the node, or one of each address family. Endpoints of the first one's family are preferred.
+    /// IP address of the node, or one of each address family. Endpoints of the first one's family
+    /// are preferred.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set, required = true)]
     pub(crate) node_ip: Vec<IpAddr>,
-    /// CIDR range of the cluster's pods, or one of each address family. Pods are reached from the first address of the node's own range. Without it, they are
-    /// reached from the node's address, and NetworkPolicies cannot select the gateway by its label.
+    /// CIDR range of the cluster's pods, or one of each address family. Pods are reached from the
+    /// first address of the node's own range. Without it, they are reached from the node's address,
+    /// and NetworkPolicies cannot select the gateway by its label.
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) cluster_cidr: Vec<IpNet>,
     /// Domain of the cluster's Services, by which auth-url and ExternalName may name them.
@@ -37,10 +39,12 @@ pub struct Options {
     /// IP address on which Ingresses and Gateways are served [default: all addresses]
     #[arg(long)]
     pub(crate) bind_address: Option<IpAddr>,
-    /// CIDR ranges of load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are believed.
+    /// CIDR ranges of load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are
+    /// believed.
     #[arg(long, value_delimiter = ',', value_name = "CIDR,…")]
     pub(crate) trusted_proxies: Vec<IpNet>,
-    /// CIDR ranges of load balancers that begin each connection with a header of the PROXY protocol, version 1 or 2.
+    /// CIDR ranges of load balancers that begin each connection with a header of the PROXY
+    /// protocol, version 1 or 2.
     #[arg(long, value_delimiter = ',', value_name = "CIDR,…")]
     pub(crate) proxy_protocol_from: Vec<IpNet>,
     /// Directory for the bodies of requests that an Ingress has buffered.
@@ -49,7 +53,8 @@ pub struct Options {
     /// Most MiB of buffered bodies. One namespace may have half of them.
     #[arg(long, default_value_t = 2048)]
     pub(crate) buffer_mib: u32,
-    /// Directory shared with the node's agent, which asks for recent errors there: `gateway` below the agent's --runtime-dir.
+    /// Directory shared with the node's agent, which asks for recent errors there: `gateway` below
+    /// the agent's --runtime-dir.
     #[arg(long)]
     pub(crate) runtime_dir: Option<PathBuf>,
     /// Most connections from clients. It is lowered to a third of the limit of open files.
@@ -58,7 +63,8 @@ pub struct Options {
     /// Write a line of JSON for each request to standard output.
     #[arg(long, default_value_t = true, action = ArgAction::Set, value_name = "BOOL")]
     pub(crate) access_log: bool,
-    /// Share of the requests without a traceparent header that start a trace, from 0 to 1. Needs --otlp-endpoint.
+    /// Share of the requests without a traceparent header that start a trace, from 0 to 1. Needs
+    /// --otlp-endpoint.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) trace_ratio: f64,
     /// Directory of the offline cache. `keelson up --autonomous` sets this.
@@ -77,7 +83,10 @@ pub struct Options {
 impl Options {
     /// An address for each family in which endpoints can be reached, the preferred one first.
     pub(crate) fn families(&self) -> impl Iterator<Item = IpAddr> + Clone {
-        self.node_ip.iter().copied().chain(self.cluster_cidr.iter().map(IpNet::addr))
+        self.node_ip
+            .iter()
+            .copied()
+            .chain(self.cluster_cidr.iter().map(IpNet::addr))
     }
 
     pub fn telemetry(&self) -> &TelemetryOptions {

@@ -32,11 +32,20 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
     let ready = process.health.check("routes");
     if options.healthz_port != 0 {
         let address = SocketAddr::new(options.healthz_bind_address, options.healthz_port);
-        process.health.serve(address, None, process.shutdown.clone()).await?;
+        process
+            .health
+            .serve(address, None, process.shutdown.clone())
+            .await?;
     }
-    let client =
-        Client::from_kubeconfig(&options.kubeconfig, concat!("gateway/", keelson_process::version::number!()))?
-            .with_offline_cache(options.offline_cache_dir.as_deref(), &options.hostname_override, &process.shutdown);
+    let client = Client::from_kubeconfig(
+        &options.kubeconfig,
+        concat!("gateway/", keelson_process::version::number!()),
+    )?
+    .with_offline_cache(
+        options.offline_cache_dir.as_deref(),
+        &options.hostname_override,
+        &process.shutdown,
+    );
     let server = Server::new(&options, &process.metrics, process.shutdown.clone());
     let directory = options.runtime_dir.clone();
     tokio::select! {
@@ -50,10 +59,18 @@ pub async fn run(options: Options, process: Process) -> Result<(), Error> {
 
 /// For `keelson why`. It never ends.
 async fn tell_errors(directory: Option<&Path>, server: &Server) {
-    let Some(directory) = directory else { return std::future::pending().await };
+    let Some(directory) = directory else {
+        return std::future::pending().await;
+    };
     let respond = async |request: Vec<u8>| {
-        let namespace = ObserveRequest::decode(&request[..]).unwrap_or_default().namespace;
-        Observations { responses: server.observer.errors(&namespace), ..Observations::default() }.encode_to_vec()
+        let namespace = ObserveRequest::decode(&request[..])
+            .unwrap_or_default()
+            .namespace;
+        Observations {
+            responses: server.observer.errors(&namespace),
+            ..Observations::default()
+        }
+        .encode_to_vec()
     };
     local_socket::serve(&directory.join(SOCKET), respond).await;
 }

@@ -10,7 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Work that takes longer than this is waiting for something, and is no load any more.
 const MAX_TURN_TIME: Duration = Duration::from_secs(5);
 
-/// Runs `work` when `slots` has a permit for it. Slow work gives the permit back and goes on without it.
+/// Runs `work` when `slots` has a permit for it. Slow work gives the permit back and goes on
+/// without it.
 pub async fn throttled<T>(slots: &Semaphore, work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     let permit = slots.acquire().await;
@@ -29,11 +30,17 @@ pub struct KeyedSemaphore {
 
 impl KeyedSemaphore {
     pub fn new(permits: usize) -> KeyedSemaphore {
-        KeyedSemaphore { permits, semaphores: Mutex::default() }
+        KeyedSemaphore {
+            permits,
+            semaphores: Mutex::default(),
+        }
     }
 
     pub async fn acquire(&self, key: &str) -> OwnedSemaphorePermit {
-        self.semaphore(key).acquire_owned().await.expect("the semaphore is never closed")
+        self.semaphore(key)
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed")
     }
 
     fn semaphore(&self, key: &str) -> Arc<Semaphore> {

@@ -1,4 +1,5 @@
-//! The machine under the node agent: its readings, its files, its CNI plugins, and the metrics that the agent keeps of it.
+//! The machine under the node agent: its readings, its files, its CNI plugins, and the metrics that
+//! the agent keeps of it.
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 

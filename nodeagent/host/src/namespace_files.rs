@@ -1,4 +1,5 @@
-//! Files that a Linux namespace is bind-mounted on, so that it outlives its processes (namespaces(7)).
+//! Files that a Linux namespace is bind-mounted on, so that it outlives its processes
+//! (namespaces(7)).
 
 use std::path::Path;
 use std::{fs, io};
@@ -12,7 +13,13 @@ use crate::untrusted::if_found;
 pub fn bind(namespace: &Path, file: &Path) -> io::Result<()> {
     file.parent().map_or(Ok(()), fs::create_dir_all)?;
     keelson_files::overwrite(file, "")?;
-    Ok(mount(Some(namespace), file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(mount(
+        Some(namespace),
+        file,
+        None::<&str>,
+        MsFlags::MS_BIND,
+        None::<&str>,
+    )?)
 }
 
 pub fn is_bound(file: &Path) -> bool {

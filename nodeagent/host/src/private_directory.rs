@@ -5,10 +5,12 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// For root and its group, as the kubelet has its own: log collectors and storage plugins rely on the group.
+/// For root and its group, as the kubelet has its own: log collectors and storage plugins rely on
+/// the group.
 const MODE: u32 = 0o750;
 
-/// Makes the directory, or closes one that an earlier release left open. The directories above it keep their modes.
+/// Makes the directory, or closes one that an earlier release left open. The directories above it
+/// keep their modes.
 pub fn ensure(path: &Path) -> io::Result<()> {
     keelson_files::Durable.create_directory(path, MODE)?;
     let mode = path.metadata()?.permissions().mode();

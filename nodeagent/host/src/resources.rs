@@ -4,7 +4,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_formats::quantity;
 
 fn parse(quantity: &Quantity) -> quantity::Quantity {
-    // The API server lets no text through that is no quantity; zero is what upstream's readers make of one.
+    // The API server lets no text through that is no quantity; zero is what upstream's readers make
+    // of one.
     quantity.0.parse().unwrap_or(quantity::Quantity::ZERO)
 }
 

@@ -1,6 +1,7 @@
 //! Waits for a directory's files to change, by inotify.
 //!
-//! All watches share one inotify instance: the kernel gives a user 128 of them, and root's are for the whole machine.
+//! All watches share one inotify instance: the kernel gives a user 128 of them, and root's are for
+//! the whole machine.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -29,7 +30,10 @@ struct Shared {
     watchers: BTreeMap<WatchDescriptor, Vec<Arc<Watcher>>>,
 }
 
-static SHARED: Mutex<Shared> = Mutex::new(Shared { inotify: None, watchers: BTreeMap::new() });
+static SHARED: Mutex<Shared> = Mutex::new(Shared {
+    inotify: None,
+    watchers: BTreeMap::new(),
+});
 
 struct Watcher {
     changed: Notify,
@@ -50,7 +54,10 @@ impl DirectoryWatch {
 
     /// Watches the directory of `file`, and notes when a writer closes the file that has this name.
     pub fn around(file: &Path) -> io::Result<DirectoryWatch> {
-        DirectoryWatch::start(file.parent().unwrap_or(file), file.file_name().map(OsString::from))
+        DirectoryWatch::start(
+            file.parent().unwrap_or(file),
+            file.file_name().map(OsString::from),
+        )
     }
 
     fn start(directory: &Path, file: Option<OsString>) -> io::Result<DirectoryWatch> {
@@ -58,7 +65,9 @@ impl DirectoryWatch {
         let inotify = match &shared.inotify {
             Some(inotify) => inotify.clone(),
             None => {
-                let inotify = Arc::new(Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?);
+                let inotify = Arc::new(Inotify::init(
+                    InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK,
+                )?);
                 let read = inotify.clone();
                 keelson_process::spawn_thread("inotify", async move {
                     let Err(error) = keelson_process::supervised!("inotify", dispatch(&read)).await;
@@ -68,9 +77,20 @@ impl DirectoryWatch {
             }
         };
         let descriptor = inotify.add_watch(directory, EVENTS)?;
-        let watcher = Arc::new(Watcher { changed: Notify::new(), file, was_closed: AtomicBool::new(false) });
-        shared.watchers.entry(descriptor).or_default().push(watcher.clone());
-        Ok(DirectoryWatch { descriptor, watcher })
+        let watcher = Arc::new(Watcher {
+            changed: Notify::new(),
+            file,
+            was_closed: AtomicBool::new(false),
+        });
+        shared
+            .watchers
+            .entry(descriptor)
+            .or_default()
+            .push(watcher.clone());
+        Ok(DirectoryWatch {
+            descriptor,
+            watcher,
+        })
     }
 
     /// Resolves when something has changed since the last call; changes that came together are one.
@@ -87,12 +107,17 @@ impl DirectoryWatch {
 impl Drop for DirectoryWatch {
     fn drop(&mut self) {
         let mut shared = SHARED.lock();
-        let Some(watchers) = shared.watchers.get_mut(&self.descriptor) else { return };
+        let Some(watchers) = shared.watchers.get_mut(&self.descriptor) else {
+            return;
+        };
         watchers.retain(|watcher| !Arc::ptr_eq(watcher, &self.watcher));
         if watchers.is_empty() {
             shared.watchers.remove(&self.descriptor);
             // The kernel has removed it already if the directory is gone.
-            let _ = shared.inotify.as_ref().map(|inotify| inotify.rm_watch(self.descriptor));
+            let _ = shared
+                .inotify
+                .as_ref()
+                .map(|inotify| inotify.rm_watch(self.descriptor));
         }
     }
 }
@@ -103,13 +128,19 @@ async fn dispatch(inotify: &Inotify) -> io::Result<!> {
     // A panic may have lost events.
     wake_all(&SHARED.lock());
     loop {
-        let events = readable.async_io(Interest::READABLE, |_| Ok(inotify.read_events()?)).await?;
+        let events = readable
+            .async_io(Interest::READABLE, |_| Ok(inotify.read_events()?))
+            .await?;
         events.iter().for_each(deliver);
     }
 }
 
 fn wake_all(shared: &Shared) {
-    shared.watchers.values().flatten().for_each(|watcher| watcher.changed.notify_one());
+    shared
+        .watchers
+        .values()
+        .flatten()
+        .for_each(|watcher| watcher.changed.notify_one());
 }
 
 fn deliver(event: &InotifyEvent) {
@@ -132,7 +163,9 @@ mod tests {
     #[tokio::test]
     async fn a_write_wakes_more_watches_than_a_user_has_instances() {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut watches: Vec<_> = (0..2000).map(|_| DirectoryWatch::new(directory.path()).expect("a watch")).collect();
+        let mut watches: Vec<_> = (0..2000)
+            .map(|_| DirectoryWatch::new(directory.path()).expect("a watch"))
+            .collect();
         watches.pop();
         std::fs::write(directory.path().join("log"), "x").expect("written");
         for watch in &watches {

@@ -1,8 +1,9 @@
 //! Decides which pods may use an image that is already on the node: any pod that the registry would
 //! give it to (KEP-2535).
 //!
-//! An image that came without credentials, or that nobody pulled (it was imported), is for all pods. One that came with some is
-//! for those who have the same; all others have to ask the registry.
+//! An image that came without credentials, or that nobody pulled (it was imported), is for all
+//! pods. One that came with some is for those who have the same; all others have to ask the
+//! registry.
 
 use std::collections::HashMap;
 
@@ -22,15 +23,23 @@ type Labels = HashMap<String, String>;
 fn name(auth: &RegistryAuth) -> Option<String> {
     let text = match auth {
         RegistryAuth::Anonymous => return None,
-        RegistryAuth::Basic { username, password } => format!("basic\n{}\n{username}\n{password}", username.len()),
+        RegistryAuth::Basic { username, password } => {
+            format!("basic\n{}\n{username}\n{password}", username.len())
+        }
         RegistryAuth::Bearer { token } => format!("bearer\n{token}"),
     };
     Some(hex::encode(&Sha256::digest(text)[..8]))
 }
 
 pub fn is_open_to(labels: &Labels, auths: &[RegistryAuth]) -> bool {
-    let Some(given) = labels.get(LABEL) else { return true };
-    given == ANYBODY || auths.iter().filter_map(name).any(|name| given.split('.').any(|known| known == name))
+    let Some(given) = labels.get(LABEL) else {
+        return true;
+    };
+    given == ANYBODY
+        || auths
+            .iter()
+            .filter_map(name)
+            .any(|name| given.split('.').any(|known| known == name))
 }
 
 /// The labels of an image that was just given to `auth`.
@@ -41,8 +50,14 @@ pub fn given_to(labels: &Labels, auth: &RegistryAuth) -> Labels {
         None => ANYBODY.to_owned(),
         Some(_) if known == ANYBODY => known.to_owned(),
         Some(name) => {
-            let others = known.split('.').filter(|other| !other.is_empty() && *other != name);
-            std::iter::once(name.as_str()).chain(others).take(REMEMBERED).collect::<Vec<_>>().join(".")
+            let others = known
+                .split('.')
+                .filter(|other| !other.is_empty() && *other != name);
+            std::iter::once(name.as_str())
+                .chain(others)
+                .take(REMEMBERED)
+                .collect::<Vec<_>>()
+                .join(".")
         }
     };
     labels.insert(LABEL.to_owned(), given);
@@ -55,7 +70,10 @@ mod tests {
 
     #[test]
     fn images_are_for_those_who_could_pull_them() {
-        let user = |name: &str| RegistryAuth::Basic { username: name.into(), password: "secret".into() };
+        let user = |name: &str| RegistryAuth::Basic {
+            username: name.into(),
+            password: "secret".into(),
+        };
         let imported = Labels::new();
         assert!(is_open_to(&imported, &[]));
         let anns = given_to(&imported, &user("ann"));

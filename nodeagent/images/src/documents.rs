@@ -5,10 +5,14 @@ use nodeagent_containerd::Error;
 use super::platform::Platform;
 use crate::registries::go_json::Field;
 
-pub const INDEX_TYPES: [&str; 2] =
-    ["application/vnd.oci.image.index.v1+json", "application/vnd.docker.distribution.manifest.list.v2+json"];
-pub const MANIFEST_TYPES: [&str; 2] =
-    ["application/vnd.oci.image.manifest.v1+json", "application/vnd.docker.distribution.manifest.v2+json"];
+pub const INDEX_TYPES: [&str; 2] = [
+    "application/vnd.oci.image.index.v1+json",
+    "application/vnd.docker.distribution.manifest.list.v2+json",
+];
+pub const MANIFEST_TYPES: [&str; 2] = [
+    "application/vnd.oci.image.manifest.v1+json",
+    "application/vnd.docker.distribution.manifest.v2+json",
+];
 /// Indexes and manifests that are read to find one image.
 const MAX_DOCUMENTS: usize = 16;
 
@@ -22,9 +26,14 @@ pub struct Descriptor {
 
 impl Descriptor {
     fn read(object: &Field<'_>) -> serde_json::Result<Descriptor> {
-        let [media_type, digest, size, platform] = object.fields(["mediatype", "digest", "size", "platform"])?;
+        let [media_type, digest, size, platform] =
+            object.fields(["mediatype", "digest", "size", "platform"])?;
         let [os, architecture, variant] = platform.fields(["os", "architecture", "variant"])?;
-        let stated = Platform { os: os.value()?, architecture: architecture.value()?, variant: variant.value()? };
+        let stated = Platform {
+            os: os.value()?,
+            architecture: architecture.value()?,
+            variant: variant.value()?,
+        };
         Ok(Descriptor {
             media_type: media_type.value()?,
             digest: digest.value()?,
@@ -56,11 +65,12 @@ impl Manifest {
                 layers: layers.list(Descriptor::read)?,
             })
         };
-        let invalid = |why: &dyn std::fmt::Display| Error::InvalidSpec(format!("manifest {digest}: {why}"));
+        let invalid =
+            |why: &dyn std::fmt::Display| Error::InvalidSpec(format!("manifest {digest}: {why}"));
         match read().map_err(|error| invalid(&error))? {
-            manifest if !manifest.is_index() && manifest.config.digest.is_empty() => {
-                Err(invalid(&"it names no config; if it is of Docker's schema 1, push the image again"))
-            }
+            manifest if !manifest.is_index() && manifest.config.digest.is_empty() => Err(invalid(
+                &"it names no config; if it is of Docker's schema 1, push the image again",
+            )),
             manifest => Ok(manifest),
         }
     }
@@ -77,12 +87,25 @@ impl Manifest {
         }
     }
 
-    /// The digests of the entries that may hold an image for this machine, the best first. Those that name no platform come last.
+    /// The digests of the entries that may hold an image for this machine, the best first. Those
+    /// that name no platform come last.
     fn candidates(&self) -> impl DoubleEndedIterator<Item = &str> {
-        let preference = |entry: &Descriptor| entry.platform.as_ref().map_or(Some(usize::MAX), Platform::preference);
-        let mut entries: Vec<_> = self.manifests.iter().filter_map(|entry| Some((preference(entry)?, entry))).collect();
+        let preference = |entry: &Descriptor| {
+            entry
+                .platform
+                .as_ref()
+                .map_or(Some(usize::MAX), Platform::preference)
+        };
+        let mut entries: Vec<_> = self
+            .manifests
+            .iter()
+            .filter_map(|entry| Some((preference(entry)?, entry)))
+            .collect();
         entries.sort_by_key(|(preference, _)| *preference);
-        entries.into_iter().map(|(_, entry)| entry.digest.as_str()).take(MAX_DOCUMENTS)
+        entries
+            .into_iter()
+            .map(|(_, entry)| entry.digest.as_str())
+            .take(MAX_DOCUMENTS)
     }
 }
 
@@ -92,7 +115,8 @@ pub struct Document {
     pub parsed: Manifest,
 }
 
-/// Finds this machine's manifest below indexes, which may be nested. The caller fetches each document that it asks for.
+/// Finds this machine's manifest below indexes, which may be nested. The caller fetches each
+/// document that it asks for.
 pub struct Search {
     /// Digests with their depths, the next one last.
     pending: Vec<(String, usize)>,
@@ -103,7 +127,11 @@ pub struct Search {
 
 impl Search {
     pub fn new(digest: &str) -> Search {
-        Search { pending: vec![(digest.to_owned(), 0)], left: MAX_DOCUMENTS, chain: Vec::new() }
+        Search {
+            pending: vec![(digest.to_owned(), 0)],
+            left: MAX_DOCUMENTS,
+            chain: Vec::new(),
+        }
     }
 
     /// The document to fetch; `None` when the image has nothing for this machine.
@@ -118,10 +146,20 @@ impl Search {
     pub fn read(&mut self, digest: String, content: Vec<u8>) -> Result<Option<Manifest>, Error> {
         let parsed = Manifest::parse(&digest, &content)?;
         let depth = self.chain.len() + 1;
-        self.pending
-            .extend(parsed.candidates().collect::<Vec<_>>().into_iter().rev().map(|one| (one.to_owned(), depth)));
+        self.pending.extend(
+            parsed
+                .candidates()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .rev()
+                .map(|one| (one.to_owned(), depth)),
+        );
         let found = (!parsed.is_index()).then(|| parsed.clone());
-        self.chain.push(Document { digest, content, parsed });
+        self.chain.push(Document {
+            digest,
+            content,
+            parsed,
+        });
         Ok(found)
     }
 }
@@ -154,8 +192,23 @@ impl Config {
     fn read(text: &str) -> serde_json::Result<Config> {
         let [config, rootfs] = Field::document(text)?.fields(["config", "rootfs"])?;
         let [diff_ids] = rootfs.fields(["diff_ids"])?;
-        let [user, env, entrypoint, cmd, working_dir, stop_signal, declared] =
-            config.fields(["user", "env", "entrypoint", "cmd", "workingdir", "stopsignal", "volumes"])?;
+        let [
+            user,
+            env,
+            entrypoint,
+            cmd,
+            working_dir,
+            stop_signal,
+            declared,
+        ] = config.fields([
+            "user",
+            "env",
+            "entrypoint",
+            "cmd",
+            "workingdir",
+            "stopsignal",
+            "volumes",
+        ])?;
         let mut volumes = Vec::new();
         declared.for_each_entry(|path, _| volumes.push(path))?;
         volumes.sort();
@@ -169,14 +222,19 @@ impl Config {
             stop_signal: stop_signal.value()?,
             volumes,
         };
-        Ok(Config { execution, diff_ids: diff_ids.list(Field::value)? })
+        Ok(Config {
+            execution,
+            diff_ids: diff_ids.list(Field::value)?,
+        })
     }
 }
 
 impl Execution {
     /// About as many bytes as it takes in memory.
     pub fn weight(&self) -> usize {
-        let lists = [&self.env, &self.entrypoint, &self.cmd, &self.volumes].into_iter().flatten();
+        let lists = [&self.env, &self.entrypoint, &self.cmd, &self.volumes]
+            .into_iter()
+            .flatten();
         lists
             .chain([&self.user, &self.working_dir, &self.stop_signal])
             .map(|text| size_of::<String>() + text.len())
@@ -192,7 +250,10 @@ pub fn chain_ids(diff_ids: &[String]) -> Vec<String> {
     for diff_id in diff_ids {
         let next = match chain.last() {
             None => diff_id.clone(),
-            Some(parent) => format!("sha256:{}", hex::encode(sha2::Sha256::digest(format!("{parent} {diff_id}")))),
+            Some(parent) => format!(
+                "sha256:{}",
+                hex::encode(sha2::Sha256::digest(format!("{parent} {diff_id}")))
+            ),
         };
         chain.push(next);
     }
@@ -207,7 +268,11 @@ mod tests {
 
     #[test]
     fn the_machines_manifest_is_found_below_nested_indexes() {
-        let own = if std::env::consts::ARCH == "aarch64" { "arm64" } else { "amd64" };
+        let own = if std::env::consts::ARCH == "aarch64" {
+            "arm64"
+        } else {
+            "amd64"
+        };
         let entry = |digest: &str, os: &str, architecture: &str, variant: &str| json!({ "digest": digest, "platform": { "os": os, "architecture": architecture, "variant": variant } });
         let documents = json!({
             "top": { "manifests": [{ "digest": "foreign", "platform": null }, { "digest": "nested" }], "layers": null },
@@ -221,7 +286,11 @@ mod tests {
             while let Some(digest) = search.next_digest() {
                 let content = documents[&digest].to_string().into_bytes();
                 if search.read(digest, content).expect("a document").is_some() {
-                    return search.chain.into_iter().map(|document| document.digest).collect();
+                    return search
+                        .chain
+                        .into_iter()
+                        .map(|document| document.digest)
+                        .collect();
                 }
             }
             Vec::new()
@@ -238,10 +307,17 @@ mod tests {
             r#"{"config":{"User":"0","uſer":"1000","User":null},"CONFIG":{"cmd":["/x"]},"config":null}"#,
         ] {
             let execution = Config::parse("c", text.as_bytes()).expect(text).execution;
-            assert_eq!((execution.user.as_str(), execution.cmd), ("1000", vec!["/x".to_owned()]), "{text}");
+            assert_eq!(
+                (execution.user.as_str(), execution.cmd),
+                ("1000", vec!["/x".to_owned()]),
+                "{text}"
+            );
             assert!(execution.env.is_empty());
         }
-        assert!(Config::parse("c", br#"{"config":{"User":1000}}"#).is_err(), "never root instead");
+        assert!(
+            Config::parse("c", br#"{"config":{"User":1000}}"#).is_err(),
+            "never root instead"
+        );
     }
 
     #[test]

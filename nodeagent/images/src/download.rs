@@ -1,7 +1,8 @@
 //! The blobs of one pull from a registry.
 //!
-//! All tenants share one content store, and anybody can write a digest into a manifest. So a blob that came with credentials has its
-//! registry in the label [`PRIVATE`]. Another pull may use it once that registry confirms the access, or another one sends the same bytes.
+//! All tenants share one content store, and anybody can write a digest into a manifest. So a blob
+//! that came with credentials has its registry in the label [`PRIVATE`]. Another pull may use it
+//! once that registry confirms the access, or another one sends the same bytes.
 
 use std::io;
 
@@ -36,11 +37,14 @@ impl Download<'_> {
         }
         match owner.as_deref() {
             Some("") => return Ok(()),
-            Some(owner) if owner == self.registry && (is_new || self.remote.has_blob(blob).await) => {}
+            Some(owner)
+                if owner == self.registry && (is_new || self.remote.has_blob(blob).await) => {}
             _ => self.compare(blob).await?,
         }
         if owner.as_deref() != Some(self.owner()) {
-            self.containerd.set_blob_labels(&blob.digest, self.labels()).await?;
+            self.containerd
+                .set_blob_labels(&blob.digest, self.labels())
+                .await?;
         }
         Ok(())
     }
@@ -55,11 +59,24 @@ impl Download<'_> {
 
     /// Asks another node for a layer before the registry.
     async fn write(&self, blob: &Descriptor, is_layer: bool) -> Result<(), Failure> {
-        let target = || Blob { digest: &blob.digest, size: blob.size, labels: self.labels() };
-        if is_layer && self.neighbor.try_fetch(self.containerd, target(), self.lease).await {
+        let target = || Blob {
+            digest: &blob.digest,
+            size: blob.size,
+            labels: self.labels(),
+        };
+        if is_layer
+            && self
+                .neighbor
+                .try_fetch(self.containerd, target(), self.lease)
+                .await
+        {
             return Ok(());
         }
-        match self.containerd.write_blob_stream(target(), self.open(blob).await?, self.lease).await {
+        match self
+            .containerd
+            .write_blob_stream(target(), self.open(blob).await?, self.lease)
+            .await
+        {
             Ok(()) => Ok(()),
             Err(WriteError::Store(error)) => Err(Failure::Node(error)),
             Err(WriteError::Source(error)) => Err(unreadable(blob, &error)),
@@ -68,24 +85,38 @@ impl Download<'_> {
 
     /// Fails unless the registry sends bytes that have the blob's digest.
     async fn compare(&self, blob: &Descriptor) -> Result<(), Failure> {
-        let (mut pieces, mut hasher) = (self.open(blob).await?, keelson_pushed_images::Hasher::default());
-        while let Some(piece) = pieces.try_next().await.map_err(|error| unreadable(blob, &error))? {
+        let (mut pieces, mut hasher) = (
+            self.open(blob).await?,
+            keelson_pushed_images::Hasher::default(),
+        );
+        while let Some(piece) = pieces
+            .try_next()
+            .await
+            .map_err(|error| unreadable(blob, &error))?
+        {
             hasher.update(&piece);
         }
         if hasher.finish().as_str() != blob.digest {
-            return Err(unreadable(blob, &io::Error::other("its content has another digest")));
+            return Err(unreadable(
+                blob,
+                &io::Error::other("its content has another digest"),
+            ));
         }
         Ok(())
     }
 
     async fn open(&self, blob: &Descriptor) -> Result<Pieces, Failure> {
         self.remote.blob(blob).await.map_err(|mut failure| {
-            failure.notes.push(format!("while fetching {}", blob.digest));
+            failure
+                .notes
+                .push(format!("while fetching {}", blob.digest));
             Failure::Registry(failure)
         })
     }
 }
 
 fn unreadable(blob: &Descriptor, error: &io::Error) -> Failure {
-    Failure::Registry(RegistryError::Unavailable(format!("reading {}: {error}", blob.digest)).into())
+    Failure::Registry(
+        RegistryError::Unavailable(format!("reading {}: {error}", blob.digest)).into(),
+    )
 }

@@ -18,7 +18,10 @@ impl Failure {
         match self {
             Failure::Registry(failure) => pull_error(reference, failure),
             Failure::Holders(reason) => Error::PullImage { reference, reason },
-            Failure::Node(error) => Error::PullImage { reference, reason: error.to_string() },
+            Failure::Node(error) => Error::PullImage {
+                reference,
+                reason: error.to_string(),
+            },
         }
     }
 }
@@ -35,14 +38,28 @@ impl From<remote::Failure> for Failure {
     }
 }
 
-/// Converts a registry failure into a pull error, worded as in upstream's runtimes, because people search events for those
-/// texts.
+/// Converts a registry failure into a pull error, worded as in upstream's runtimes, because people
+/// search events for those texts.
 fn pull_error(name: String, remote::Failure { error, notes }: remote::Failure) -> Error {
-    let subject = if matches!(error, RegistryError::NotFound) { format!("{name}: ") } else { String::new() };
-    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    let subject = if matches!(error, RegistryError::NotFound) {
+        format!("{name}: ")
+    } else {
+        String::new()
+    };
+    let notes = if notes.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", notes.join("; "))
+    };
     let reason = format!("failed to resolve reference {name:?}: {subject}{error}{notes}");
     match error {
-        RegistryError::Unavailable(_) => Error::RegistryUnavailable { reason, reference: name },
-        _ => Error::PullImage { reason, reference: name },
+        RegistryError::Unavailable(_) => Error::RegistryUnavailable {
+            reason,
+            reference: name,
+        },
+        _ => Error::PullImage {
+            reason,
+            reference: name,
+        },
     }
 }

@@ -5,8 +5,8 @@
 pub struct Image {
     /// The full reference that it was asked by, e.g. `docker.io/library/nginx:alpine`.
     pub reference: String,
-    /// What `containerStatuses[].imageID` shows: `docker.io/library/nginx@sha256:…`, or `sha256:…` of the config
-    /// for an image that was imported and came from no registry.
+    /// What `containerStatuses[].imageID` shows: `docker.io/library/nginx@sha256:…`, or `sha256:…`
+    /// of the config for an image that was imported and came from no registry.
     pub image_id: String,
     /// Digest of the manifest (or index) that the reference names.
     pub digest: String,

@@ -1,4 +1,5 @@
-//! The pause image: made here from the helper that was built with the agent, imported, never pulled.
+//! The pause image: made here from the helper that was built with the agent, imported, never
+//! pulled.
 
 use std::sync::Arc;
 
@@ -21,7 +22,10 @@ struct Document {
 
 impl Document {
     fn new(data: Vec<u8>) -> Self {
-        Document { digest: format!("sha256:{}", hex::encode(sha2::Sha256::digest(&data))), data }
+        Document {
+            digest: format!("sha256:{}", hex::encode(sha2::Sha256::digest(&data))),
+            data,
+        }
     }
 }
 
@@ -31,14 +35,20 @@ impl Images {
             return Ok(found);
         }
         self.import_pause().await?;
-        self.find(PAUSE).await?.ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))
+        self.find(PAUSE)
+            .await?
+            .ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))
     }
 
     /// Nothing to do where this very image is there.
     #[keelson_process::boxed]
     pub async fn import_pause(&self) -> Result<(), Error> {
         let layer = Document::new(layer().map_err(Error::io("packing", "pause"))?);
-        let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+        let architecture = if cfg!(target_arch = "aarch64") {
+            "arm64"
+        } else {
+            "amd64"
+        };
         let config = Document::new(
             json!({
                 "architecture": architecture, "os": "linux",
@@ -65,7 +75,10 @@ impl Images {
         );
 
         if let Some(record) = self.record(PAUSE).await?
-            && record.target.as_ref().is_some_and(|target| target.digest == manifest.digest)
+            && record
+                .target
+                .as_ref()
+                .is_some_and(|target| target.digest == manifest.digest)
             && self.understand(&record, PAUSE).await?.is_some()
         {
             return Ok(());
@@ -79,13 +92,25 @@ impl Images {
         };
         let lease = self.containerd.lease("pause").await?;
         let outcome = async {
-            for (document, labels) in [(layer, Labels::new()), (config, Labels::new()), (manifest, labels)] {
-                let blob = Blob { digest: &document.digest, size: document.data.len() as i64, labels };
-                self.containerd.write_blob(blob, document.data, &lease).await?;
+            for (document, labels) in [
+                (layer, Labels::new()),
+                (config, Labels::new()),
+                (manifest, labels),
+            ] {
+                let blob = Blob {
+                    digest: &document.digest,
+                    size: document.data.len() as i64,
+                    labels,
+                };
+                self.containerd
+                    .write_blob(blob, document.data, &lease)
+                    .await?;
             }
             self.containerd.sync_blobs().await?;
             self.set_record(PAUSE, &target, Labels::new()).await?;
-            self.find(PAUSE).await?.ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))
+            self.find(PAUSE)
+                .await?
+                .ok_or_else(|| Error::ImageNotPresent(PAUSE.into()))
         }
         .await;
         self.containerd.release(lease).await;

@@ -1,4 +1,5 @@
-//! A blob as a stream that comes whole although connections break. Whether the whole is right is for whoever stores it to tell.
+//! A blob as a stream that comes whole although connections break. Whether the whole is right is
+//! for whoever stores it to tell.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +14,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from
 
 pub type Pieces = BoxStream<'static, io::Result<Bytes>>;
 
-/// `reopen` returns what follows so many bytes. It fails with `NotFound` if another attempt is of no use.
+/// `reopen` returns what follows so many bytes. It fails with `NotFound` if another attempt is of
+/// no use.
 pub fn resuming<Opening>(
     size: u64,
     first: Pieces,
@@ -93,7 +95,9 @@ mod tests {
     const TEXT: &[u8] = b"a blob that comes in several parts";
 
     fn parts(from: usize, until: usize, breaks: bool) -> Pieces {
-        let pieces = TEXT[from..until].chunks(5).map(|piece| Ok(Bytes::from_static(piece)));
+        let pieces = TEXT[from..until]
+            .chunks(5)
+            .map(|piece| Ok(Bytes::from_static(piece)));
         let end = breaks.then(|| Err(io::Error::from(io::ErrorKind::ConnectionReset)));
         stream::iter(pieces.chain(end).collect::<Vec<_>>()).boxed()
     }
@@ -102,7 +106,11 @@ mod tests {
     async fn what_broke_off_goes_on() {
         let again = |from: u64| async move {
             let from = usize::try_from(from).expect("small");
-            Ok(if from < 20 { parts(from, 20, true) } else { skip(parts(0, TEXT.len(), false), from as u64) })
+            Ok(if from < 20 {
+                parts(from, 20, true)
+            } else {
+                skip(parts(0, TEXT.len(), false), from as u64)
+            })
         };
         let whole: Vec<Bytes> = resuming(TEXT.len() as u64, parts(0, 10, false), again)
             .map(|piece| piece.expect("a piece"))
@@ -110,11 +118,19 @@ mod tests {
             .await;
         assert_eq!(whole.concat(), TEXT);
 
-        let never = |_| async { Err::<Pieces, _>(io::Error::from(io::ErrorKind::ConnectionRefused)) };
-        let last = resuming(TEXT.len() as u64, parts(0, 10, true), never).collect::<Vec<_>>().await.pop();
+        let never =
+            |_| async { Err::<Pieces, _>(io::Error::from(io::ErrorKind::ConnectionRefused)) };
+        let last = resuming(TEXT.len() as u64, parts(0, 10, true), never)
+            .collect::<Vec<_>>()
+            .await
+            .pop();
         assert!(last.is_some_and(|last| last.is_err()));
 
         let broken_at_the_end = resuming(TEXT.len() as u64, parts(0, TEXT.len(), true), never);
-        assert!(broken_at_the_end.all(|piece| async move { piece.is_ok() }).await);
+        assert!(
+            broken_at_the_end
+                .all(|piece| async move { piece.is_ok() })
+                .await
+        );
     }
 }

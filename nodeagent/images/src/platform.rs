@@ -1,14 +1,29 @@
-//! Which entries of an image index this machine can run, as containerd's `platforms` package chooses them.
+//! Which entries of an image index this machine can run, as containerd's `platforms` package
+//! chooses them.
 
 /// The architectures and variants that the machine runs, the preferred one first.
 fn supported() -> Vec<(&'static str, &'static str)> {
     match std::env::consts::ARCH {
         "x86_64" => {
-            // containerd takes the baseline only. A higher level is a last resort here, where the CPU has it.
-            let higher = ["v4", "v3", "v2"].into_iter().skip(4 - amd64_level()).map(|level| ("amd64", level));
-            [("amd64", "")].into_iter().chain(higher).chain([("386", "")]).collect()
+            // containerd takes the baseline only. A higher level is a last resort here, where the
+            // CPU has it.
+            let higher = ["v4", "v3", "v2"]
+                .into_iter()
+                .skip(4 - amd64_level())
+                .map(|level| ("amd64", level));
+            [("amd64", "")]
+                .into_iter()
+                .chain(higher)
+                .chain([("386", "")])
+                .collect()
         }
-        "aarch64" => vec![("arm64", ""), ("arm", "v8"), ("arm", "v7"), ("arm", "v6"), ("arm", "v5")],
+        "aarch64" => vec![
+            ("arm64", ""),
+            ("arm", "v8"),
+            ("arm", "v7"),
+            ("arm", "v6"),
+            ("arm", "v5"),
+        ],
         other => vec![(other, "")],
     }
 }
@@ -19,10 +34,23 @@ fn amd64_level() -> usize {
     use std::arch::is_x86_feature_detected as has;
     let levels = [
         has!("sse4.2") && has!("ssse3") && has!("popcnt") && has!("cmpxchg16b"),
-        has!("avx2") && has!("bmi1") && has!("bmi2") && has!("fma") && has!("f16c") && has!("lzcnt") && has!("movbe"),
-        has!("avx512f") && has!("avx512bw") && has!("avx512cd") && has!("avx512dq") && has!("avx512vl"),
+        has!("avx2")
+            && has!("bmi1")
+            && has!("bmi2")
+            && has!("fma")
+            && has!("f16c")
+            && has!("lzcnt")
+            && has!("movbe"),
+        has!("avx512f")
+            && has!("avx512bw")
+            && has!("avx512cd")
+            && has!("avx512dq")
+            && has!("avx512vl"),
     ];
-    1 + levels.into_iter().take_while(|has_level| *has_level).count()
+    1 + levels
+        .into_iter()
+        .take_while(|has_level| *has_level)
+        .count()
 }
 
 #[cfg(not(target_arch = "x86_64"))]
@@ -47,7 +75,10 @@ impl Platform {
         if !self.os.is_empty() && !self.os.eq_ignore_ascii_case("linux") {
             return None;
         }
-        let (architecture, variant) = (self.architecture.to_lowercase(), self.variant.to_lowercase());
+        let (architecture, variant) = (
+            self.architecture.to_lowercase(),
+            self.variant.to_lowercase(),
+        );
         let normal = match (architecture.as_str(), variant.as_str()) {
             ("amd64" | "x86_64" | "x86-64", "" | "v1") => ("amd64", ""),
             ("x86_64" | "x86-64", level) => ("amd64", level),
@@ -77,8 +108,16 @@ mod tests {
             ("windows", "amd64", "", None),
             ("unknown", "unknown", "", None),
         ] {
-            let platform = Platform { os: os.into(), architecture: architecture.into(), variant: variant.into() };
-            assert_eq!(platform.preference_among(&machine), preference, "{platform:?}");
+            let platform = Platform {
+                os: os.into(),
+                architecture: architecture.into(),
+                variant: variant.into(),
+            };
+            assert_eq!(
+                platform.preference_among(&machine),
+                preference,
+                "{platform:?}"
+            );
         }
     }
 }

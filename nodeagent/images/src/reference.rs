@@ -7,15 +7,24 @@ use crate::registries::reference as grammar;
 
 /// `nginx` is `docker.io/library/nginx:latest`.
 ///
-/// Read by our own grammar: the one of the client library is a regular expression that takes 18 MB to compile and
-/// 9 MB to keep.
+/// Read by our own grammar: the one of the client library is a regular expression that takes 18 MB
+/// to compile and 9 MB to keep.
 pub fn parse(text: &str) -> Result<Reference, Error> {
-    let grammar::Reference { domain, path, tag, digest } = grammar::Reference::parse(text)
-        .map_err(|error| Error::InvalidImageName { reference: text.to_string(), reason: error.to_string() })?;
+    let grammar::Reference {
+        domain,
+        path,
+        tag,
+        digest,
+    } = grammar::Reference::parse(text).map_err(|error| Error::InvalidImageName {
+        reference: text.to_string(),
+        reason: error.to_string(),
+    })?;
     Ok(match (tag, digest) {
         (Some(tag), Some(digest)) => Reference::with_tag_and_digest(domain, path, tag, digest),
         (None, Some(digest)) => Reference::with_digest(domain, path, digest),
-        (tag, None) => Reference::with_tag(domain, path, tag.unwrap_or_else(|| "latest".to_string())),
+        (tag, None) => {
+            Reference::with_tag(domain, path, tag.unwrap_or_else(|| "latest".to_string()))
+        }
     })
 }
 
@@ -61,10 +70,19 @@ mod tests {
 
     #[test]
     fn what_is_no_reference_is_refused() {
-        for text in
-            ["", "UPPER", "nginx:", "a b", "nginx@sha256:short", "nginx@md5:00000000000000000000000000000000", "-x/y:z"]
-        {
-            assert!(matches!(parse(text), Err(Error::InvalidImageName { .. })), "{text}");
+        for text in [
+            "",
+            "UPPER",
+            "nginx:",
+            "a b",
+            "nginx@sha256:short",
+            "nginx@md5:00000000000000000000000000000000",
+            "-x/y:z",
+        ] {
+            assert!(
+                matches!(parse(text), Err(Error::InvalidImageName { .. })),
+                "{text}"
+            );
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Images that are here: what a reference stands for, and the snapshot and settings that containers start from.
+//! Images that are here: what a reference stands for, and the snapshot and settings that containers
+//! start from.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use containerd_client::services::v1::{
-    CreateImageRequest, DeleteImageRequest, GetImageRequest, Image as Record, ListImagesRequest, UpdateImageRequest,
+    CreateImageRequest, DeleteImageRequest, GetImageRequest, Image as Record, ListImagesRequest,
+    UpdateImageRequest,
 };
 use containerd_client::types::Descriptor as Target;
 use nodeagent_containerd::content::has_digest;
@@ -54,7 +56,8 @@ pub struct Images {
 
 struct Verified {
     unpacked: Arc<Unpacked>,
-    /// When the record of each name was created. Whoever removes an image and loads it again expects it to be checked again.
+    /// When the record of each name was created. Whoever removes an image and loads it again
+    /// expects it to be checked again.
     created: HashMap<String, Option<prost_types::Timestamp>>,
 }
 
@@ -83,17 +86,34 @@ pub struct Unpacked {
 
 impl Unpacked {
     pub(super) fn new(manifest: &Manifest, config: Config, top: String) -> Arc<Unpacked> {
-        let Summary { config_digest, size } = Summary::of(manifest);
-        Arc::new(Unpacked { config_digest, chain_id: top, execution: config.execution, size })
+        let Summary {
+            config_digest,
+            size,
+        } = Summary::of(manifest);
+        Arc::new(Unpacked {
+            config_digest,
+            chain_id: top,
+            execution: config.execution,
+            size,
+        })
     }
 
     pub(super) fn describe(&self, reference: &Reference, digest: &str) -> Image {
-        Summary { config_digest: self.config_digest.clone(), size: self.size }.describe(reference, digest)
+        Summary {
+            config_digest: self.config_digest.clone(),
+            size: self.size,
+        }
+        .describe(reference, digest)
     }
 }
 
 impl Images {
-    pub fn new(containerd: Containerd, snapshotter: String, registries: Registries, parallel_pulls: usize) -> Self {
+    pub fn new(
+        containerd: Containerd,
+        snapshotter: String,
+        registries: Registries,
+        parallel_pulls: usize,
+    ) -> Self {
         Images {
             layers: Layers::new(containerd.clone(), snapshotter),
             damage: Damage::default(),
@@ -125,39 +145,75 @@ impl Images {
     /// Whether who has these credentials may use an image that is here.
     #[keelson_process::boxed]
     pub async fn is_open_to(&self, text: &str, auths: &[RegistryAuth]) -> Result<bool, Error> {
-        let record = self.record(&reference::name(&reference::parse(text)?)).await?;
+        let record = self
+            .record(&reference::name(&reference::parse(text)?))
+            .await?;
         Ok(record.is_none_or(|record| access::is_open_to(&record.labels, auths)))
     }
 
-    /// Gives the image that `text` names the name `image_id` too, so that it stays when its tag moves. A pull does that by itself, but
-    /// an import does not. Does nothing if the tag has moved already.
+    /// Gives the image that `text` names the name `image_id` too, so that it stays when its tag
+    /// moves. A pull does that by itself, but an import does not. Does nothing if the tag has moved
+    /// already.
     #[keelson_process::boxed]
     pub async fn keep_by_id(&self, text: &str, image_id: &str) -> Result<(), Error> {
         if self.record(image_id).await?.is_some() {
             return Ok(());
         }
-        let record = self.record(&reference::name(&reference::parse(text)?)).await?;
-        let Some(Record { target: Some(target), mut labels, .. }) = record else { return Ok(()) };
+        let record = self
+            .record(&reference::name(&reference::parse(text)?))
+            .await?;
+        let Some(Record {
+            target: Some(target),
+            mut labels,
+            ..
+        }) = record
+        else {
+            return Ok(());
+        };
         // Otherwise each version of an imported image would stay for ever.
         labels.remove(PINNED);
-        if image_id.ends_with(&target.digest) { self.set_record(image_id, &target, labels).await } else { Ok(()) }
+        if image_id.ends_with(&target.digest) {
+            self.set_record(image_id, &target, labels).await
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) async fn record(&self, name: &str) -> Result<Option<Record>, Error> {
-        let request = GetImageRequest { name: name.to_string() };
-        let response = missing_is_fine(self.containerd.images().get(request).await, "looking for image")?;
+        let request = GetImageRequest {
+            name: name.to_string(),
+        };
+        let response = missing_is_fine(
+            self.containerd.images().get(request).await,
+            "looking for image",
+        )?;
         Ok(response.and_then(|response| response.into_inner().image))
     }
 
-    /// Checks the image of a record, and unpacks the layers that are damaged or were only imported. `None` where something of it is
-    /// missing, so that it has to be pulled. Damage is reported under `name`.
-    pub(super) async fn understand(&self, record: &Record, name: &str) -> Result<Option<Arc<Unpacked>>, Error> {
+    /// Checks the image of a record, and unpacks the layers that are damaged or were only imported.
+    /// `None` where something of it is missing, so that it has to be pulled. Damage is reported
+    /// under `name`.
+    pub(super) async fn understand(
+        &self,
+        record: &Record,
+        name: &str,
+    ) -> Result<Option<Arc<Unpacked>>, Error> {
         let digest = digest_of(record);
         let _turn = self.turns.acquire(digest).await;
-        let (known, is_new_record) = self.verified.lock().get_mut(digest).map_or((None, false), |verified| {
-            let created = *verified.created.entry(record.name.clone()).or_insert(record.created_at);
-            (Some(verified.unpacked.clone()), created != record.created_at)
-        });
+        let (known, is_new_record) =
+            self.verified
+                .lock()
+                .get_mut(digest)
+                .map_or((None, false), |verified| {
+                    let created = *verified
+                        .created
+                        .entry(record.name.clone())
+                        .or_insert(record.created_at);
+                    (
+                        Some(verified.unpacked.clone()),
+                        created != record.created_at,
+                    )
+                });
         if let Some(known) = known.filter(|_| !is_new_record)
             && self.layers.is_usable(&known.chain_id).await?
         {
@@ -174,8 +230,12 @@ impl Images {
             }
         };
         let lease = self.containerd.lease("unpack").await?;
-        let mut attempt =
-            Attempt { lease: &lease, is_thorough: is_new_record, has_found_damage: false, is_pull: false };
+        let mut attempt = Attempt {
+            lease: &lease,
+            is_thorough: is_new_record,
+            has_found_damage: false,
+            is_pull: false,
+        };
         let top = self.unpack(&manifest, &config, &mut attempt).await;
         let has_found_damage = attempt.has_found_damage;
         self.containerd.release(lease).await;
@@ -192,7 +252,8 @@ impl Images {
         Ok(Some(unpacked))
     }
 
-    /// Where it cannot be repaired from its blobs, all that are damaged are removed, so that one pull or import is enough.
+    /// Where it cannot be repaired from its blobs, all that are damaged are removed, so that one
+    /// pull or import is enough.
     pub(super) async fn unpack(
         &self,
         manifest: &Manifest,
@@ -200,7 +261,11 @@ impl Images {
         attempt: &mut Attempt<'_>,
     ) -> Result<Option<String>, Error> {
         let top = self.layers.unpack(manifest, config, attempt).await?;
-        for layer in manifest.layers.iter().filter(|_| top.is_none() && attempt.has_found_damage) {
+        for layer in manifest
+            .layers
+            .iter()
+            .filter(|_| top.is_none() && attempt.has_found_damage)
+        {
             self.containerd.discard_if_damaged(&layer.digest).await?;
         }
         Ok(top)
@@ -222,15 +287,26 @@ impl Images {
             verified.clear();
         }
         if unpacked.execution.weight() <= CACHED_WEIGHT {
-            let created = record.map(|record| (record.name.clone(), record.created_at)).into_iter().collect();
-            verified.insert(digest.to_owned(), Verified { unpacked: unpacked.clone(), created });
+            let created = record
+                .map(|record| (record.name.clone(), record.created_at))
+                .into_iter()
+                .collect();
+            verified.insert(
+                digest.to_owned(),
+                Verified {
+                    unpacked: unpacked.clone(),
+                    created,
+                },
+            );
         }
     }
 
     pub(super) async fn documents(&self, digest: &str) -> Result<Documents, Error> {
         let mut search = Search::new(digest);
         let manifest = loop {
-            let Some(next) = search.next_digest() else { return Ok(Documents::OtherPlatform) };
+            let Some(next) = search.next_digest() else {
+                return Ok(Documents::OtherPlatform);
+            };
             match self.containerd.read_document(&next).await? {
                 Some(document) if has_digest(&document, &next) => {
                     if let Some(manifest) = search.read(next, document)? {
@@ -243,8 +319,16 @@ impl Images {
             }
         };
         let digest = manifest.config.digest.clone();
-        match self.containerd.read_document(&digest).await?.filter(|config| has_digest(config, &digest)) {
-            Some(config) => Ok(Documents::Whole(Box::new((manifest, Config::parse(&digest, &config)?)))),
+        match self
+            .containerd
+            .read_document(&digest)
+            .await?
+            .filter(|config| has_digest(config, &digest))
+        {
+            Some(config) => Ok(Documents::Whole(Box::new((
+                manifest,
+                Config::parse(&digest, &config)?,
+            )))),
             None => Ok(Documents::Damaged(digest)),
         }
     }
@@ -254,12 +338,19 @@ impl Images {
         if let Some(known) = self.summaries.lock().get(digest) {
             return Some(known.clone());
         }
-        let Ok(Documents::Whole(documents)) = self.documents(digest).await else { return None };
+        let Ok(Documents::Whole(documents)) = self.documents(digest).await else {
+            return None;
+        };
         let mut summaries = self.summaries.lock();
         if summaries.len() >= CACHE_LIMIT {
             summaries.clear();
         }
-        Some(summaries.entry(digest.to_owned()).or_insert(Summary::of(&documents.0)).clone())
+        Some(
+            summaries
+                .entry(digest.to_owned())
+                .or_insert(Summary::of(&documents.0))
+                .clone(),
+        )
     }
 
     /// Lets `name` stand for `target`, whatever it stood for before.
@@ -269,18 +360,32 @@ impl Images {
         target: &Target,
         labels: HashMap<String, String>,
     ) -> Result<(), Error> {
-        let record = Record { name: name.to_string(), target: Some(target.clone()), labels, ..Record::default() };
-        let create = CreateImageRequest { image: Some(record.clone()), ..CreateImageRequest::default() };
+        let record = Record {
+            name: name.to_string(),
+            target: Some(target.clone()),
+            labels,
+            ..Record::default()
+        };
+        let create = CreateImageRequest {
+            image: Some(record.clone()),
+            ..CreateImageRequest::default()
+        };
         match self.containerd.images().create(create).await {
             Ok(_) => Ok(()),
             Err(status) if status.code() == Code::AlreadyExists => {
-                let mask = prost_types::FieldMask { paths: vec!["target".into(), "labels".into()] };
+                let mask = prost_types::FieldMask {
+                    paths: vec!["target".into(), "labels".into()],
+                };
                 let update = UpdateImageRequest {
                     image: Some(record),
                     update_mask: Some(mask),
                     ..UpdateImageRequest::default()
                 };
-                self.containerd.images().update(update).await.map_err(failed("updating image"))?;
+                self.containerd
+                    .images()
+                    .update(update)
+                    .await
+                    .map_err(failed("updating image"))?;
                 Ok(())
             }
             Err(status) => Err(failed("creating image")(status)),
@@ -290,22 +395,37 @@ impl Images {
     /// One entry for each image, with all its names.
     #[keelson_process::boxed]
     pub async fn list(&self) -> Result<Vec<Image>, Error> {
-        let request = ListImagesRequest { filters: Vec::new() };
-        let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
+        let request = ListImagesRequest {
+            filters: Vec::new(),
+        };
+        let response = self
+            .containerd
+            .images()
+            .list(request)
+            .await
+            .map_err(failed("listing images"))?;
         let mut images: BTreeMap<String, Image> = BTreeMap::new();
         for record in response.into_inner().images {
             let target = record.target.unwrap_or_default();
-            let Ok(reference) = reference::parse(&record.name) else { continue };
+            let Ok(reference) = reference::parse(&record.name) else {
+                continue;
+            };
             if record.name == PAUSE {
                 continue;
             }
-            // An image of another platform, or one half pulled by somebody else, is nothing that a pod can use.
-            let Some(summary) = self.summary(&target.digest).await else { continue };
+            // An image of another platform, or one half pulled by somebody else, is nothing that a
+            // pod can use.
+            let Some(summary) = self.summary(&target.digest).await else {
+                continue;
+            };
             let image = images
                 .entry(summary.config_digest.clone())
                 .or_insert_with(|| summary.describe(&reference, &target.digest));
             image.is_pinned |= record.labels.contains_key(PINNED);
-            for name in [format!("{}@{}", reference::repository(&reference), target.digest), record.name] {
+            for name in [
+                format!("{}@{}", reference::repository(&reference), target.digest),
+                record.name,
+            ] {
                 if !image.names.contains(&name) {
                     image.names.push(name);
                 }
@@ -317,15 +437,34 @@ impl Images {
     /// Removes an image, given any of its names. All names of the same content are removed.
     #[keelson_process::boxed]
     pub async fn remove(&self, text: &str) -> Result<(), Error> {
-        let Some(named) = self.record(&reference::name(&reference::parse(text)?)).await? else { return Ok(()) };
-        let request = ListImagesRequest { filters: Vec::new() };
-        let response = self.containerd.images().list(request).await.map_err(failed("listing images"))?;
+        let Some(named) = self
+            .record(&reference::name(&reference::parse(text)?))
+            .await?
+        else {
+            return Ok(());
+        };
+        let request = ListImagesRequest {
+            filters: Vec::new(),
+        };
+        let response = self
+            .containerd
+            .images()
+            .list(request)
+            .await
+            .map_err(failed("listing images"))?;
         for record in response.into_inner().images {
             if digest_of(&record) == digest_of(&named) {
                 self.damage.forget_image(&record.name);
                 // With its content gone from the disk when this returns.
-                let request = DeleteImageRequest { name: record.name, sync: true, ..DeleteImageRequest::default() };
-                missing_is_fine(self.containerd.images().delete(request).await, "removing image")?;
+                let request = DeleteImageRequest {
+                    name: record.name,
+                    sync: true,
+                    ..DeleteImageRequest::default()
+                };
+                missing_is_fine(
+                    self.containerd.images().delete(request).await,
+                    "removing image",
+                )?;
             }
         }
         Ok(())
@@ -339,8 +478,13 @@ fn digest_of(record: &Record) -> &str {
 impl Summary {
     fn of(manifest: &Manifest) -> Summary {
         let blobs = [&manifest.config].into_iter().chain(&manifest.layers);
-        let size = blobs.fold(0, |sum: u64, blob| sum.saturating_add(blob.size.max(0) as u64));
-        Summary { config_digest: manifest.config.digest.clone(), size }
+        let size = blobs.fold(0, |sum: u64, blob| {
+            sum.saturating_add(blob.size.max(0) as u64)
+        });
+        Summary {
+            config_digest: manifest.config.digest.clone(),
+            size,
+        }
     }
 
     fn describe(&self, reference: &Reference, digest: &str) -> Image {

@@ -1,11 +1,13 @@
-//! From layers to a snapshot that containers start from, and that is known to hold what the layers do.
+//! From layers to a snapshot that containers start from, and that is known to hold what the layers
+//! do.
 //!
-//! containerd commits a snapshot in its database without syncing the files. So a layer is synced here before it is committed, and
-//! gets labels with its checksums, which each agent compares before it first uses the layer. A snapshot without them, of an
-//! earlier release or of `ctr`, is compared with a fresh copy.
+//! containerd commits a snapshot in its database without syncing the files. So a layer is synced
+//! here before it is committed, and gets labels with its checksums, which each agent compares
+//! before it first uses the layer. A snapshot without them, of an earlier release or of `ctr`, is
+//! compared with a fresh copy.
 //!
-//! A damaged snapshot cannot be removed while containers have it, so its replacement gets another name. containerd's garbage collector
-//! removes the old one after its last container.
+//! A damaged snapshot cannot be removed while containers have it, so its replacement gets another
+//! name. containerd's garbage collector removes the old one after its last container.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -13,12 +15,14 @@ use std::path::{Path, PathBuf};
 
 use containerd_client::services::v1::ApplyRequest;
 use containerd_client::services::v1::snapshots::{
-    CommitSnapshotRequest, Info, ListSnapshotsRequest, PrepareSnapshotRequest, RemoveSnapshotRequest,
-    StatSnapshotRequest, UpdateSnapshotRequest, ViewSnapshotRequest,
+    CommitSnapshotRequest, Info, ListSnapshotsRequest, PrepareSnapshotRequest,
+    RemoveSnapshotRequest, StatSnapshotRequest, UpdateSnapshotRequest, ViewSnapshotRequest,
 };
 use containerd_client::types;
 use keelson_files::damage::{Failure, examine};
-use nodeagent_containerd::{Containerd, Error, LAYER_TIMEOUT, Lease, blocking, failed, missing_is_fine, random_id};
+use nodeagent_containerd::{
+    Containerd, Error, LAYER_TIMEOUT, Lease, blocking, failed, missing_is_fine, random_id,
+};
 use nodeagent_host::fairness::KeyedSemaphore;
 use parking_lot::Mutex;
 use tonic::Code;
@@ -26,7 +30,8 @@ use tonic::Code;
 use super::documents::{Config, Descriptor, Manifest, chain_ids};
 use super::tree::{self, Checksums};
 
-/// Labels of committed snapshots. The last has the chain ID that the snapshot could not have as its name.
+/// Labels of committed snapshots. The last has the chain ID that the snapshot could not have as its
+/// name.
 const CHECKSUM: &str = "keelson.dev/checksum";
 const ATTRIBUTES: &str = "keelson.dev/attributes";
 const REPLACES: &str = "keelson.dev/replaces";
@@ -51,7 +56,8 @@ pub struct Attempt<'a> {
     /// Also compares what this agent has compared before.
     pub is_thorough: bool,
     pub has_found_damage: bool,
-    /// The image is new here, so its config may list the diff IDs of layers that its author has never had.
+    /// The image is new here, so its config may list the diff IDs of layers that its author has
+    /// never had.
     pub is_pull: bool,
 }
 
@@ -72,10 +78,16 @@ struct Extracted {
 
 impl Layers {
     pub fn new(containerd: Containerd, snapshotter: String) -> Layers {
-        Layers { containerd, snapshotter, turns: KeyedSemaphore::new(1), verified: Mutex::default() }
+        Layers {
+            containerd,
+            snapshotter,
+            turns: KeyedSemaphore::new(1),
+            verified: Mutex::default(),
+        }
     }
 
-    /// Applies what is missing or damaged, in order, and returns the top snapshot. `None`: the blob of such a layer has to be fetched.
+    /// Applies what is missing or damaged, in order, and returns the top snapshot. `None`: the blob
+    /// of such a layer has to be fetched.
     pub async fn unpack(
         &self,
         manifest: &Manifest,
@@ -83,20 +95,38 @@ impl Layers {
         attempt: &mut Attempt<'_>,
     ) -> Result<Option<String>, Error> {
         if manifest.layers.len() != config.diff_ids.len() {
-            return Err(Error::InvalidSpec("mismatched image rootfs and manifest layers".into()));
+            return Err(Error::InvalidSpec(
+                "mismatched image rootfs and manifest layers".into(),
+            ));
         }
         let mut top = String::new();
-        for ((blob, diff_id), chain_id) in
-            manifest.layers.iter().zip(&config.diff_ids).zip(&chain_ids(&config.diff_ids))
+        for ((blob, diff_id), chain_id) in manifest
+            .layers
+            .iter()
+            .zip(&config.diff_ids)
+            .zip(&chain_ids(&config.diff_ids))
         {
-            let Some(name) = self.provide(&Layer { blob, diff_id, chain_id, parent: &top }, attempt).await? else {
+            let Some(name) = self
+                .provide(
+                    &Layer {
+                        blob,
+                        diff_id,
+                        chain_id,
+                        parent: &top,
+                    },
+                    attempt,
+                )
+                .await?
+            else {
                 return Ok(None);
             };
             top = name;
         }
         // It keeps the snapshots from the garbage collector.
         let label = format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter);
-        self.containerd.set_blob_labels(&manifest.config.digest, [(label, top.clone())].into()).await?;
+        self.containerd
+            .set_blob_labels(&manifest.config.digest, [(label, top.clone())].into())
+            .await?;
         Ok(Some(top))
     }
 
@@ -105,7 +135,11 @@ impl Layers {
         Ok(name.is_empty() || self.stat(name).await?.is_some_and(|info| !is_marked(&info)))
     }
 
-    async fn provide(&self, layer: &Layer<'_>, attempt: &mut Attempt<'_>) -> Result<Option<String>, Error> {
+    async fn provide(
+        &self,
+        layer: &Layer<'_>,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<Option<String>, Error> {
         let _turn = self.turns.acquire(layer.chain_id).await;
         let fits = |info: &Info| info.parent == layer.parent && !is_marked(info);
         let named = self.stat(layer.chain_id).await?;
@@ -115,8 +149,11 @@ impl Layers {
             _ => self.replacements(layer.chain_id).await?,
         };
         if attempt.is_pull && candidates.iter().any(fits) && !self.is_diff_id_proven(layer).await? {
-            // The snapshot may be another tenant's. Extracting fails unless the blob has the same content.
-            let Some(extracted) = self.extract(layer, attempt).await? else { return Ok(None) };
+            // The snapshot may be another tenant's. Extracting fails unless the blob has the same
+            // content.
+            let Some(extracted) = self.extract(layer, attempt).await? else {
+                return Ok(None);
+            };
             self.remove(extracted.key).await;
         }
         for info in candidates.into_iter().filter(fits) {
@@ -125,10 +162,16 @@ impl Layers {
                 return Ok(Some(self.remember(info.name)));
             }
             attempt.has_found_damage = true;
-            self.label(&info.name, [(CHECKSUM.to_owned(), DAMAGED.to_owned())].into()).await?;
+            self.label(
+                &info.name,
+                [(CHECKSUM.to_owned(), DAMAGED.to_owned())].into(),
+            )
+            .await?;
         }
         attempt.has_found_damage |= was_damaged;
-        let Some(extracted) = self.extract(layer, attempt).await? else { return Ok(None) };
+        let Some(extracted) = self.extract(layer, attempt).await? else {
+            return Ok(None);
+        };
         let committed = self.commit(&extracted, layer.chain_id, attempt.lease).await;
         if committed.is_err() {
             self.remove(extracted.key).await;
@@ -137,8 +180,13 @@ impl Layers {
     }
 
     async fn is_diff_id_proven(&self, layer: &Layer<'_>) -> Result<bool, Error> {
-        let Some(blob) = self.containerd.blob_info(&layer.blob.digest).await? else { return Ok(false) };
-        Ok(blob.labels.get(UNCOMPRESSED).is_some_and(|found| found == layer.diff_id))
+        let Some(blob) = self.containerd.blob_info(&layer.blob.digest).await? else {
+            return Ok(false);
+        };
+        Ok(blob
+            .labels
+            .get(UNCOMPRESSED)
+            .is_some_and(|found| found == layer.diff_id))
     }
 
     pub(super) fn forget_checks(&self) {
@@ -154,7 +202,12 @@ impl Layers {
         name
     }
 
-    async fn is_whole(&self, info: &Info, layer: &Layer<'_>, attempt: &mut Attempt<'_>) -> Result<bool, Error> {
+    async fn is_whole(
+        &self,
+        info: &Info,
+        layer: &Layer<'_>,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<bool, Error> {
         let request = ViewSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
             key: format!("keelson-verify-{}", random_id(8)),
@@ -162,16 +215,32 @@ impl Layers {
             labels: HashMap::new(),
         };
         // The view goes with the lease.
-        let mounts = match self.containerd.snapshots().view(self.containerd.leased(request, attempt.lease)).await {
-            Err(status) if status.message().contains("no such file or directory") => return Ok(false),
-            viewed => viewed.map_err(failed("viewing snapshot"))?.into_inner().mounts,
+        let mounts = match self
+            .containerd
+            .snapshots()
+            .view(self.containerd.leased(request, attempt.lease))
+            .await
+        {
+            Err(status) if status.message().contains("no such file or directory") => {
+                return Ok(false);
+            }
+            viewed => {
+                viewed
+                    .map_err(failed("viewing snapshot"))?
+                    .into_inner()
+                    .mounts
+            }
         };
-        let Some(directory) = tree::directory(&mounts) else { return Ok(true) };
+        let Some(directory) = tree::directory(&mounts) else {
+            return Ok(true);
+        };
         let read = directory.clone();
         let found = match blocking(move || Ok(checksums_of_committed(&read))).await? {
             Ok(found) => found,
             Err(Failure::Damaged(_)) => return Ok(false),
-            Err(Failure::Inconclusive(error)) => return Err(Error::io("reading", &directory)(error)),
+            Err(Failure::Inconclusive(error)) => {
+                return Err(Error::io("reading", &directory)(error));
+            }
         };
         match (info.labels.get(CHECKSUM), info.labels.get(ATTRIBUTES)) {
             (Some(files), _) if *files != found.files => return Ok(false),
@@ -179,7 +248,12 @@ impl Layers {
             _ => {}
         }
         // Where there is nothing to compare it with, it serves as it did before the upgrade.
-        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
+        if self
+            .containerd
+            .blob_info(&layer.blob.digest)
+            .await?
+            .is_none()
+        {
             return Ok(true);
         }
         let fresh = match self.extract(layer, attempt).await {
@@ -187,7 +261,9 @@ impl Layers {
             fresh => fresh?,
         };
         // With the right files, a layer whose blob turns out to be damaged still serves.
-        let Some(Extracted { key, checksums, .. }) = fresh else { return Ok(info.labels.contains_key(CHECKSUM)) };
+        let Some(Extracted { key, checksums, .. }) = fresh else {
+            return Ok(info.labels.contains_key(CHECKSUM));
+        };
         self.remove(key).await;
         if found == checksums {
             sync(Some(directory)).await?;
@@ -197,8 +273,17 @@ impl Layers {
     }
 
     /// `None` if the blob is missing or damaged.
-    async fn extract(&self, layer: &Layer<'_>, attempt: &mut Attempt<'_>) -> Result<Option<Extracted>, Error> {
-        if self.containerd.blob_info(&layer.blob.digest).await?.is_none() {
+    async fn extract(
+        &self,
+        layer: &Layer<'_>,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<Option<Extracted>, Error> {
+        if self
+            .containerd
+            .blob_info(&layer.blob.digest)
+            .await?
+            .is_none()
+        {
             return Ok(None);
         }
         let key = format!("keelson-extract-{} {}", random_id(8), layer.chain_id);
@@ -208,15 +293,32 @@ impl Layers {
             parent: layer.parent.to_owned(),
             labels: HashMap::new(),
         };
-        let prepared = self.containerd.snapshots().prepare(self.containerd.leased(request, attempt.lease)).await;
-        let mounts = prepared.map_err(failed("preparing snapshot"))?.into_inner().mounts;
+        let prepared = self
+            .containerd
+            .snapshots()
+            .prepare(self.containerd.leased(request, attempt.lease))
+            .await;
+        let mounts = prepared
+            .map_err(failed("preparing snapshot"))?
+            .into_inner()
+            .mounts;
         let directory = tree::directory(&mounts);
         let error = match self.apply(layer, mounts, attempt.lease).await {
-            Ok(checksums) => return Ok(Some(Extracted { key, directory, checksums })),
+            Ok(checksums) => {
+                return Ok(Some(Extracted {
+                    key,
+                    directory,
+                    checksums,
+                }));
+            }
             Err(error) => error,
         };
         self.remove(key).await;
-        if !self.containerd.discard_if_damaged(&layer.blob.digest).await? {
+        if !self
+            .containerd
+            .discard_if_damaged(&layer.blob.digest)
+            .await?
+        {
             return Err(error);
         }
         attempt.has_found_damage = true;
@@ -224,7 +326,12 @@ impl Layers {
     }
 
     /// Returns the checksums of what was unpacked.
-    async fn apply(&self, layer: &Layer<'_>, mounts: Vec<types::Mount>, lease: &Lease) -> Result<Checksums, Error> {
+    async fn apply(
+        &self,
+        layer: &Layer<'_>,
+        mounts: Vec<types::Mount>,
+        lease: &Lease,
+    ) -> Result<Checksums, Error> {
         let diff = types::Descriptor {
             media_type: layer.blob.media_type.clone(),
             digest: layer.blob.digest.clone(),
@@ -232,30 +339,59 @@ impl Layers {
             annotations: HashMap::new(),
         };
         let directory = tree::directory(&mounts);
-        let request = ApplyRequest { diff: Some(diff), mounts, ..ApplyRequest::default() };
+        let request = ApplyRequest {
+            diff: Some(diff),
+            mounts,
+            ..ApplyRequest::default()
+        };
         let applied = self
             .containerd
             .with_timeout(Some(LAYER_TIMEOUT))
             .diff()
             .apply(self.containerd.leased(request, lease))
             .await;
-        let applied = applied.map_err(failed("applying layer"))?.into_inner().applied.unwrap_or_default();
+        let applied = applied
+            .map_err(failed("applying layer"))?
+            .into_inner()
+            .applied
+            .unwrap_or_default();
         if applied.digest != layer.diff_id {
-            return Err(Error::InvalidSpec(format!("wrong diff id calculated on extraction {:?}", applied.digest)));
+            return Err(Error::InvalidSpec(format!(
+                "wrong diff id calculated on extraction {:?}",
+                applied.digest
+            )));
         }
-        self.containerd.set_blob_labels(&layer.blob.digest, [(UNCOMPRESSED.to_owned(), applied.digest)].into()).await?;
-        let Some(directory) = directory else { return Ok(Checksums::default()) };
-        blocking(move || tree::checksums(&directory).map_err(Error::io("reading", &directory))).await
+        self.containerd
+            .set_blob_labels(
+                &layer.blob.digest,
+                [(UNCOMPRESSED.to_owned(), applied.digest)].into(),
+            )
+            .await?;
+        let Some(directory) = directory else {
+            return Ok(Checksums::default());
+        };
+        blocking(move || tree::checksums(&directory).map_err(Error::io("reading", &directory)))
+            .await
     }
 
     /// Returns the snapshot's name.
-    async fn commit(&self, extracted: &Extracted, chain_id: &str, lease: &Lease) -> Result<String, Error> {
+    async fn commit(
+        &self,
+        extracted: &Extracted,
+        chain_id: &str,
+        lease: &Lease,
+    ) -> Result<String, Error> {
         sync(extracted.directory.clone()).await?;
         let commit_as = async |name: String| {
             let mut labels = labels(&extracted.checksums);
             labels.extend((name != chain_id).then(|| (REPLACES.to_owned(), chain_id.to_owned())));
             let (snapshotter, key) = (self.snapshotter.clone(), extracted.key.clone());
-            let request = CommitSnapshotRequest { snapshotter, name: name.clone(), key, labels };
+            let request = CommitSnapshotRequest {
+                snapshotter,
+                name: name.clone(),
+                key,
+                labels,
+            };
             self.containerd
                 .with_timeout(Some(LAYER_TIMEOUT))
                 .snapshots()
@@ -273,17 +409,31 @@ impl Layers {
     }
 
     async fn stat(&self, name: &str) -> Result<Option<Info>, Error> {
-        let request = StatSnapshotRequest { snapshotter: self.snapshotter.clone(), key: name.to_owned() };
+        let request = StatSnapshotRequest {
+            snapshotter: self.snapshotter.clone(),
+            key: name.to_owned(),
+        };
         let response = self.containerd.snapshots().stat(request).await;
-        Ok(missing_is_fine(response, "looking for snapshot")?.and_then(|response| response.into_inner().info))
+        Ok(missing_is_fine(response, "looking for snapshot")?
+            .and_then(|response| response.into_inner().info))
     }
 
     async fn replacements(&self, chain_id: &str) -> Result<Vec<Info>, Error> {
         let filters = vec![format!("labels.\"{REPLACES}\"=={chain_id:?}")];
-        let request = ListSnapshotsRequest { snapshotter: self.snapshotter.clone(), filters };
+        let request = ListSnapshotsRequest {
+            snapshotter: self.snapshotter.clone(),
+            filters,
+        };
         let response = self.containerd.snapshots().list(request).await;
-        let (mut stream, mut found) = (response.map_err(failed("listing snapshots"))?.into_inner(), Vec::new());
-        while let Some(part) = stream.message().await.map_err(failed("listing snapshots"))? {
+        let (mut stream, mut found) = (
+            response.map_err(failed("listing snapshots"))?.into_inner(),
+            Vec::new(),
+        );
+        while let Some(part) = stream
+            .message()
+            .await
+            .map_err(failed("listing snapshots"))?
+        {
             found.extend(part.info);
         }
         Ok(found)
@@ -293,7 +443,11 @@ impl Layers {
         let paths = labels.keys().map(|key| format!("labels.{key}")).collect();
         let request = UpdateSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
-            info: Some(Info { name: name.to_owned(), labels, ..Info::default() }),
+            info: Some(Info {
+                name: name.to_owned(),
+                labels,
+                ..Info::default()
+            }),
             update_mask: Some(prost_types::FieldMask { paths }),
         };
         let updated = self.containerd.snapshots().update(request).await;
@@ -301,24 +455,35 @@ impl Layers {
     }
 
     async fn remove(&self, key: String) {
-        let request = RemoveSnapshotRequest { snapshotter: self.snapshotter.clone(), key };
+        let request = RemoveSnapshotRequest {
+            snapshotter: self.snapshotter.clone(),
+            key,
+        };
         // What stays goes with the lease.
         let _ = self.containerd.snapshots().remove(request).await;
     }
 }
 
 fn labels(checksums: &Checksums) -> HashMap<String, String> {
-    [(CHECKSUM.to_owned(), checksums.files.clone()), (ATTRIBUTES.to_owned(), checksums.attributes.clone())].into()
+    [
+        (CHECKSUM.to_owned(), checksums.files.clone()),
+        (ATTRIBUTES.to_owned(), checksums.attributes.clone()),
+    ]
+    .into()
 }
 
 fn is_marked(info: &Info) -> bool {
-    info.labels.get(CHECKSUM).is_some_and(|checksum| checksum == DAMAGED)
+    info.labels
+        .get(CHECKSUM)
+        .is_some_and(|checksum| checksum == DAMAGED)
 }
 
 /// The files of a snapshot that containerd lists cannot be missing.
 fn checksums_of_committed(directory: &Path) -> Result<Checksums, Failure<io::Error>> {
     examine(|| match tree::checksums(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, error))
+        }
         found => found,
     })
 }

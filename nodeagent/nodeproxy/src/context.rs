@@ -1,4 +1,5 @@
-//! What every part of the proxy works with: the process, the client, the node's own facts, and one cache a kind.
+//! What every part of the proxy works with: the process, the client, the node's own facts, and one
+//! cache a kind.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +19,11 @@ pub const SERVICE: &str = "service";
 pub const API: &str = "default/kubernetes";
 
 pub fn service_of(slice: &EndpointSlice) -> Option<ObjectKey> {
-    let name = slice.metadata.labels.as_ref()?.get("kubernetes.io/service-name")?;
+    let name = slice
+        .metadata
+        .labels
+        .as_ref()?
+        .get("kubernetes.io/service-name")?;
     Some(ObjectKey::new(slice.metadata.namespace.as_deref()?, name))
 }
 
@@ -41,11 +46,21 @@ pub struct Parts {
 impl Parts {
     pub fn start(process: Process, client: Client, options: Options) -> Context {
         let services = Informer::start(&client, InformerOptions::default(), &process.shutdown);
-        let by_service = InformerOptions::default()
-            .index(SERVICE, |slice| service_of(slice).iter().map(ToString::to_string).collect());
+        let by_service = InformerOptions::default().index(SERVICE, |slice| {
+            service_of(slice).iter().map(ToString::to_string).collect()
+        });
         let endpoint_slices = Informer::start(&client, by_service, &process.shutdown);
         let namespaces = Informer::start(&client, InformerOptions::default(), &process.shutdown);
         let (node, node_ip) = (options.hostname_override.clone(), options.node_ip[0]);
-        Arc::new(Parts { process, client, options, node, node_ip, services, endpoint_slices, namespaces })
+        Arc::new(Parts {
+            process,
+            client,
+            options,
+            node,
+            node_ip,
+            services,
+            endpoint_slices,
+            namespaces,
+        })
     }
 }

@@ -29,13 +29,20 @@ impl FromStr for StubDomain {
 
     fn from_str(text: &str) -> Result<StubDomain, String> {
         let (domain, servers) = text.split_once('=').ok_or("write DOMAIN=ADDRESS,…")?;
-        let domain = parse(domain).filter(|domain| !domain.is_root()).ok_or("write a domain before the =")?;
+        let domain = parse(domain)
+            .filter(|domain| !domain.is_root())
+            .ok_or("write a domain before the =")?;
         let server = |text: &str| {
             let plain = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));
-            plain.or_else(|_| text.parse()).map_err(|_| format!("{text:?} is no address of a server"))
+            plain
+                .or_else(|_| text.parse())
+                .map_err(|_| format!("{text:?} is no address of a server"))
         };
         let servers = servers.split(',').map(server).collect::<Result<_, _>>()?;
-        Ok(StubDomain { domain, servers: Upstreams::new(servers) })
+        Ok(StubDomain {
+            domain,
+            servers: Upstreams::new(servers),
+        })
     }
 }
 
@@ -47,9 +54,17 @@ mod tests {
     fn names_have_an_end() {
         let longest = ["a"; 127].join(".");
         assert_eq!(parse(&longest).map(|name| name.num_labels()), Some(127));
-        for wrong in [format!("{longest}.a"), "a..b".to_owned(), "a".repeat(64), ".a".to_owned()] {
+        for wrong in [
+            format!("{longest}.a"),
+            "a..b".to_owned(),
+            "a".repeat(64),
+            ".a".to_owned(),
+        ] {
             assert_eq!(parse(&wrong), None, "{wrong}");
         }
-        assert_eq!(parse("A.b").map(|name| name.to_string()).as_deref(), Some("a.b."));
+        assert_eq!(
+            parse("A.b").map(|name| name.to_string()).as_deref(),
+            Some("a.b.")
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! What every pod needs of its node gets past the firewall of the node's owner: names, and the API server where it runs here.
+//! What every pod needs of its node gets past the firewall of the node's owner: names, and the API
+//! server where it runs here.
 //!
-//! A firewall that lets nobody in, as ufw's does by default, would keep both from them. Nothing else is opened, and to nobody but
-//! pods. Unused tables that a reload of the firewall has brought back are removed.
+//! A firewall that lets nobody in, as ufw's does by default, would keep both from them. Nothing
+//! else is opened, and to nobody but pods. Unused tables that a reload of the firewall has brought
+//! back are removed.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -27,12 +29,16 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
         let openings = openings(&context);
         let now = (dump::generation().ok(), openings.clone());
         if now.0.is_none() || seen.as_ref() != Some(&now) {
-            let opened = keelson_process::spawn_blocking(move || barriers::let_through(NAME, &openings));
+            let opened =
+                keelson_process::spawn_blocking(move || barriers::let_through(NAME, &openings));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from names and the API server");
             }
             let options = context.options.clone();
-            if let Err(error) = keelson_process::spawn_blocking(move || parts::remove_unused_tables(&options)).await? {
+            if let Err(error) =
+                keelson_process::spawn_blocking(move || parts::remove_unused_tables(&options))
+                    .await?
+            {
                 tracing::warn!(%error, "cannot remove unused nftables tables");
             }
             seen = Some(now);
@@ -45,15 +51,24 @@ pub async fn keep_open(context: Context) -> Result<(), BoxError> {
 }
 
 fn openings(context: &Context) -> Vec<Passage> {
-    let names = context.options.cluster_dns.iter().flat_map(|address| [TCP, UDP].map(|way| (*address, way, dns::PORT)));
-    let api = context
+    let names = context
         .options
-        .node_ip
+        .cluster_dns
         .iter()
-        .flat_map(|address| api_ports(context, *address).into_iter().map(|port| (*address, TCP, port)));
+        .flat_map(|address| [TCP, UDP].map(|way| (*address, way, dns::PORT)));
+    let api = context.options.node_ip.iter().flat_map(|address| {
+        api_ports(context, *address)
+            .into_iter()
+            .map(|port| (*address, TCP, port))
+    });
     let opening = |(address, protocol, port)| {
         let from = context.options.pods_of(IpVersion::of(address))?;
-        Some(Passage::Opening(Opening { from, address, protocol, port }))
+        Some(Passage::Opening(Opening {
+            from,
+            address,
+            protocol,
+            port,
+        }))
     };
     names.chain(api).filter_map(opening).collect()
 }
@@ -62,9 +77,17 @@ fn openings(context: &Context) -> Vec<Passage> {
 fn api_ports(context: &Context, own: IpAddr) -> Vec<u16> {
     let mut ports = Vec::new();
     for slice in context.endpoint_slices.by_index(SERVICE, API) {
-        let mut addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
+        let mut addresses = slice
+            .endpoints
+            .iter()
+            .flatten()
+            .flat_map(|endpoint| &endpoint.addresses);
         if addresses.any(|address| address.parse::<IpAddr>() == Ok(own)) {
-            let numbers = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
+            let numbers = slice
+                .ports
+                .iter()
+                .flatten()
+                .filter_map(|port| u16::try_from(port.port?).ok());
             ports.extend(numbers);
         }
     }

@@ -1,7 +1,7 @@
 //! The node proxy: makes the addresses and the names of Services work on its node.
 //!
-//! It is a process beside the agent, so that neither notices when the other restarts. Every part of it follows the same
-//! caches, which [`context`] holds.
+//! It is a process beside the agent, so that neither notices when the other restarts. Every part of
+//! it follows the same caches, which [`context`] holds.
 
 mod context;
 mod dns;

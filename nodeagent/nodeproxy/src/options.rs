@@ -26,22 +26,26 @@ pub struct Options {
     /// Name of the Node, as its agent registers it.
     #[arg(long)]
     pub hostname_override: String,
-    /// IP addresses of the node, as its agent registers them: one, or one of each family with a comma.
+    /// IP addresses of the node, as its agent registers them: one, or one of each family with a
+    /// comma.
     #[arg(long, value_parser = list::<IpAddr>)]
     pub node_ip: PerFamily<IpAddr>,
     /// CIDR ranges of the cluster's pods: one, or one of each family with a comma.
     #[arg(long, default_value = "10.244.0.0/16", value_parser = list::<IpNet>)]
     pub cluster_cidr: PerFamily<IpNet>,
-    /// IP addresses of the cluster DNS. The proxy adds them to the node's loopback interface and serves DNS on them.
+    /// IP addresses of the cluster DNS. The proxy adds them to the node's loopback interface and
+    /// serves DNS on them.
     #[arg(long, value_delimiter = ',')]
     pub cluster_dns: Vec<IpAddr>,
     /// DNS domain of the cluster.
     #[arg(long, default_value = "cluster.local")]
     pub cluster_domain: String,
-    /// Resolver configuration with the upstream name servers. If it is left at its default, the agent's --resolv-conf is used.
+    /// Resolver configuration with the upstream name servers. If it is left at its default, the
+    /// agent's --resolv-conf is used.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
-    /// A domain with name servers of its own, e.g. corp.example=10.0.0.53,10.0.0.54. May be repeated.
+    /// A domain with name servers of its own, e.g. corp.example=10.0.0.53,10.0.0.54. May be
+    /// repeated.
     #[arg(long, value_name = "DOMAIN=ADDRESS,…")]
     pub stub_domain: Vec<StubDomain>,
     /// Directory in which DNS records are saved, for a start without an API server.
@@ -70,7 +74,8 @@ pub struct Options {
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct MetricsPorts {
-    /// Port on the node's address at which kube-proxy's metrics are served to bearer tokens that may get /metrics; 0 disables it.
+    /// Port on the node's address at which kube-proxy's metrics are served to bearer tokens that
+    /// may get /metrics; 0 disables it.
     #[arg(long, default_value_t = 0)]
     pub metrics_port: u16,
     /// The same for the metrics of the cluster DNS, under CoreDNS's names.
@@ -85,12 +90,20 @@ pub enum Part {
     Dns,
 }
 
-/// Never empty. Services are served in the families of the pods' ranges, and a node may lack an address of one of these.
+/// Never empty. Services are served in the families of the pods' ranges, and a node may lack an
+/// address of one of these.
 type PerFamily<T> = Vec<T>;
 
 fn list<T: FromStr<Err: Display> + Copy + Into<IpNet>>(text: &str) -> Result<Vec<T>, String> {
-    let one = |item: &str| item.trim().parse().map_err(|error| format!("{item:?}: {error}"));
-    let all = text.split(',').map(one).collect::<Result<Vec<T>, String>>()?;
+    let one = |item: &str| {
+        item.trim()
+            .parse()
+            .map_err(|error| format!("{item:?}: {error}"))
+    };
+    let all = text
+        .split(',')
+        .map(one)
+        .collect::<Result<Vec<T>, String>>()?;
     let version = |item: T| IpVersion::of(item.into().addr());
     match all[..] {
         [_] => Ok(all),
@@ -101,7 +114,10 @@ fn list<T: FromStr<Err: Display> + Copy + Into<IpNet>>(text: &str) -> Result<Vec
 
 impl Options {
     pub(crate) fn pods_of(&self, version: IpVersion) -> Option<IpNet> {
-        self.cluster_cidr.iter().copied().find(|range| version.has(range.addr()))
+        self.cluster_cidr
+            .iter()
+            .copied()
+            .find(|range| version.has(range.addr()))
     }
 }
 
@@ -118,7 +134,8 @@ mod tests {
 
     fn parse(flags: &str) -> Result<String, clap::Error> {
         let line = format!("nodeproxy --kubeconfig=x --hostname-override=n {flags}");
-        let parsed: Options = keelson_process::configuration::parse_from(line.split(' ').map(Into::into).collect())?;
+        let parsed: Options =
+            keelson_process::configuration::parse_from(line.split(' ').map(Into::into).collect())?;
         Ok(format!("{:?} {:?}", parsed.node_ip, parsed.cluster_cidr))
     }
 
@@ -126,7 +143,10 @@ mod tests {
     fn the_flags_take_one_value_for_each_family() {
         for (flags, expected) in [
             ("--node-ip=192.0.2.1", "[192.0.2.1] [10.244.0.0/16]"),
-            ("--node-ip=192.0.2.1,fd00::1 --node-ip=fd00::2", "[fd00::2] [10.244.0.0/16]"),
+            (
+                "--node-ip=192.0.2.1,fd00::1 --node-ip=fd00::2",
+                "[fd00::2] [10.244.0.0/16]",
+            ),
             (
                 "--node-ip=fd00::1,192.0.2.1 --cluster-cidr=fd01::/48,10.0.0.0/16",
                 "[fd00::1, 192.0.2.1] [fd01::/48, 10.0.0.0/16]",
@@ -134,7 +154,13 @@ mod tests {
         ] {
             assert_eq!(parse(flags).expect(flags), expected);
         }
-        for wrong in ["", "192.0.2.1,", "192.0.2.1,192.0.2.2", "192.0.2.1,fd00::1,fd00::2", "fd00::1/64"] {
+        for wrong in [
+            "",
+            "192.0.2.1,",
+            "192.0.2.1,192.0.2.2",
+            "192.0.2.1,fd00::1,fd00::2",
+            "fd00::1/64",
+        ] {
             assert!(parse(&format!("--node-ip={wrong}")).is_err(), "{wrong}");
         }
     }
@@ -142,7 +168,14 @@ mod tests {
     #[test]
     fn help_explains_every_flag() {
         let command = Options::command();
-        let silent = command.get_arguments().filter(|argument| argument.get_help().is_none());
-        assert_eq!(silent.map(|argument| argument.get_id().to_string()).collect::<Vec<_>>(), Vec::<String>::new());
+        let silent = command
+            .get_arguments()
+            .filter(|argument| argument.get_help().is_none());
+        assert_eq!(
+            silent
+                .map(|argument| argument.get_id().to_string())
+                .collect::<Vec<_>>(),
+            Vec::<String>::new()
+        );
     }
 }

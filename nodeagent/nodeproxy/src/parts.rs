@@ -1,4 +1,5 @@
-//! The parts of the proxy that can be left to other software. Their rules outlive the process, so they have to be removed.
+//! The parts of the proxy that can be left to other software. Their rules outlive the process, so
+//! they have to be removed.
 
 use keelson_nftables::{Batch, Connection, Family, IpVersion, Table, dump};
 use keelson_process::BoxError;
@@ -27,21 +28,31 @@ impl Part {
             Part::NetworkPolicy => &policies::TABLES,
             Part::Dns => &[dns::TABLE],
         };
-        names.iter().try_for_each(|name| remove_tables(name, &[Family::Ipv4, Family::Ipv6, Family::Bridge]))
+        names
+            .iter()
+            .try_for_each(|name| remove_tables(name, &[Family::Ipv4, Family::Ipv6, Family::Bridge]))
     }
 }
 
-/// A saved ruleset can bring back the tables of a disabled part, or of an IP family that no part looks after.
+/// A saved ruleset can bring back the tables of a disabled part, or of an IP family that no part
+/// looks after.
 pub fn remove_unused_tables(options: &Options) -> Result<(), BoxError> {
     for version in IpVersion::BOTH {
         if options.pods_of(version).is_none() {
             remove_tables(services::TABLE, &[version.family()])?;
         }
-        if !options.cluster_dns.iter().any(|address| version.has(*address)) {
+        if !options
+            .cluster_dns
+            .iter()
+            .any(|address| version.has(*address))
+        {
             remove_tables(dns::TABLE, &[version.family()])?;
         }
     }
-    options.disable.iter().try_for_each(|part| part.remove_tables())
+    options
+        .disable
+        .iter()
+        .try_for_each(|part| part.remove_tables())
 }
 
 fn remove_tables(name: &'static str, families: &[Family]) -> Result<(), BoxError> {

@@ -1,10 +1,18 @@
-//! For tests: saves and loads the ruleset of the thread's network namespace, as an administrator does.
+//! For tests: saves and loads the ruleset of the thread's network namespace, as an administrator
+//! does.
 
 use std::process::Command;
 
 fn shell(script: &str, ruleset: &str) -> String {
-    let output = Command::new("sh").args(["-c", script, "sh", ruleset]).output().expect("sh runs");
-    assert!(output.status.success(), "{script}: {}\n{ruleset}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new("sh")
+        .args(["-c", script, "sh", ruleset])
+        .output()
+        .expect("sh runs");
+    assert!(
+        output.status.success(),
+        "{script}: {}\n{ruleset}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -12,7 +20,8 @@ pub fn list() -> String {
     shell("nft list ruleset", "")
 }
 
-/// Also checks that the ruleset loads where no interface exists, as at boot, and can be saved and loaded again there.
+/// Also checks that the ruleset loads where no interface exists, as at boot, and can be saved and
+/// loaded again there.
 pub fn save() -> String {
     let saved = list();
     let at_boot = r#"printf %s "$1" | unshare --net sh -ec 'nft -f -; nft list ruleset'"#;

@@ -1,14 +1,16 @@
 //! The ports at which Prometheus reads this process's metrics as kube-proxy's and as CoreDNS's.
 //!
-//! Both speak plain HTTP, as those do, but only to a token that may get `/metrics`. The ports that are open stand in an annotation
-//! of the Node, from which the API server lists them.
+//! Both speak plain HTTP, as those do, but only to a token that may get `/metrics`. The ports that
+//! are open stand in an annotation of the Node, from which the API server lists them.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use http::StatusCode;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
-use k8s_openapi::api::authorization::v1::{NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use k8s_openapi::api::authorization::v1::{
+    NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
+};
 use k8s_openapi::api::core::v1::Node;
 use keelson_client::informer::{Informer, InformerOptions};
 use keelson_client::{Patch, annotation};
@@ -31,21 +33,40 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Runs until the process stops.
 pub(crate) async fn run(context: Context) {
     let (ports, mut open) = (&context.options.metrics_ports, Vec::new());
-    let wanted = [(Part::Services, "kube-proxy", ports.metrics_port), (Part::Dns, DNS, ports.dns_metrics_port)];
+    let wanted = [
+        (Part::Services, "kube-proxy", ports.metrics_port),
+        (Part::Dns, DNS, ports.dns_metrics_port),
+    ];
     // What replaces a part has its own endpoints in that Service, and may need the port.
-    let wanted = wanted.into_iter().filter(|(part, _, port)| *port != 0 && !context.options.disable.contains(part));
+    let wanted = wanted
+        .into_iter()
+        .filter(|(part, _, port)| *port != 0 && !context.options.disable.contains(part));
     for (_, service, port) in wanted {
         match TcpListener::bind((context.node_ip, port)).await {
-            Ok(listener) => {
-                open.push((listener, port, Page { context: &context, service, permitted: Mutex::default() }))
-            }
+            Ok(listener) => open.push((
+                listener,
+                port,
+                Page {
+                    context: &context,
+                    service,
+                    permitted: Mutex::default(),
+                },
+            )),
             Err(error) => tracing::warn!(%error, service, port, "cannot serve these metrics"),
         }
     }
-    let listed: Vec<String> = open.iter().map(|(_, port, page)| format!("{}={port}", page.service)).collect();
-    let serving =
-        futures::future::join_all(open.iter().map(|(listener, _, page)| scraping::serve(listener, None, page)));
-    let announcing = announce(&context, Some(listed.join(",")).filter(|listed| !listed.is_empty()));
+    let listed: Vec<String> = open
+        .iter()
+        .map(|(_, port, page)| format!("{}={port}", page.service))
+        .collect();
+    let serving = futures::future::join_all(
+        open.iter()
+            .map(|(listener, _, page)| scraping::serve(listener, None, page)),
+    );
+    let announcing = announce(
+        &context,
+        Some(listed.join(",")).filter(|listed| !listed.is_empty()),
+    );
     tokio::select! {
         _ = futures::future::join(serving, announcing) => {}
         () = context.process.shutdown.begun() => {}
@@ -60,8 +81,14 @@ async fn announce(context: &Context, wanted: Option<String>) {
     loop {
         let node = nodes.get("", &context.node);
         if node.is_some_and(|node| annotation(&node.metadata, METRICS_PORTS) != wanted.as_deref()) {
-            let patch = Patch::Merge(json!({ "metadata": { "annotations": { METRICS_PORTS: wanted } } }));
-            if let Err(error) = context.client.all::<Node>().patch(&context.node, &patch).await {
+            let patch =
+                Patch::Merge(json!({ "metadata": { "annotations": { METRICS_PORTS: wanted } } }));
+            if let Err(error) = context
+                .client
+                .all::<Node>()
+                .patch(&context.node, &patch)
+                .await
+            {
                 tracing::warn!(%error, "cannot note the metrics ports on the Node");
                 tokio::time::sleep(RETRY).await;
                 continue;
@@ -83,7 +110,12 @@ struct Page<'a> {
 impl Target for Page<'_> {
     async fn page(&self, path: &'static str, token: &str) -> Result<String, Rejection> {
         let key = (token.to_owned(), path);
-        if self.permitted.lock().get(&key).is_none_or(|since| since.elapsed() >= PERMITTED_FOR) {
+        if self
+            .permitted
+            .lock()
+            .get(&key)
+            .is_none_or(|since| since.elapsed() >= PERMITTED_FOR)
+        {
             self.authorize(path, token).await?;
             let mut permitted = self.permitted.lock();
             if permitted.len() >= PERMISSIONS {
@@ -103,32 +135,62 @@ impl Target for Page<'_> {
 impl Page<'_> {
     async fn authorize(&self, path: &str, token: &str) -> Result<(), Rejection> {
         let client = &self.context.client;
-        let unknown =
-            |error: keelson_client::Error| (StatusCode::SERVICE_UNAVAILABLE, format!("cannot authorize: {error}"));
-        let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
-        let review = client.all().create(&TokenReview { spec, ..TokenReview::default() }).await.map_err(unknown)?;
-        let user = review.status.filter(|status| status.authenticated == Some(true)).and_then(|status| status.user);
+        let unknown = |error: keelson_client::Error| {
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("cannot authorize: {error}"),
+            )
+        };
+        let spec = TokenReviewSpec {
+            token: token.to_owned(),
+            ..TokenReviewSpec::default()
+        };
+        let review = client
+            .all()
+            .create(&TokenReview {
+                spec,
+                ..TokenReview::default()
+            })
+            .await
+            .map_err(unknown)?;
+        let user = review
+            .status
+            .filter(|status| status.authenticated == Some(true))
+            .and_then(|status| status.user);
         let user = user.ok_or_else(scraping::unauthorized)?;
         let spec = SubjectAccessReviewSpec {
             user: user.username.clone(),
             groups: user.groups,
             uid: user.uid,
             extra: user.extra,
-            non_resource_attributes: Some(NonResourceAttributes { path: Some(path.into()), verb: Some("get".into()) }),
+            non_resource_attributes: Some(NonResourceAttributes {
+                path: Some(path.into()),
+                verb: Some("get".into()),
+            }),
             ..SubjectAccessReviewSpec::default()
         };
-        let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
+        let review = SubjectAccessReview {
+            spec,
+            ..SubjectAccessReview::default()
+        };
         match client.all().create(&review).await.map_err(unknown)?.status {
             Some(status) if status.allowed => Ok(()),
-            _ => Err(scraping::forbidden(&user.username.unwrap_or_default(), path)),
+            _ => Err(scraping::forbidden(
+                &user.username.unwrap_or_default(),
+                path,
+            )),
         }
     }
 }
 
-/// The lines of the DNS, or all others, so that no sum over both jobs counts anything twice. Both have those of the process.
+/// The lines of the DNS, or all others, so that no sum over both jobs counts anything twice. Both
+/// have those of the process.
 fn part(page: &str, is_dns: bool) -> String {
     let belongs = |line: &&str| {
-        let name = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
+        let name = line
+            .strip_prefix("# HELP ")
+            .or_else(|| line.strip_prefix("# TYPE "))
+            .unwrap_or(line);
         name.starts_with("process_") || name.starts_with("coredns_") == is_dns
     };
     page.split_inclusive('\n').filter(belongs).collect()

@@ -1,4 +1,5 @@
-//! Lets a test that is written with IPv4 addresses run in both families: `a.b.c.d` has the twin `fd00:a:b:c::d`.
+//! Lets a test that is written with IPv4 addresses run in both families: `a.b.c.d` has the twin
+//! `fd00:a:b:c::d`.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 

@@ -1,8 +1,9 @@
-//! A pod's actor: takes messages in, keeps the three inputs of the planner up to date, lets the planner decide and the
-//! executor act.
+//! A pod's actor: takes messages in, keeps the three inputs of the planner up to date, lets the
+//! planner decide and the executor act.
 //!
-//! The actor itself never waits for containerd, a registry or the API server: operations run as tasks and come back as
-//! a message. An actor that is made anew begins from what containerd and the pod's state file say.
+//! The actor itself never waits for containerd, a registry or the API server: operations run as
+//! tasks and come back as a message. An actor that is made anew begins from what containerd and the
+//! pod's state file say.
 
 mod outcomes;
 mod probing;
@@ -41,10 +42,12 @@ use crate::probes::Kind;
 use crate::probes::worker::Worker;
 use crate::references::PodReferences;
 
-/// The reason why a pod's resize is pending, or `None` if none is. The dispatcher sets it, and the pod's actor reports it.
+/// The reason why a pod's resize is pending, or `None` if none is. The dispatcher sets it, and the
+/// pod's actor reports it.
 pub type Pending = Arc<Mutex<Option<Reason>>>;
 
-/// Creates a pod's actor, at first and after each restart by the supervisor. Holds the state that outlives a restart.
+/// Creates a pod's actor, at first and after each restart by the supervisor. Holds the state that
+/// outlives a restart.
 #[derive(Clone)]
 pub struct Factory {
     pub context: Context,
@@ -61,7 +64,8 @@ pub struct Factory {
     pub pending: Pending,
     /// The reason why admission rejected the pod, if it did.
     pub rejection: Option<PodVerdict>,
-    /// The rejection is not reported to the API server before this time, which slows a controller that re-creates the pod.
+    /// The rejection is not reported to the API server before this time, which slows a controller
+    /// that re-creates the pod.
     pub silent_until: Option<Timestamp>,
     /// Receives the pod's UID once the pod is cleaned up and gone from the API.
     pub finished: tokio::sync::mpsc::UnboundedSender<String>,
@@ -73,7 +77,10 @@ impl Factory {
         let pod = self.newest.lock().clone();
         // From its second incarnation on, the actor has to find out what the first one did.
         let known = self.known.swap(true, Ordering::AcqRel);
-        let memory = Memory { gone_from_api: self.gone, ..Memory::default() };
+        let memory = Memory {
+            gone_from_api: self.gone,
+            ..Memory::default()
+        };
         let directory = state_file::directory(&self.context.node.root_dir, spec::uid(&pod));
         PodActor {
             saver: Saver::new(directory.clone()),
@@ -83,7 +90,11 @@ impl Factory {
             reported: pod.status.clone().unwrap_or_default(),
             reported_version: spec::version(&pod).to_owned(),
             // The status of a mirror pod may describe an earlier run of its static pod.
-            wanted: pod.status.clone().filter(|_| !spec::is_static(&pod)).unwrap_or_default(),
+            wanted: pod
+                .status
+                .clone()
+                .filter(|_| !spec::is_static(&pod))
+                .unwrap_or_default(),
             factory: self.clone(),
             known,
             pod,
@@ -102,11 +113,12 @@ impl Factory {
     }
 }
 
-/// Drives one pod through its life on this node: starts the operations that the planner asks for, runs probes, and reports the
-/// status.
+/// Drives one pod through its life on this node: starts the operations that the planner asks for,
+/// runs probes, and reports the status.
 pub struct PodActor {
     factory: Factory,
-    /// True if the pod may already have state on this node, which the actor must recover when it starts.
+    /// True if the pod may already have state on this node, which the actor must recover when it
+    /// starts.
     known: bool,
     pod: Arc<Pod>,
     directory: PathBuf,
@@ -123,11 +135,13 @@ pub struct PodActor {
     tasks: BTreeMap<Operation, Task>,
     /// The sequence number of the operation that was started last.
     counter: u64,
-    /// The probe workers by container name and kind, each with the ID of the container that it probes.
+    /// The probe workers by container name and kind, each with the ID of the container that it
+    /// probes.
     probes: BTreeMap<(String, Kind), (String, Worker)>,
     alarm: Option<Task>,
     volume_watch: Option<AbortOnDropHandle<()>>,
-    /// The last status that the API server accepted. `reported_version` is the pod's resourceVersion from then.
+    /// The last status that the API server accepted. `reported_version` is the pod's
+    /// resourceVersion from then.
     reported: PodStatus,
     reported_version: String,
     /// The current status, which may not have been reported yet.
@@ -155,13 +169,23 @@ impl Actor for PodActor {
             self.memory.durable.verdict = Some(rejection.clone());
         }
         self.memory.durable.start_time.get_or_insert_with(|| {
-            let known = self.pod.status.as_ref().and_then(|status| status.start_time.clone());
+            let known = self
+                .pod
+                .status
+                .as_ref()
+                .and_then(|status| status.start_time.clone());
             known.map_or_else(Timestamp::now, |time| time.0)
         });
-        self.memory.durable.resources.get_or_insert_with(|| allocation::whole(&self.pod));
-        // Earlier releases kept the volumes, the shared memory and the cgroup of a pod that had ended.
+        self.memory
+            .durable
+            .resources
+            .get_or_insert_with(|| allocation::whole(&self.pod));
+        // Earlier releases kept the volumes, the shared memory and the cgroup of a pod that had
+        // ended.
         if self.memory.durable.sandbox_released && volumes::all(&self.directory).exists() {
-            self.begin(Action::StopSandbox { id: self.sandbox.as_ref().map(|sandbox| sandbox.id.clone()) });
+            self.begin(Action::StopSandbox {
+                id: self.sandbox.as_ref().map(|sandbox| sandbox.id.clone()),
+            });
         }
         self.reconcile();
         Ok(())
@@ -175,7 +199,9 @@ impl Actor for PodActor {
             Message::ContainerChanged(id) => self.observe_container(&id).await?,
             Message::SandboxChanged(id) => self.observe_sandbox(&id).await?,
             Message::Resync => self.recover().await?,
-            Message::Finished(operation, number, outcome) => self.finish_operation(operation, number, *outcome),
+            Message::Finished(operation, number, outcome) => {
+                self.finish_operation(operation, number, *outcome)
+            }
             Message::Probe(report) => self.handle_probe_report(report),
             Message::SourcesChanged => self.refresh_sources(),
             Message::Wake => self.wake(),
@@ -190,16 +216,18 @@ impl PodActor {
         &self.factory.context
     }
 
-    /// Marks the pod to be stopped and failed with `verdict`. A pod that is already terminating or complete keeps its reason.
+    /// Marks the pod to be stopped and failed with `verdict`. A pod that is already terminating or
+    /// complete keeps its reason.
     fn terminate_pod(&mut self, verdict: PodVerdict) {
-        let over = plan::is_ending(&self.pod, &self.memory) || plan::is_complete(&self.pod, &self.seen, &self.memory);
+        let over = plan::is_ending(&self.pod, &self.memory)
+            || plan::is_complete(&self.pod, &self.seen, &self.memory);
         if !over {
             self.memory.durable.verdict = Some(verdict);
         }
     }
 
-    /// Adopts a new version of the pod, and invalidates the state that its changes affect: images, resources, watches and
-    /// volumes.
+    /// Adopts a new version of the pod, and invalidates the state that its changes affect: images,
+    /// resources, watches and volumes.
     fn update_pod(&mut self, pod: Arc<Pod>) {
         // Labels and annotations show in downward API volumes.
         let visible = pod.metadata.labels != self.pod.metadata.labels
@@ -216,56 +244,77 @@ impl PodActor {
             self.cancel(&operation);
             self.memory.retries.remove(&operation);
             self.memory.images.remove(&name);
-            if let Some(instance) = self.seen.current(&name).filter(|instance| instance.is_running()) {
+            if let Some(instance) = self
+                .seen
+                .current(&name)
+                .filter(|instance| instance.is_running())
+            {
                 self.memory.container_mut(&name).replaced_id = instance.id.clone();
             }
         }
-        if spec::ephemeral_containers(&before).len() != spec::ephemeral_containers(&self.pod).len() {
+        if spec::ephemeral_containers(&before).len() != spec::ephemeral_containers(&self.pod).len()
+        {
             // New ephemeral containers may name ConfigMaps and Secrets that are not watched yet.
-            self.references = Arc::new(self.context().references.watch(&self.pod, &self.factory.link));
+            self.references = Arc::new(
+                self.context()
+                    .references
+                    .watch(&self.pod, &self.factory.link),
+            );
         }
         if visible {
             self.refresh_sources();
         }
     }
 
-    /// Marks the volumes for an update after one of their sources changed, and clears the back-off of mounts and container
-    /// starts.
+    /// Marks the volumes for an update after one of their sources changed, and clears the back-off
+    /// of mounts and container starts.
     fn refresh_sources(&mut self) {
         self.memory.volumes_ready &= !self.has_changing_volumes();
-        self.memory
-            .retries
-            .retain(|operation, _| !matches!(operation, Operation::MountVolumes | Operation::StartContainer(_)));
+        self.memory.retries.retain(|operation, _| {
+            !matches!(
+                operation,
+                Operation::MountVolumes | Operation::StartContainer(_)
+            )
+        });
         if self.memory.is_running(&Operation::MountVolumes) {
             // The running operation may have read the old content, so it must start over.
             self.cancel(&Operation::MountVolumes);
         }
     }
 
-    /// Returns true if the pod has a volume that may need updates: ConfigMap, Secret, projected, downward API,
-    /// PersistentVolumeClaim or CSI.
+    /// Returns true if the pod has a volume that may need updates: ConfigMap, Secret, projected,
+    /// downward API, PersistentVolumeClaim or CSI.
     fn has_changing_volumes(&self) -> bool {
-        spec::spec(&self.pod).volumes.iter().flatten().any(|volume| {
-            volume.config_map.is_some()
-                || volume.secret.is_some()
-                || volume.projected.is_some()
-                || volume.downward_api.is_some()
-                || claimed::path(&self.directory, volume).is_some()
-        })
+        spec::spec(&self.pod)
+            .volumes
+            .iter()
+            .flatten()
+            .any(|volume| {
+                volume.config_map.is_some()
+                    || volume.secret.is_some()
+                    || volume.projected.is_some()
+                    || volume.downward_api.is_some()
+                    || claimed::path(&self.directory, volume).is_some()
+            })
     }
 
-    /// Handles a timer: refreshes the volumes if a token is due for renewal, and moves failed pulls to ImagePullBackOff.
+    /// Handles a timer: refreshes the volumes if a token is due for renewal, and moves failed pulls
+    /// to ImagePullBackOff.
     fn wake(&mut self) {
         self.alarm = None;
-        let due = self.context().tokens.renew_at(spec::uid(&self.pod)).is_some_and(|due| due <= Timestamp::now());
+        let due = self
+            .context()
+            .tokens
+            .renew_at(spec::uid(&self.pod))
+            .is_some_and(|due| due <= Timestamp::now());
         if due && self.memory.volumes_ready {
             self.refresh_sources();
         }
         self.show_pull_backoff(Timestamp::now());
     }
 
-    /// Runs the planner, starts its actions, syncs the probes, saves the state and reports the status. Never waits, and may be
-    /// called at any time.
+    /// Runs the planner, starts its actions, syncs the probes, saves the state and reports the
+    /// status. Never waits, and may be called at any time.
     fn reconcile(&mut self) {
         if self.done {
             return;
@@ -280,17 +329,23 @@ impl PodActor {
             self.memory.durable.verdict = Some(verdict);
         }
         plan::advance_restart_of_all(&self.pod, &self.seen, &mut self.memory, now);
-        let over = plan::is_ending(&self.pod, &self.memory) || plan::is_complete(&self.pod, &self.seen, &self.memory);
+        let over = plan::is_ending(&self.pod, &self.memory)
+            || plan::is_complete(&self.pod, &self.seen, &self.memory);
         if over && self.memory.ending_since.is_none() {
             self.memory.ending_since = Some(now);
             self.cancel_startup_operations();
         }
-        let Plan { actions, wake_at, mut held_back } = plan::plan(&self.pod, &self.seen, &self.memory, now);
+        let Plan {
+            actions,
+            wake_at,
+            mut held_back,
+        } = plan::plan(&self.pod, &self.seen, &self.memory, now);
         held_back.extend(self.restarting_after_backoff(&actions));
         self.announce_backoff(&held_back);
         self.held_back = held_back;
-        let (deletion, actions): (Vec<Action>, Vec<Action>) =
-            actions.into_iter().partition(|action| *action == Action::Delete);
+        let (deletion, actions): (Vec<Action>, Vec<Action>) = actions
+            .into_iter()
+            .partition(|action| *action == Action::Delete);
         for action in actions {
             self.begin(action);
         }
@@ -305,15 +360,18 @@ impl PodActor {
         self.finish_if_done();
     }
 
-    /// Cancels image pulls, postStart hooks and volume mounts, which a terminating pod does not need, and clears all retry
-    /// back-offs.
+    /// Cancels image pulls, postStart hooks and volume mounts, which a terminating pod does not
+    /// need, and clears all retry back-offs.
     fn cancel_startup_operations(&mut self) {
         let pointless: Vec<Operation> = self
             .memory
             .running
             .iter()
             .filter(|operation| {
-                matches!(operation, Operation::EnsureImage(_) | Operation::PostStart(_) | Operation::MountVolumes)
+                matches!(
+                    operation,
+                    Operation::EnsureImage(_) | Operation::PostStart(_) | Operation::MountVolumes
+                )
             })
             .cloned()
             .collect();
@@ -329,14 +387,18 @@ impl PodActor {
         self.memory.running.remove(operation);
     }
 
-    /// Returns the containers that were in CrashLoopBackOff and are now being started. As with the kubelet, their status keeps
-    /// that reason until they run.
+    /// Returns the containers that were in CrashLoopBackOff and are now being started. As with the
+    /// kubelet, their status keeps that reason until they run.
     fn restarting_after_backoff(&self, actions: &[Action]) -> BTreeMap<String, Reason> {
         let is_under_way = |operation: Operation| {
-            self.memory.is_running(&operation) || actions.iter().any(|action| operation_of(action) == operation)
+            self.memory.is_running(&operation)
+                || actions
+                    .iter()
+                    .any(|action| operation_of(action) == operation)
         };
         let is_starting = |name: &str| {
-            is_under_way(Operation::EnsureImage(name.into())) || is_under_way(Operation::StartContainer(name.into()))
+            is_under_way(Operation::EnsureImage(name.into()))
+                || is_under_way(Operation::StartContainer(name.into()))
         };
         let mut until_now = self.held_back.clone();
         until_now.retain(|name, _| is_starting(name));
@@ -345,9 +407,16 @@ impl PodActor {
 
     /// Emits a BackOff event for each container that has just entered CrashLoopBackOff.
     fn announce_backoff(&self, held_back: &BTreeMap<String, Reason>) {
-        for name in held_back.keys().filter(|name| !self.held_back.contains_key(*name)) {
+        for name in held_back
+            .keys()
+            .filter(|name| !self.held_back.contains_key(*name))
+        {
             let pod = spec::long_name(&self.pod);
-            self.events.warning(name, "BackOff", &format!("Back-off restarting failed container {name} in pod {pod}"));
+            self.events.warning(
+                name,
+                "BackOff",
+                &format!("Back-off restarting failed container {name} in pod {pod}"),
+            );
         }
     }
 
@@ -371,22 +440,34 @@ impl PodActor {
         let operation = operation_of(&action);
         let (mut job, mut ensured_image) = (self.job(), None);
         match &action {
-            Action::StartContainer { container, attempt, crash } => {
-                let unused =
-                    self.seen.current(container).filter(|instance| !instance.is_running() && instance.exit().is_none());
+            Action::StartContainer {
+                container,
+                attempt,
+                crash,
+            } => {
+                let unused = self
+                    .seen
+                    .current(container)
+                    .filter(|instance| !instance.is_running() && instance.exit().is_none());
                 job.leftover = unused.map(|instance| instance.id.clone());
                 if let Some(ImageState::Ready { image_id }) = self.memory.images.get(container) {
-                    let goes_by_id = nodeagent_images::is_pushed_image(image_id) || self.references.saved.is_some();
+                    let goes_by_id = nodeagent_images::is_pushed_image(image_id)
+                        || self.references.saved.is_some();
                     ensured_image = goes_by_id.then(|| image_id.clone());
                 }
                 self.note_start(container, *attempt, *crash);
-                let resources = spec::find_container(&self.pod, container).map(|(container, _)| &container.resources);
+                let resources = spec::find_container(&self.pod, container)
+                    .map(|(container, _)| &container.resources);
                 let resources = resources.map(|resources| resources.clone().unwrap_or_default());
                 let memory = self.memory.container_mut(container);
                 memory.resources = resources;
                 memory.whole = Some(allocation::whole(&self.pod));
             }
-            Action::StopContainer { container, deadline, .. } => {
+            Action::StopContainer {
+                container,
+                deadline,
+                ..
+            } => {
                 job.hook_tried = self.memory.stopping.contains_key(container);
                 self.memory.stopping.insert(container.clone(), *deadline);
                 self.cancel(&Operation::PostStart(container.clone()));
@@ -395,7 +476,11 @@ impl PodActor {
             Action::StopSandbox { .. } => self.volume_watch = None,
             _ => {}
         }
-        tracing::debug!(pod = spec::long_name(&self.pod), operation = operation.name(), "begins");
+        tracing::debug!(
+            pod = spec::long_name(&self.pod),
+            operation = operation.name(),
+            "begins"
+        );
         // The state file must not be written while its directory is being removed.
         let saver = (action == Action::CleanUp).then(|| self.saver.clone());
         self.spawn(operation, async move {
@@ -406,8 +491,13 @@ impl PodActor {
         });
     }
 
-    /// Runs an operation as a task outside the actor's thread. Its outcome, even a panic, comes back as [`Message::Finished`].
-    fn spawn(&mut self, operation: Operation, work: impl Future<Output = Result<Done, Failure>> + Send + 'static) {
+    /// Runs an operation as a task outside the actor's thread. Its outcome, even a panic, comes
+    /// back as [`Message::Finished`].
+    fn spawn(
+        &mut self,
+        operation: Operation,
+        work: impl Future<Output = Result<Done, Failure>> + Send + 'static,
+    ) {
         self.counter += 1;
         let number = self.counter;
         let link = self.factory.link.clone();
@@ -417,22 +507,43 @@ impl PodActor {
         let handle = keelson_process::spawn_on(&tasks, async move {
             // The work has a task of its own, so that a panic fails only this operation.
             let inner = AbortOnDropHandle::new(keelson_process::spawn_on(&runner, work));
-            let outcome = inner.await.unwrap_or_else(|error| Err(Failure::new(format!("broke off: {error}"))));
-            link.send(Message::Finished(ended, number, Box::new(outcome))).await;
+            let outcome = inner
+                .await
+                .unwrap_or_else(|error| Err(Failure::new(format!("broke off: {error}"))));
+            link.send(Message::Finished(ended, number, Box::new(outcome)))
+                .await;
         });
         self.memory.running.insert(operation.clone());
-        self.tasks.insert(operation, Task { number, _handle: AbortOnDropHandle::new(handle) });
+        self.tasks.insert(
+            operation,
+            Task {
+                number,
+                _handle: AbortOnDropHandle::new(handle),
+            },
+        );
     }
 
-    /// Sets the pod's timer to the earliest of `wake_at`, the next token renewal, and the time when a delayed status report is
-    /// due.
+    /// Sets the pod's timer to the earliest of `wake_at`, the next token renewal, and the time when
+    /// a delayed status report is due.
     fn set_alarm(&mut self, wake_at: Option<Timestamp>, now: Timestamp) {
-        // An overdue renewal is either being retried with its own back-off, or belongs to a pod that has ended.
+        // An overdue renewal is either being retried with its own back-off, or belongs to a pod
+        // that has ended.
         let is_settled = self.memory.volumes_ready && self.memory.ending_since.is_none();
-        let renewal = self.context().tokens.renew_at(spec::uid(&self.pod)).filter(|_| is_settled);
-        let report = self.memory.retries.get(&Operation::ReportStatus).map(|backoff| backoff.until());
+        let renewal = self
+            .context()
+            .tokens
+            .renew_at(spec::uid(&self.pod))
+            .filter(|_| is_settled);
+        let report = self
+            .memory
+            .retries
+            .get(&Operation::ReportStatus)
+            .map(|backoff| backoff.until());
         let report = report.max(self.factory.silent_until);
-        let reports = [report, self.report_at].into_iter().flatten().filter(|until| *until > now);
+        let reports = [report, self.report_at]
+            .into_iter()
+            .flatten()
+            .filter(|until| *until > now);
         let next = wake_at.into_iter().chain(renewal).chain(reports).min();
         self.alarm = next.map(|instant| {
             let wait = Duration::try_from(instant.duration_since(now)).unwrap_or_default();
@@ -442,19 +553,26 @@ impl PodActor {
                 tokio::time::sleep(wait + Duration::from_millis(1)).await;
                 link.send(Message::Wake).await;
             });
-            Task { number: 0, _handle: AbortOnDropHandle::new(handle) }
+            Task {
+                number: 0,
+                _handle: AbortOnDropHandle::new(handle),
+            }
         });
     }
 
-    /// Queues a write of the pod's state file, unless the pod's directory does not exist or is being removed.
+    /// Queues a write of the pod's state file, unless the pod's directory does not exist or is
+    /// being removed.
     fn save(&mut self) {
-        let exists = self.memory.prepared && !self.memory.cleaned && !self.memory.is_running(&Operation::CleanUp);
+        let exists = self.memory.prepared
+            && !self.memory.cleaned
+            && !self.memory.is_running(&Operation::CleanUp);
         if exists && self.memory.durable.has_history() {
             self.saver.save(&self.memory.durable, &self.context().tasks);
         }
     }
 
-    /// Stops all tasks and notifies the dispatcher, if the pod is both cleaned up and gone from the API.
+    /// Stops all tasks and notifies the dispatcher, if the pod is both cleaned up and gone from the
+    /// API.
     fn finish_if_done(&mut self) {
         if self.memory.cleaned && self.memory.gone_from_api {
             self.done = true;

@@ -7,13 +7,16 @@ use keelson_objects::cloud::{PROVIDED_IPS, UNINITIALIZED_TAINT};
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Cloud {
-    /// With `external`, a new node waits under a taint until a cloud's controller manager has initialized it, and leaves its addresses to that.
+    /// With `external`, a new node waits under a taint until a cloud's controller manager has
+    /// initialized it, and leaves its addresses to that.
     #[arg(long, value_name = "external", value_parser = provider)]
     cloud_provider: Option<String>,
-    /// ID by which the cloud knows this machine, such as hcloud://1234. A node keeps the first that it gets.
+    /// ID by which the cloud knows this machine, such as hcloud://1234. A node keeps the first that
+    /// it gets.
     #[arg(long, value_name = "ID")]
     provider_id: Option<String>,
-    /// Public IP addresses of the node, which Ingresses and LoadBalancer Services then show. They need not be on an interface.
+    /// Public IP addresses of the node, which Ingresses and LoadBalancer Services then show. They
+    /// need not be on an interface.
     #[arg(long, value_name = "IP", value_delimiter = ',', value_parser = external_ip)]
     node_external_ip: Vec<IpAddr>,
     /// Public IP address for its family if --node-external-ip names none. The supervisor sets it.
@@ -52,24 +55,47 @@ impl Cloud {
         }
         let taints = spec.taints.get_or_insert_default();
         if taints.iter().all(|taint| taint.key != UNINITIALIZED_TAINT) {
-            let (key, value, effect) = (UNINITIALIZED_TAINT.into(), Some("true".into()), "NoSchedule".into());
-            taints.push(Taint { key, value, effect, time_added: None });
+            let (key, value, effect) = (
+                UNINITIALIZED_TAINT.into(),
+                Some("true".into()),
+                "NoSchedule".into(),
+            );
+            taints.push(Taint {
+                key,
+                value,
+                effect,
+                time_added: None,
+            });
         }
         let ips = Vec::from_iter(ips.iter().map(IpAddr::to_string)).join(",");
-        node.metadata.annotations.get_or_insert_default().insert(PROVIDED_IPS.to_owned(), ips);
+        node.metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(PROVIDED_IPS.to_owned(), ips);
     }
 
-    /// Adds the external addresses to the status that is to be reported. With a cloud, the agent gives only a node's first addresses,
-    /// so that the controller manager can run on it.
+    /// Adds the external addresses to the status that is to be reported. With a cloud, the agent
+    /// gives only a node's first addresses, so that the controller manager can run on it.
     pub fn set_addresses(&self, known: &NodeStatus, wanted: &mut NodeStatus) {
         if self.is_external() && known.addresses.as_ref().is_some_and(|all| !all.is_empty()) {
             wanted.addresses = None;
             return;
         }
         let addresses = wanted.addresses.get_or_insert_default();
-        let is_given = |default: &IpAddr| self.node_external_ip.iter().any(|ip| ip.is_ipv6() == default.is_ipv6());
-        for ip in self.node_external_ip.iter().chain(self.default_external_ip.iter().filter(|ip| !is_given(ip))) {
-            let address = NodeAddress { type_: "ExternalIP".to_owned(), address: ip.to_string() };
+        let is_given = |default: &IpAddr| {
+            self.node_external_ip
+                .iter()
+                .any(|ip| ip.is_ipv6() == default.is_ipv6())
+        };
+        for ip in self
+            .node_external_ip
+            .iter()
+            .chain(self.default_external_ip.iter().filter(|ip| !is_given(ip)))
+        {
+            let address = NodeAddress {
+                type_: "ExternalIP".to_owned(),
+                address: ip.to_string(),
+            };
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
@@ -83,12 +109,26 @@ mod tests {
 
     #[test]
     fn the_default_external_address_yields_to_a_given_one_of_its_family() {
-        for (given, shown) in [("192.0.2.2", "192.0.2.2"), ("2001:db8::2", "2001:db8::2 192.0.2.1")] {
-            let (node_external_ip, default_external_ip) = (Vec::from_iter(given.parse()), Some([192, 0, 2, 1].into()));
-            let (cloud, mut status) =
-                (Cloud { node_external_ip, default_external_ip, ..Cloud::default() }, NodeStatus::default());
+        for (given, shown) in [
+            ("192.0.2.2", "192.0.2.2"),
+            ("2001:db8::2", "2001:db8::2 192.0.2.1"),
+        ] {
+            let (node_external_ip, default_external_ip) =
+                (Vec::from_iter(given.parse()), Some([192, 0, 2, 1].into()));
+            let (cloud, mut status) = (
+                Cloud {
+                    node_external_ip,
+                    default_external_ip,
+                    ..Cloud::default()
+                },
+                NodeStatus::default(),
+            );
             cloud.set_addresses(&NodeStatus::default(), &mut status);
-            assert_eq!(Vec::from_iter(status.addresses.into_iter().flatten().map(|it| it.address)).join(" "), shown);
+            assert_eq!(
+                Vec::from_iter(status.addresses.into_iter().flatten().map(|it| it.address))
+                    .join(" "),
+                shown
+            );
         }
     }
 }

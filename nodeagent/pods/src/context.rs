@@ -57,7 +57,8 @@ pub struct Context {
     pub cloud: Arc<crate::cloud::Cloud>,
     /// The value of `--pod-mtu`.
     pub max_pod_mtu: Option<u32>,
-    /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in force.
+    /// The MTU that a new pod gets. It is zero unless the agent's own CNI configuration is in
+    /// force.
     pub pod_mtu: Arc<AtomicU32>,
     /// This is set if the network is encrypted.
     pub wireguard: Option<Arc<crate::wireguard::WireGuard>>,
@@ -92,11 +93,20 @@ pub struct Parts {
 impl Context {
     /// Returns the annotations of this node, once the agent watches it.
     pub fn node_annotations(&self) -> Option<std::collections::BTreeMap<String, String>> {
-        self.nodes.as_ref()?.get("", &self.node.name)?.metadata.annotations.clone()
+        self.nodes
+            .as_ref()?
+            .get("", &self.node.name)?
+            .metadata
+            .annotations
+            .clone()
     }
 
     pub fn new(parts: Parts) -> Context {
-        let devices = Arc::new(Devices::load(&parts.node.root_dir, &parts.node.name, parts.client.clone()));
+        let devices = Arc::new(Devices::load(
+            &parts.node.root_dir,
+            &parts.node.name,
+            parts.client.clone(),
+        ));
         Context {
             inner: Arc::new(parts),
             devices,
@@ -121,7 +131,9 @@ impl Context {
 
     /// Returns `None` unless the node is autonomous and reaches no server.
     pub(crate) fn offline(&self) -> Option<&Autonomy> {
-        self.autonomy.as_deref().filter(|_| self.client.is_offline())
+        self.autonomy
+            .as_deref()
+            .filter(|_| self.client.is_offline())
     }
 
     pub fn directories(&self) -> Directories {

@@ -1,8 +1,8 @@
-//! The end of all pods of a node that shuts down: preStop hooks, stop signals and grace periods as for a deleted pod, but the pods
-//! stay on the node, and start again with it.
+//! The end of all pods of a node that shuts down: preStop hooks, stop signals and grace periods as
+//! for a deleted pod, but the pods stay on the node, and start again with it.
 //!
-//! It needs only containerd and the pods' directories, since the API server may have gone first. Critical pods end after the
-//! others, which may need them (KEP-2000).
+//! It needs only containerd and the pods' directories, since the API server may have gone first.
+//! Critical pods end after the others, which may need them (KEP-2000).
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,16 +25,33 @@ const LAST_MOMENT: Duration = Duration::from_secs(1);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `at_most` cuts each pod's grace period, in seconds.
-pub async fn end_all(runtime: &Runtime, client: &Client, root: &Path, at_most: u32) -> Result<(), BoxError> {
+pub async fn end_all(
+    runtime: &Runtime,
+    client: &Client,
+    root: &Path,
+    at_most: u32,
+) -> Result<(), BoxError> {
     let mut running = runtime.containers(&ContainerFilter::default()).await?;
     running.retain(runtime::Container::is_running);
     let mut pods = state_file::known_pods(root)?;
-    pods.retain(|pod| running.iter().any(|container| container.pod.uid == spec::uid(pod)));
-    let node = Node { runtime, running, sandboxes: runtime.sandboxes().await? };
+    pods.retain(|pod| {
+        running
+            .iter()
+            .any(|container| container.pod.uid == spec::uid(pod))
+    });
+    let node = Node {
+        runtime,
+        running,
+        sandboxes: runtime.sandboxes().await?,
+    };
     let (critical, others): (Vec<Pod>, Vec<Pod>) = pods.into_iter().partition(spec::is_critical);
     for pods in [others, critical] {
         // Without an API server they end all the same.
-        let _ = timeout(API_TIMEOUT, join_all(pods.iter().map(|pod| leave_services(client, pod)))).await;
+        let _ = timeout(
+            API_TIMEOUT,
+            join_all(pods.iter().map(|pod| leave_services(client, pod))),
+        )
+        .await;
         join_all(pods.iter().map(|pod| node.end_pod(pod, at_most))).await;
     }
     Ok(())
@@ -44,10 +61,17 @@ async fn leave_services(client: &Client, pod: &Pod) {
     let unready = json!({ "type": "Ready", "status": "False", "reason": "NodeShutdown",
         "lastTransitionTime": format!("{:.0}", jiff::Timestamp::now()) });
     // The pod's directory does not know a static pod's present mirror.
-    let metadata = if spec::is_static(pod) { json!({}) } else { json!({ "uid": spec::uid(pod) }) };
+    let metadata = if spec::is_static(pod) {
+        json!({})
+    } else {
+        json!({ "uid": spec::uid(pod) })
+    };
     let patch = json!({ "metadata": metadata, "status": { "conditions": [unready] } });
     let pods = client.namespaced::<Pod>(spec::namespace(pod));
-    if let Err(error) = pods.patch_status(spec::name(pod), &Patch::Strategic(patch)).await {
+    if let Err(error) = pods
+        .patch_status(spec::name(pod), &Patch::Strategic(patch))
+        .await
+    {
         tracing::info!(pod = spec::long_name(pod), %error, "cannot say that the pod is ready no more");
     }
 }
@@ -76,16 +100,39 @@ impl Node<'_> {
     }
 
     async fn end_container(&self, pod: &Pod, container: &Container, deadline: Instant) {
-        let found = self.running.iter().find(|found| found.pod.uid == spec::uid(pod) && found.name == container.name);
-        let Some(runtime::Container { id, sandbox_id, .. }) = found else { return };
+        let found = self
+            .running
+            .iter()
+            .find(|found| found.pod.uid == spec::uid(pod) && found.name == container.name);
+        let Some(runtime::Container { id, sandbox_id, .. }) = found else {
+            return;
+        };
         let left = || deadline.saturating_duration_since(Instant::now());
-        if let Some(hook) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref()) {
-            let sandbox = self.sandboxes.iter().find(|sandbox| sandbox.id == *sandbox_id);
+        if let Some(hook) = container
+            .lifecycle
+            .as_ref()
+            .and_then(|lifecycle| lifecycle.pre_stop.as_ref())
+        {
+            let sandbox = self
+                .sandboxes
+                .iter()
+                .find(|sandbox| sandbox.id == *sandbox_id);
             // A pod without an address is in the node's network.
-            let ip = sandbox.and_then(|sandbox| sandbox.ips.first().copied()).or(Some([127, 0, 0, 1].into()));
-            let outcome = timeout_at(deadline, hooks::run(self.runtime, hook, container, id, ip, left())).await;
+            let ip = sandbox
+                .and_then(|sandbox| sandbox.ips.first().copied())
+                .or(Some([127, 0, 0, 1].into()));
+            let outcome = timeout_at(
+                deadline,
+                hooks::run(self.runtime, hook, container, id, ip, left()),
+            )
+            .await;
             if outcome != Ok(Ok(())) {
-                tracing::warn!(pod = spec::long_name(pod), container = container.name, ?outcome, "preStop hook failed");
+                tracing::warn!(
+                    pod = spec::long_name(pod),
+                    container = container.name,
+                    ?outcome,
+                    "preStop hook failed"
+                );
             }
         }
         let grace = left().max(LAST_MOMENT);

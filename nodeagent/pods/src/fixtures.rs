@@ -18,7 +18,9 @@ pub fn at(second: i64) -> Timestamp {
 
 /// A pod `web` in `shop` with this spec.
 pub fn pod(spec: Value) -> Pod {
-    object(json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u-1", "generation": 1}, "spec": spec}))
+    object(
+        json!({"metadata": {"name": "web", "namespace": "shop", "uid": "u-1", "generation": 1}, "spec": spec}),
+    )
 }
 
 /// A pod with one container `a` and this restart policy.
@@ -28,15 +30,20 @@ pub fn simple(policy: &str) -> Pod {
 
 /// A pod that is never restarted, unless its sidecar `s` exits with 42: then `i`, `s` and `a` are.
 pub fn watched() -> Pod {
-    let rule = json!({"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}});
-    pod(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "img"}],
+    let rule =
+        json!({"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}});
+    pod(
+        json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "img"}],
         "initContainers": [{"name": "i", "image": "img"},
-            {"name": "s", "image": "img", "restartPolicy": "Always", "restartPolicyRules": [rule]}]}))
+            {"name": "s", "image": "img", "restartPolicy": "Always", "restartPolicyRules": [rule]}]}),
+    )
 }
 
 /// The same pod, deleted with this grace.
 pub fn deleted(mut pod: Pod, grace: i64) -> Pod {
-    pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(at(grace)));
+    pod.metadata.deletion_timestamp = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(
+        at(grace),
+    ));
     pod.metadata.deletion_grace_period_seconds = Some(grace);
     pod
 }
@@ -78,20 +85,36 @@ pub fn exit(code: i32, finished: i64) -> Exit {
         signal: 0,
         started_at: Some(at(1)),
         finished_at: at(finished),
-        reason: if code == 0 { "Completed".to_owned() } else { "Error".to_owned() },
+        reason: if code == 0 {
+            "Completed".to_owned()
+        } else {
+            "Error".to_owned()
+        },
         message: String::new(),
     }
 }
 
 pub fn seen(sandboxes: &[Sandbox], containers: &[Container]) -> Observation {
-    Observation { sandboxes: sandboxes.to_vec(), containers: containers.to_vec() }
+    Observation {
+        sandboxes: sandboxes.to_vec(),
+        containers: containers.to_vec(),
+    }
 }
 
 /// Directories and volumes are there, and the images of these containers.
 pub fn prepared(images: &[&str]) -> Memory {
-    let mut memory = Memory { prepared: true, volumes_ready: true, ..Memory::default() };
+    let mut memory = Memory {
+        prepared: true,
+        volumes_ready: true,
+        ..Memory::default()
+    };
     for name in images {
-        memory.images.insert((*name).to_owned(), ImageState::Ready { image_id: "sha256:1".to_owned() });
+        memory.images.insert(
+            (*name).to_owned(),
+            ImageState::Ready {
+                image_id: "sha256:1".to_owned(),
+            },
+        );
     }
     memory
 }

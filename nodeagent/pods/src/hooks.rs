@@ -1,4 +1,5 @@
-//! postStart and preStop: a command, a GET or a pause, at the beginning and before the end of a container.
+//! postStart and preStop: a command, a GET or a pause, at the beginning and before the end of a
+//! container.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -25,19 +26,27 @@ pub async fn run(
             Ok(result) => {
                 let output = String::from_utf8_lossy(&result.stdout).into_owned()
                     + String::from_utf8_lossy(&result.stderr).as_ref();
-                Err(format!("command '{}' exited with {}: {output}", command.join(" "), result.exit_code))
+                Err(format!(
+                    "command '{}' exited with {}: {output}",
+                    command.join(" "),
+                    result.exit_code
+                ))
             }
             Err(error) => Err(format!("command '{}': {error}", command.join(" "))),
         };
     }
     if let Some(action) = &handler.http_get {
-        let port = crate::probes::port(&action.port, container).ok_or_else(|| "couldn't find port".to_owned())?;
+        let port = crate::probes::port(&action.port, container)
+            .ok_or_else(|| "couldn't find port".to_owned())?;
         return http::get(
             action,
             pod_ip,
             port,
             limit,
-            concat!("kube-lifecycle/1.", keelson_formats::version::kubernetes_minor!()),
+            concat!(
+                "kube-lifecycle/1.",
+                keelson_formats::version::kubernetes_minor!()
+            ),
         )
         .await
         .map(drop);

@@ -1,4 +1,5 @@
-//! A hostPort must not take a port from a process of the node, or from a Service of another namespace that claimed it first.
+//! A hostPort must not take a port from a process of the node, or from a Service of another
+//! namespace that claimed it first.
 //!
 //! Upstream lets it: its rules translate the packets before the listener sees them.
 
@@ -35,32 +36,50 @@ pub fn conflict(pod: &Pod, mapping: &PortMapping, owners: &Owners<'_>) -> Option
     };
     let port = mapping.host_port;
     let only = mapping.host_ip.filter(|address| !address.is_unspecified());
-    let overlaps = |address: &IpAddr| address.is_unspecified() || only.is_none_or(|only| only == *address);
+    let overlaps =
+        |address: &IpAddr| address.is_unspecified() || only.is_none_or(|only| only == *address);
 
-    let mut bound = owners.listeners.addresses(number as u8, port).filter(overlaps);
-    if let Some(address) = bound.find(|address| !owners.cluster_dns.contains(&address.to_string())) {
+    let mut bound = owners
+        .listeners
+        .addresses(number as u8, port)
+        .filter(overlaps);
+    if let Some(address) = bound.find(|address| !owners.cluster_dns.contains(&address.to_string()))
+    {
         return Some(format!(
             "hostPort {port}/{name} is in use by a process of the node, at {address}: choose another port or hostIP"
         ));
     }
 
     let node_ips: Vec<IpAddr> = owners.node_ips.iter().copied().filter(overlaps).collect();
-    // A pod's ports cannot change, so its claims are as old as it is. Whoever writes the pod could write a record.
-    let unrecorded = ObjectMeta { creation_timestamp: pod.metadata.creation_timestamp.clone(), ..Default::default() };
+    // A pod's ports cannot change, so its claims are as old as it is. Whoever writes the pod could
+    // write a record.
+    let unrecorded = ObjectMeta {
+        creation_timestamp: pod.metadata.creation_timestamp.clone(),
+        ..Default::default()
+    };
     let of_pod = Rank::asked(Record::of(&unrecorded).since(""));
     let has_port = |service: &Service| {
-        let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-        let is_allocated =
-            |own: &ServicePort| own.node_port == Some(port.into()) && own.protocol.as_deref().unwrap_or("TCP") == name;
+        let mut ports = service
+            .spec
+            .iter()
+            .flat_map(|spec| spec.ports.iter().flatten());
+        let is_allocated = |own: &ServicePort| {
+            own.node_port == Some(port.into()) && own.protocol.as_deref().unwrap_or("TCP") == name
+        };
         if ports.any(is_allocated) {
             return service.metadata.creation_timestamp <= pod.metadata.creation_timestamp;
         }
         let claims = service::Claims::of(service, false, |_| false);
-        let ranks = node_ips.iter().filter_map(|address| claims.rank(*address, false, &(name.to_owned(), port)));
+        let ranks = node_ips
+            .iter()
+            .filter_map(|address| claims.rank(*address, false, &(name.to_owned(), port)));
         let ranks = ranks.map(|rank| (Rank::asked(rank.since.in_seconds()), Claimant::Service));
         decide(ranks.chain([(of_pod, Claimant::Pod)])) == Some(Claimant::Service)
     };
-    let mut others = owners.services.iter().filter(|one| one.metadata.namespace != pod.metadata.namespace);
+    let mut others = owners
+        .services
+        .iter()
+        .filter(|one| one.metadata.namespace != pod.metadata.namespace);
     let is_taken = !node_ips.is_empty() && others.any(|one| has_port(one));
     is_taken.then(|| format!("hostPort {port}/{name} is in use by a Service of another namespace: choose another port"))
 }
@@ -75,18 +94,31 @@ mod tests {
     fn ports_of_processes_and_of_older_services_are_refused() {
         let mut listeners = Listeners::default();
         let bound = ["[::]:10250", "127.0.0.1:2379", "10.96.0.10:53"];
-        let present = bound.map(|address| (libc::IPPROTO_TCP as u8, address.parse().expect("an address")));
+        let present = bound.map(|address| {
+            (
+                libc::IPPROTO_TCP as u8,
+                address.parse().expect("an address"),
+            )
+        });
         listeners.update(&present, std::time::Instant::now());
         let metadata = |namespace: &str, year: u16| json!({ "namespace": namespace, "creationTimestamp": format!("{year}-01-01T00:00:00Z") });
         let service = |namespace: &str, year: u16, port: u16| -> Service {
             let spec = json!({ "clusterIP": "10.96.7.7", "externalIPs": ["192.0.2.2"], "ports": [{ "port": port, "nodePort": 30000 + port }] });
-            serde_json::from_value(json!({ "metadata": metadata(namespace, year), "spec": spec })).expect("a Service")
+            serde_json::from_value(json!({ "metadata": metadata(namespace, year), "spec": spec }))
+                .expect("a Service")
         };
         let mut edited = service("other", 2020, 83);
         let record = json!({ "latest": "2026-01-01T00:00:00Z" }).to_string();
-        edited.metadata.annotations = Some([(keelson_host_claims::record::ANNOTATION.to_owned(), record)].into());
-        let services = [service("other", 2020, 80), service("other", 2030, 81), service("own", 2020, 82), edited];
-        let pod: Pod = serde_json::from_value(json!({ "metadata": metadata("own", 2025) })).expect("a pod");
+        edited.metadata.annotations =
+            Some([(keelson_host_claims::record::ANNOTATION.to_owned(), record)].into());
+        let services = [
+            service("other", 2020, 80),
+            service("other", 2030, 81),
+            service("own", 2020, 82),
+            edited,
+        ];
+        let pod: Pod =
+            serde_json::from_value(json!({ "metadata": metadata("own", 2025) })).expect("a pod");
         let owners = Owners {
             listeners: &listeners,
             services: services.iter().collect(),
@@ -108,8 +140,17 @@ mod tests {
             (Protocol::Tcp, "", 82, false),
             (Protocol::Tcp, "", 83, false),
         ] {
-            let mapping = PortMapping { host_port, container_port: 1, protocol, host_ip: host_ip.parse().ok() };
-            assert_eq!(conflict(&pod, &mapping, &owners).is_some(), is_refused, "{mapping:?}");
+            let mapping = PortMapping {
+                host_port,
+                container_port: 1,
+                protocol,
+                host_ip: host_ip.parse().ok(),
+            };
+            assert_eq!(
+                conflict(&pod, &mapping, &owners).is_some(),
+                is_refused,
+                "{mapping:?}"
+            );
         }
     }
 }

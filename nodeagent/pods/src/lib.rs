@@ -1,9 +1,9 @@
 //! The pods of this node, one actor each.
 //!
-//! [`dispatcher`] gives every pod an [`actor`], after a check whether a new one may be here ([`admission`]). The
-//! actor keeps three things up to date: the pod as the API has it, what the runtime shows of it ([`observation`]), and
-//! what the agent remembers ([`memory`]). From these [`plan`] decides what to do, [`status`] what to report, both
-//! without I/O; [`execute`] does it.
+//! [`dispatcher`] gives every pod an [`actor`], after a check whether a new one may be here
+//! ([`admission`]). The actor keeps three things up to date: the pod as the API has it, what the
+//! runtime shows of it ([`observation`]), and what the agent remembers ([`memory`]). From these
+//! [`plan`] decides what to do, [`status`] what to report, both without I/O; [`execute`] does it.
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 

@@ -1,8 +1,9 @@
 //! The way to a pod's actor, for the tasks that work for it.
 //!
-//! An actor lives as long as somebody holds its inbox. The tasks of a pod, and the factory that makes its actor anew, hold
-//! this link instead, which the dispatcher cuts when the pod is done with. An actor may be at work before its supervisor
-//! has handed the inbox over: what is sent until then waits.
+//! An actor lives as long as somebody holds its inbox. The tasks of a pod, and the factory that
+//! makes its actor anew, hold this link instead, which the dispatcher cuts when the pod is done
+//! with. An actor may be at work before its supervisor has handed the inbox over: what is sent
+//! until then waits.
 
 use std::sync::Arc;
 
@@ -37,7 +38,11 @@ impl Link {
     /// Waits for the inbox and for room in it. A message for a pod that is done with is dropped.
     pub async fn send(&self, message: Message) {
         let mut states = self.state.subscribe();
-        let inbox = match states.wait_for(|state| !matches!(state, State::Unconnected)).await.as_deref() {
+        let inbox = match states
+            .wait_for(|state| !matches!(state, State::Unconnected))
+            .await
+            .as_deref()
+        {
             Ok(State::Connected(inbox)) => inbox.clone(),
             _ => return,
         };

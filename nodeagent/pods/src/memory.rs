@@ -1,7 +1,8 @@
 //! What the agent remembers of a pod beside what the runtime shows.
 //!
-//! [`Durable`] goes to the pod's state file, so that back-offs, restart counts and probe results outlive the agent;
-//! the rest is what the running agent is about just now and is found out again after a restart.
+//! [`Durable`] goes to the pod's state file, so that back-offs, restart counts and probe results
+//! outlive the agent; the rest is what the running agent is about just now and is found out again
+//! after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,8 @@ pub struct Memory {
     pub images: BTreeMap<String, ImageState>,
     /// Why a container that should run could not be started, by name.
     pub start_failures: BTreeMap<String, Reason>,
-    /// Containers to be stopped although the pod goes on (a failed probe, a failed hook, a changed image), by name.
+    /// Containers to be stopped although the pod goes on (a failed probe, a failed hook, a changed
+    /// image), by name.
     pub condemned: BTreeMap<String, Verdict>,
     /// Operations under way.
     pub running: BTreeSet<Operation>,
@@ -56,7 +58,8 @@ pub struct Durable {
     pub containers: BTreeMap<String, ContainerMemory>,
     /// The agent's own decision to end the pod.
     pub verdict: Option<PodVerdict>,
-    /// The pod reached its end (all containers done, none to be restarted) and its sandbox was let go.
+    /// The pod reached its end (all containers done, none to be restarted) and its sandbox was let
+    /// go.
     pub sandbox_released: bool,
     /// The container whose exit lets all begin anew, until all have ended and its back-off is over.
     pub restarts_all: Option<String>,
@@ -67,9 +70,12 @@ pub struct Durable {
 }
 
 impl Durable {
-    /// Returns false until a container has run or failed, or the pod has ended. Until then the next agent finds all of this in the API.
+    /// Returns false until a container has run or failed, or the pod has ended. Until then the next
+    /// agent finds all of this in the API.
     pub(super) fn has_history(&self) -> bool {
-        let has_run = |container: &ContainerMemory| !container.probed_id.is_empty() || container.last.is_some();
+        let has_run = |container: &ContainerMemory| {
+            !container.probed_id.is_empty() || container.last.is_some()
+        };
         self.verdict.is_some() || self.sandbox_released || self.containers.values().any(has_run)
     }
 }
@@ -214,17 +220,23 @@ impl Memory {
 
     /// The verdict on a container, if it is meant for this instance of it.
     pub fn condemned(&self, name: &str, container_id: &str) -> Option<&Verdict> {
-        self.condemned.get(name).filter(|verdict| verdict.container_id == container_id)
+        self.condemned
+            .get(name)
+            .filter(|verdict| verdict.container_id == container_id)
     }
 
     /// The startup probe of this instance succeeded (or there is none).
     pub fn is_started(&self, name: &str, container_id: &str) -> bool {
-        self.container(name).is_some_and(|memory| memory.probed_id == container_id && memory.started)
+        self.container(name)
+            .is_some_and(|memory| memory.probed_id == container_id && memory.started)
     }
 
     /// It had to be made anew: its image or its resources changed, or all containers began anew.
     pub fn is_replaced(&self, name: &str, container_id: &str) -> bool {
-        self.is_swept(container_id) || self.container(name).is_some_and(|memory| memory.replaced_id == container_id)
+        self.is_swept(container_id)
+            || self
+                .container(name)
+                .is_some_and(|memory| memory.replaced_id == container_id)
     }
 
     pub(super) fn is_swept(&self, container_id: &str) -> bool {
@@ -232,6 +244,7 @@ impl Memory {
     }
 
     pub fn is_ready(&self, name: &str, container_id: &str) -> bool {
-        self.container(name).is_some_and(|memory| memory.probed_id == container_id && memory.ready)
+        self.container(name)
+            .is_some_and(|memory| memory.probed_id == container_id && memory.ready)
     }
 }

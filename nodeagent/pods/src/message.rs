@@ -23,7 +23,8 @@ pub enum Message {
     SandboxChanged(String),
     /// Events may have been lost: read everything again.
     Resync,
-    /// An operation ended. The number tells it from an earlier one of the same kind that was given up.
+    /// An operation ended. The number tells it from an earlier one of the same kind that was given
+    /// up.
     Finished(Operation, u64, Box<Result<Done, Failure>>),
     Probe(Report),
     /// A ConfigMap, Secret or Service that the pod reads has changed, or a token is due.
@@ -44,7 +45,8 @@ pub enum Done {
     Resized(Vec<Resized>, ResourceRequirements),
     /// The container is gone from the runtime.
     NoContainer(String),
-    /// The status that the API server took, and the pod's version from then: none if there is no such pod any more.
+    /// The status that the API server took, and the pod's version from then: none if there is no
+    /// such pod any more.
     Reported(Box<PodStatus>, Option<String>),
 }
 
@@ -66,12 +68,22 @@ pub(super) const ATTACHMENT_LIMIT: &str = "VolumeAttachmentLimitExceeded";
 
 impl Failure {
     pub fn new(message: impl Into<String>) -> Failure {
-        Failure { message: message.into(), reason: None, retry: true, container: None }
+        Failure {
+            message: message.into(),
+            reason: None,
+            retry: true,
+            container: None,
+        }
     }
 
     pub fn because(reason: &str, message: impl Into<String>) -> Failure {
         let message = message.into();
-        Failure { reason: Some(Reason::new(reason, message.clone())), message, retry: true, container: None }
+        Failure {
+            reason: Some(Reason::new(reason, message.clone())),
+            message,
+            retry: true,
+            container: None,
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Reads and lowers the MTU of an interface. This takes ioctls, because /sys shows the interfaces of the network namespace in which it
-//! was mounted.
+//! Reads and lowers the MTU of an interface. This takes ioctls, because /sys shows the interfaces
+//! of the network namespace in which it was mounted.
 
 use std::fs::File;
 use std::io;
@@ -12,8 +12,12 @@ use nix::sched::{CloneFlags, setns};
 pub fn in_namespace<T: Send>(netns: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     let enter = || Ok(setns(File::open(netns)?, CloneFlags::CLONE_NEWNET).map(|()| work())?);
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("pod-mtu".to_owned()).spawn_scoped(scope, enter)?;
-        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let thread = std::thread::Builder::new()
+            .name("pod-mtu".to_owned())
+            .spawn_scoped(scope, enter)?;
+        thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
@@ -22,7 +26,11 @@ pub fn read(interface: &str) -> io::Result<u32> {
 }
 
 pub fn lower(interface: &str, mtu: u32) -> io::Result<()> {
-    if read(interface)? > mtu { ioctl(libc::SIOCSIFMTU, interface, mtu).map(drop) } else { Ok(()) }
+    if read(interface)? > mtu {
+        ioctl(libc::SIOCSIFMTU, interface, mtu).map(drop)
+    } else {
+        Ok(())
+    }
 }
 
 fn ioctl(command: libc::c_ulong, interface: &str, mtu: u32) -> io::Result<u32> {
@@ -33,7 +41,8 @@ fn ioctl(command: libc::c_ulong, interface: &str, mtu: u32) -> io::Result<u32> {
         *slot = letter as libc::c_char;
     }
     request.ifr_ifru.ifru_mtu = mtu as libc::c_int;
-    // SAFETY: the descriptor is open, the ifreq outlives the call, and both commands use the MTU of its union.
+    // SAFETY: the descriptor is open, the ifreq outlives the call, and both commands use the MTU of
+    // its union.
     unsafe {
         nix::errno::Errno::result(libc::ioctl(socket.as_raw_fd(), command as _, &mut request))?;
         Ok(request.ifr_ifru.ifru_mtu as u32)

@@ -1,4 +1,5 @@
-//! Watches of single ConfigMaps, Secrets and claims, and of the kinds for certificates. Each is watched once, for as long as a pod needs it.
+//! Watches of single ConfigMaps, Secrets and claims, and of the kinds for certificates. Each is
+//! watched once, for as long as a pod needs it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -45,24 +46,45 @@ impl References {
     }
 
     pub(crate) fn certificate_requests(&self, node: &str) -> Arc<Informer<PodCertificateRequest>> {
-        self.informer(&self.certificate_requests, "", &format!("spec.nodeName={node}"))
+        self.informer(
+            &self.certificate_requests,
+            "",
+            &format!("spec.nodeName={node}"),
+        )
     }
 
-    pub fn informers<K: Object>(&self, all: &Watches<K>, namespace: &str, names: BTreeSet<String>) -> Informers<K> {
+    pub fn informers<K: Object>(
+        &self,
+        all: &Watches<K>,
+        namespace: &str,
+        names: BTreeSet<String>,
+    ) -> Informers<K> {
         names
             .into_iter()
-            .map(|name| (name.clone(), self.informer(all, namespace, &format!("metadata.name={name}"))))
+            .map(|name| {
+                (
+                    name.clone(),
+                    self.informer(all, namespace, &format!("metadata.name={name}")),
+                )
+            })
             .collect()
     }
 
-    fn informer<K: Object>(&self, watches: &Watches<K>, namespace: &str, fields: &str) -> Arc<Informer<K>> {
+    fn informer<K: Object>(
+        &self,
+        watches: &Watches<K>,
+        namespace: &str,
+        fields: &str,
+    ) -> Arc<Informer<K>> {
         let mut watches = watches.lock();
         watches.retain(|_, informer| informer.strong_count() > 0);
         let key = (namespace.to_owned(), fields.to_owned());
         if let Some(informer) = watches.get(&key).and_then(Weak::upgrade) {
             return informer;
         }
-        let options = InformerOptions::default().namespace(namespace).fields(fields);
+        let options = InformerOptions::default()
+            .namespace(namespace)
+            .fields(fields);
         let informer = Arc::new(Informer::start(&self.client, options, &self.shutdown));
         watches.insert(key, Arc::downgrade(&informer));
         informer

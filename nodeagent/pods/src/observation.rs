@@ -1,7 +1,8 @@
 //! What the container runtime holds of one pod: its sandboxes and every instance of its containers.
 //!
-//! This is the runtime's word, rebuilt from containerd's labels after a restart of the agent. What the agent itself
-//! remembers (back-offs, probe results, the previous exit) is in [`super::memory`].
+//! This is the runtime's word, rebuilt from containerd's labels after a restart of the agent. What
+//! the agent itself remembers (back-offs, probe results, the previous exit) is in
+//! [`super::memory`].
 
 use std::net::IpAddr;
 use std::time::SystemTime;
@@ -76,7 +77,9 @@ pub struct Exit {
 impl Observation {
     /// The newest sandbox, running or not.
     pub fn sandbox(&self) -> Option<&Sandbox> {
-        self.sandboxes.iter().max_by_key(|sandbox| (sandbox.attempt, sandbox.running))
+        self.sandboxes
+            .iter()
+            .max_by_key(|sandbox| (sandbox.attempt, sandbox.running))
     }
 
     /// The newest sandbox if it runs.
@@ -86,7 +89,8 @@ impl Observation {
 
     /// The newest instance of a container, whichever sandbox it was made in.
     pub fn latest(&self, name: &str) -> Option<&Container> {
-        self.instances(name).max_by_key(|container| container.attempt)
+        self.instances(name)
+            .max_by_key(|container| container.attempt)
     }
 
     /// The newest instance of a container in the newest sandbox.
@@ -100,13 +104,20 @@ impl Observation {
     /// Whether an instance runs although another has taken its place.
     pub(super) fn is_second_copy(&self, instance: &Container) -> bool {
         let is_later = |other: &Container| other.attempt > instance.attempt;
-        let is_left_behind = self.running_sandbox().is_some_and(|sandbox| sandbox.id != instance.sandbox_id);
+        let is_left_behind = self
+            .running_sandbox()
+            .is_some_and(|sandbox| sandbox.id != instance.sandbox_id);
         instance.is_running() && (is_left_behind || self.instances(&instance.name).any(is_later))
     }
 
     /// Every instance of a container.
-    pub fn instances<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a Container> + use<'a, 'n> {
-        self.containers.iter().filter(move |container| container.name == name)
+    pub fn instances<'a, 'n>(
+        &'a self,
+        name: &'n str,
+    ) -> impl Iterator<Item = &'a Container> + use<'a, 'n> {
+        self.containers
+            .iter()
+            .filter(move |container| container.name == name)
     }
 
     pub fn by_id(&self, id: &str) -> Option<&Container> {
@@ -115,7 +126,11 @@ impl Observation {
 
     /// Puts an instance in, in place of what was known under its id.
     pub fn put_container(&mut self, container: Container) {
-        match self.containers.iter_mut().find(|known| known.id == container.id) {
+        match self
+            .containers
+            .iter_mut()
+            .find(|known| known.id == container.id)
+        {
             Some(known) => *known = container,
             None => self.containers.push(container),
         }
@@ -127,7 +142,11 @@ impl Observation {
 
     /// Puts a sandbox in, in place of what was known under its id.
     pub fn put_sandbox(&mut self, sandbox: Sandbox) {
-        match self.sandboxes.iter_mut().find(|known| known.id == sandbox.id) {
+        match self
+            .sandboxes
+            .iter_mut()
+            .find(|known| known.id == sandbox.id)
+        {
             Some(known) => *known = sandbox,
             None => self.sandboxes.push(sandbox),
         }
@@ -164,7 +183,8 @@ impl Container {
     }
 }
 
-/// What of a container's spec asks for a new instance when it changes: of a running pod only the image may change.
+/// What of a container's spec asks for a new instance when it changes: of a running pod only the
+/// image may change.
 pub fn spec_hash(name: &str, image: &str) -> String {
     let digest = Sha256::digest(format!("{name}\n{image}").as_bytes());
     hex::encode(&digest[..8])
@@ -186,9 +206,9 @@ impl From<&runtime::Container> for Container {
     fn from(container: &runtime::Container) -> Self {
         let state = match &container.state {
             runtime::ContainerState::Created => ContainerState::Created,
-            runtime::ContainerState::Running { started_at } => {
-                ContainerState::Running { started_at: timestamp(*started_at) }
-            }
+            runtime::ContainerState::Running { started_at } => ContainerState::Running {
+                started_at: timestamp(*started_at),
+            },
             runtime::ContainerState::Exited(exit) => ContainerState::Exited(Exit {
                 code: exit.exit_code,
                 signal: exit.signal,

@@ -20,8 +20,8 @@ pub struct Failure {
     pub retry: bool,
 }
 
-/// Looks the image up, pulls it if the policy says so. `secrets` are the pod's pull secrets that exist. An image that was
-/// pushed to `namespace` goes before any other of its name.
+/// Looks the image up, pulls it if the policy says so. `secrets` are the pod's pull secrets that
+/// exist. An image that was pushed to `namespace` goes before any other of its name.
 pub(crate) async fn ensure(
     namespace: &str,
     holder: Option<&Holder>,
@@ -39,32 +39,54 @@ pub(crate) async fn ensure(
             );
             events.warning(&container.name, "InspectFailed", &message);
             events.warning(&container.name, "Failed", "Error: InvalidImageName");
-            return Err(Failure { reason: Reason::new("InvalidImageName", message), retry: false });
+            return Err(Failure {
+                reason: Reason::new("InvalidImageName", message),
+                retry: false,
+            });
         }
     };
-    let policy = container.image_pull_policy.as_deref().unwrap_or(default_policy(&reference));
+    let policy = container
+        .image_pull_policy
+        .as_deref()
+        .unwrap_or(default_policy(&reference));
     let name = reference.to_string();
     if is_pushed_image(&name) {
-        let message = format!("\"{asked}\" is the ID of a pushed image: use the name under which it was pushed");
+        let message = format!(
+            "\"{asked}\" is the ID of a pushed image: use the name under which it was pushed"
+        );
         return Err(pull_failure(events, container, message));
     }
-    // A name that is not known to be pushed costs a request only where the node's own images do not serve.
+    // A name that is not known to be pushed costs a request only where the node's own images do not
+    // serve.
     let whole_name = full_image_name(&name).unwrap_or_default();
-    let pushed =
-        holder.map(|holder| Pushed { holder, namespace, name: &whole_name, policy, runtime, events, container });
-    if let Some(pushed) = pushed.as_ref().filter(|pushed| pushed.last_known().is_some())
+    let pushed = holder.map(|holder| Pushed {
+        holder,
+        namespace,
+        name: &whole_name,
+        policy,
+        runtime,
+        events,
+        container,
+    });
+    if let Some(pushed) = pushed
+        .as_ref()
+        .filter(|pushed| pushed.last_known().is_some())
         && let Some(image) = Box::pin(pushed.ensure()).await?
     {
         return Ok(image);
     }
-    let mut credentials = pull_secrets::for_image(&reference, secrets.iter().map(std::sync::Arc::as_ref));
+    let mut credentials =
+        pull_secrets::for_image(&reference, secrets.iter().map(std::sync::Arc::as_ref));
     credentials.extend(runtime.own_credentials(&reference.repository()).await);
     if policy != "Always" {
         let known = runtime.image(&name).await.map_err(|error| {
             let message = format!("Failed to inspect image \"{asked}\": {error}");
             events.warning(&container.name, "InspectFailed", &message);
             events.warning(&container.name, "Failed", "Error: ImageInspectError");
-            Failure { reason: Reason::new("ImageInspectError", message), retry: true }
+            Failure {
+                reason: Reason::new("ImageInspectError", message),
+                retry: true,
+            }
         })?;
         let may_use = known.is_none() || runtime.may_use_image(&name, &credentials).await;
         if !may_use && policy == "Never" {
@@ -73,7 +95,10 @@ pub(crate) async fn ensure(
             );
             events.warning(&container.name, "ErrImageNeverPull", &message);
             events.warning(&container.name, "Failed", "Error: ErrImageNeverPull");
-            return Err(Failure { reason: Reason::new("ErrImageNeverPull", message), retry: true });
+            return Err(Failure {
+                reason: Reason::new("ErrImageNeverPull", message),
+                retry: true,
+            });
         }
         if let Some(image) = known.filter(|_| may_use) {
             report_present(events, container);
@@ -86,13 +111,25 @@ pub(crate) async fn ensure(
         return Ok(image);
     }
     if policy == "Never" {
-        let state = if runtime.damage().has_image(&name) { "is damaged on the node's disk" } else { "is not present" };
+        let state = if runtime.damage().has_image(&name) {
+            "is damaged on the node's disk"
+        } else {
+            "is not present"
+        };
         let message = format!("Container image \"{asked}\" {state} with pull policy of Never");
         events.warning(&container.name, "ErrImageNeverPull", &message);
         events.warning(&container.name, "Failed", "Error: ErrImageNeverPull");
-        return Err(Failure { reason: Reason::new("ErrImageNeverPull", message), retry: true });
+        return Err(Failure {
+            reason: Reason::new("ErrImageNeverPull", message),
+            retry: true,
+        });
     }
-    pull(events, container, Box::pin(runtime.pull_image(&name, &credentials))).await
+    pull(
+        events,
+        container,
+        Box::pin(runtime.pull_image(&name, &credentials)),
+    )
+    .await
 }
 
 /// A container's image, in case that it is a pushed one.
@@ -111,10 +148,20 @@ impl Pushed<'_> {
         self.holder.names.last_known(self.namespace, self.name)
     }
 
-    /// Returns `None` if the name was not pushed. Each policy gets the newest push, and `Always` insists on that.
+    /// Returns `None` if the name was not pushed. Each policy gets the newest push, and `Always`
+    /// insists on that.
     async fn ensure(&self) -> Result<Option<Image>, Failure> {
-        let Pushed { holder, runtime, events, container, .. } = *self;
-        let image = match (holder.names.resolve(self.namespace, self.name).await, self.last_known()) {
+        let Pushed {
+            holder,
+            runtime,
+            events,
+            container,
+            ..
+        } = *self;
+        let image = match (
+            holder.names.resolve(self.namespace, self.name).await,
+            self.last_known(),
+        ) {
             (Err(error), Some(_)) if self.policy == "Always" => {
                 return Err(pull_failure(
                     events,
@@ -129,13 +176,21 @@ impl Pushed<'_> {
             report_present(events, container);
             return Ok(Some(present));
         }
-        pull(events, container, runtime.pull_pushed(&holder.peers, &image)).await.map(Some)
+        pull(
+            events,
+            container,
+            runtime.pull_pushed(&holder.peers, &image),
+        )
+        .await
+        .map(Some)
     }
 }
 
 fn report_present(events: &PodEvents, container: &Container) {
     let asked = container.image.as_deref().unwrap_or_default();
-    let message = format!("Container image \"{asked}\" already present on machine and can be accessed by the pod");
+    let message = format!(
+        "Container image \"{asked}\" already present on machine and can be accessed by the pod"
+    );
     events.normal(&container.name, "Pulled", &message);
 }
 
@@ -145,7 +200,11 @@ async fn pull(
     pulling: impl Future<Output = Result<Image, Error>>,
 ) -> Result<Image, Failure> {
     let asked = container.image.as_deref().unwrap_or_default();
-    events.normal(&container.name, "Pulling", &format!("Pulling image \"{asked}\""));
+    events.normal(
+        &container.name,
+        "Pulling",
+        &format!("Pulling image \"{asked}\""),
+    );
     let begun = Instant::now();
     match pulling.await {
         Ok(image) => {
@@ -163,10 +222,17 @@ async fn pull(
 
 fn pull_failure(events: &PodEvents, container: &Container, why: String) -> Failure {
     let asked = container.image.as_deref().unwrap_or_default();
-    events.warning(&container.name, "Failed", &format!("Failed to pull image \"{asked}\": {why}"));
+    events.warning(
+        &container.name,
+        "Failed",
+        &format!("Failed to pull image \"{asked}\": {why}"),
+    );
     // An unreachable registry is no case of its own: containerd's CRI tells it no apart either.
     events.warning(&container.name, "Failed", "Error: ErrImagePull");
-    Failure { reason: Reason::new("ErrImagePull", why), retry: true }
+    Failure {
+        reason: Reason::new("ErrImagePull", why),
+        retry: true,
+    }
 }
 
 /// The API server defaults the policy; this is for pods from files.
@@ -199,7 +265,14 @@ mod tests {
 
     #[test]
     fn durations_read_as_go_writes_them() {
-        let table = [(0, "0ms"), (812, "812ms"), (1000, "1s"), (3250, "3.25s"), (62_500, "1m2.5s"), (120_000, "2m0s")];
+        let table = [
+            (0, "0ms"),
+            (812, "812ms"),
+            (1000, "1s"),
+            (3250, "3.25s"),
+            (62_500, "1m2.5s"),
+            (120_000, "2m0s"),
+        ];
         for (millis, want) in table {
             assert_eq!(seconds(Duration::from_millis(millis)), want);
         }

@@ -1,10 +1,13 @@
-//! The ConfigMaps, Secrets, claims and ClusterTrustBundles that pods of this node use, and the messages about their changes.
+//! The ConfigMaps, Secrets, claims and ClusterTrustBundles that pods of this node use, and the
+//! messages about their changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
-use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, ConfigMap, PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{
+    ClusterTrustBundleProjection, ConfigMap, PersistentVolumeClaim, Pod, Secret,
+};
 use keelson_client::informer::Informer;
 use keelson_client::offline::Folder;
 use keelson_client::{Object, ObjectKey};
@@ -49,13 +52,23 @@ impl References {
         let config_maps = self.informers(&self.config_maps, &namespace, named.config_maps);
         let secrets = self.informers(&self.secrets, &namespace, named.secrets);
         let claims = self.informers(&self.claims, &namespace, named.claims);
-        let mut listeners = Vec::from_iter(config_maps.values().map(|informer| listen(informer, link)));
+        let mut listeners =
+            Vec::from_iter(config_maps.values().map(|informer| listen(informer, link)));
         listeners.extend(secrets.values().map(|informer| listen(informer, link)));
         listeners.extend(claims.values().map(|informer| listen(informer, link)));
         let trust_bundles = named.has_trust_bundles.then(|| self.trust_bundles());
         listeners.extend(trust_bundles.iter().map(|informer| listen(informer, link)));
         let saved = self.client.offline_folder("pod", &[spec::uid(pod)]);
-        PodReferences { namespace, config_maps, secrets, claims, trust_bundles, listeners, link: link.clone(), saved }
+        PodReferences {
+            namespace,
+            config_maps,
+            secrets,
+            claims,
+            trust_bundles,
+            listeners,
+            link: link.clone(),
+            saved,
+        }
     }
 }
 
@@ -96,10 +109,17 @@ impl PodReferences {
         }
     }
 
-    pub(super) fn trust_anchors(&self, source: &ClusterTrustBundleProjection) -> Result<String, ConfigError> {
-        let informer = self.trust_bundles.as_ref().filter(|informer| informer.has_synced());
-        let informer =
-            informer.ok_or_else(|| ConfigError("ClusterTrustBundle informer has not yet synced".to_owned()))?;
+    pub(super) fn trust_anchors(
+        &self,
+        source: &ClusterTrustBundleProjection,
+    ) -> Result<String, ConfigError> {
+        let informer = self
+            .trust_bundles
+            .as_ref()
+            .filter(|informer| informer.has_synced());
+        let informer = informer.ok_or_else(|| {
+            ConfigError("ClusterTrustBundle informer has not yet synced".to_owned())
+        })?;
         trust_bundles::anchors(source, informer.store().values())
     }
 
@@ -110,17 +130,32 @@ impl PodReferences {
     /// Returns a redaction of the current values of the Secrets that the pod names. Registry
     /// Secrets are left out: they would hide the names of images.
     pub(crate) fn redaction(&self) -> Redaction {
-        let is_for_registry =
-            |secret: &Arc<Secret>| secret.type_.as_deref().is_some_and(|it| it.starts_with("kubernetes.io/docker"));
-        let secrets: Vec<_> =
-            self.secrets.keys().filter_map(|name| self.secret(name)).filter(|it| !is_for_registry(it)).collect();
-        Redaction::of(secrets.iter().flat_map(|secret| secret.data.iter().flatten()).map(|(_, value)| &value.0[..]))
+        let is_for_registry = |secret: &Arc<Secret>| {
+            secret
+                .type_
+                .as_deref()
+                .is_some_and(|it| it.starts_with("kubernetes.io/docker"))
+        };
+        let secrets: Vec<_> = self
+            .secrets
+            .keys()
+            .filter_map(|name| self.secret(name))
+            .filter(|it| !is_for_registry(it))
+            .collect();
+        Redaction::of(
+            secrets
+                .iter()
+                .flat_map(|secret| secret.data.iter().flatten())
+                .map(|(_, value)| &value.0[..]),
+        )
     }
 
     /// The pull secrets that exist.
     pub fn pull_secrets(&self, pod: &Pod) -> Vec<Arc<Secret>> {
         let names = spec::spec(pod).image_pull_secrets.iter().flatten();
-        names.filter_map(|reference| self.secret(&reference.name)).collect()
+        names
+            .filter_map(|reference| self.secret(&reference.name))
+            .collect()
     }
 }
 
@@ -153,26 +188,64 @@ impl Named {
         let mut named = Named::default();
         for (container, _) in spec::every_container(pod) {
             for source in container.env_from.iter().flatten() {
-                named.config_maps.extend(source.config_map_ref.iter().map(|reference| reference.name.clone()));
-                named.secrets.extend(source.secret_ref.iter().map(|reference| reference.name.clone()));
+                named.config_maps.extend(
+                    source
+                        .config_map_ref
+                        .iter()
+                        .map(|reference| reference.name.clone()),
+                );
+                named.secrets.extend(
+                    source
+                        .secret_ref
+                        .iter()
+                        .map(|reference| reference.name.clone()),
+                );
             }
-            for source in container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref()) {
-                named.config_maps.extend(source.config_map_key_ref.iter().map(|reference| reference.name.clone()));
-                named.secrets.extend(source.secret_key_ref.iter().map(|reference| reference.name.clone()));
+            for source in container
+                .env
+                .iter()
+                .flatten()
+                .filter_map(|variable| variable.value_from.as_ref())
+            {
+                named.config_maps.extend(
+                    source
+                        .config_map_key_ref
+                        .iter()
+                        .map(|reference| reference.name.clone()),
+                );
+                named.secrets.extend(
+                    source
+                        .secret_key_ref
+                        .iter()
+                        .map(|reference| reference.name.clone()),
+                );
             }
         }
         for volume in spec::spec(pod).volumes.iter().flatten() {
-            named.config_maps.extend(volume.config_map.iter().map(|source| source.name.clone()));
-            named.secrets.extend(volume.secret.iter().filter_map(|source| source.secret_name.clone()));
+            named
+                .config_maps
+                .extend(volume.config_map.iter().map(|source| source.name.clone()));
+            named.secrets.extend(
+                volume
+                    .secret
+                    .iter()
+                    .filter_map(|source| source.secret_name.clone()),
+            );
             for source in spec::projections(volume) {
                 named.has_trust_bundles |= source.cluster_trust_bundle.is_some();
-                named.config_maps.extend(source.config_map.iter().map(|source| source.name.clone()));
-                named.secrets.extend(source.secret.iter().map(|source| source.name.clone()));
+                named
+                    .config_maps
+                    .extend(source.config_map.iter().map(|source| source.name.clone()));
+                named
+                    .secrets
+                    .extend(source.secret.iter().map(|source| source.name.clone()));
             }
         }
         named.claims = claimed::claims(pod).map(|(_, claim)| claim).collect();
         let pull_secrets = spec::spec(pod).image_pull_secrets.iter().flatten();
-        named.secrets.extend(pull_secrets.map(|reference| reference.name.clone()));
+        named
+            .secrets
+            .extend(pull_secrets.map(|reference| reference.name.clone()));
         named.config_maps.remove("");
         named.secrets.remove("");
         named
@@ -199,7 +272,12 @@ mod tests {
                 {"name": "3", "projected": {"sources": [{"configMap": {"name": "c-proj"}}, {"secret": {"name": "s-proj"}}]}}]
         }}))
         .expect("a pod");
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
+        let names = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| (*name).to_owned())
+                .collect::<BTreeSet<_>>()
+        };
         let want = Named {
             config_maps: names(&["c-from", "c-env", "c-vol", "c-proj"]),
             secrets: names(&["s-pull", "s-from", "s-env", "s-vol", "s-proj"]),

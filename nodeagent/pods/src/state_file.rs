@@ -1,6 +1,8 @@
-//! A pod's directory on the node, with what outlives the agent: the pod as it was last known, and [`Durable`].
+//! A pod's directory on the node, with what outlives the agent: the pod as it was last known, and
+//! [`Durable`].
 //!
-//! A killed agent or a power cut leaves the old version of a file or the new one. Earlier releases did not sync them.
+//! A killed agent or a power cut leaves the old version of a file or the new one. Earlier releases
+//! did not sync them.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
@@ -39,8 +41,8 @@ pub fn save(directory: &Path, state: &Durable) -> io::Result<()> {
     write(&directory.join(STATE), state)
 }
 
-/// What was saved; nothing for a pod that is new to this node, or whose file is damaged (the API's status then tells
-/// the restart counts).
+/// What was saved; nothing for a pod that is new to this node, or whose file is damaged (the API's
+/// status then tells the restart counts).
 pub fn load(directory: &Path) -> Option<Durable> {
     read(&directory.join(STATE))
 }
@@ -57,10 +59,14 @@ pub(super) fn is_prepared(directory: &Path) -> bool {
 
 /// The pods that have a directory, as they were when they were last written.
 pub fn known_pods(root: &Path) -> io::Result<Vec<Pod>> {
-    Ok(directories(root)?.iter().filter_map(|directory| read(&directory.join(POD))).collect())
+    Ok(directories(root)?
+        .iter()
+        .filter_map(|directory| read(&directory.join(POD)))
+        .collect())
 }
 
-/// The same, and the pods whose file is damaged, with nothing but their uids: enough to remove what they have on the node.
+/// The same, and the pods whose file is damaged, with nothing but their uids: enough to remove what
+/// they have on the node.
 pub(super) fn all_pods(root: &Path) -> io::Result<Vec<Pod>> {
     let pod = |directory: PathBuf| {
         let (file, mut unknown) = (directory.join(POD), Pod::default());
@@ -111,7 +117,11 @@ mod tests {
         prepare(&directory, &pod).expect("prepared");
         assert_eq!(load(&directory), None);
         let mut state = Durable::default();
-        state.containers.entry("c".to_owned()).or_default().restart_count = 4;
+        state
+            .containers
+            .entry("c".to_owned())
+            .or_default()
+            .restart_count = 4;
         save(&directory, &state).expect("saved");
         assert_eq!(load(&directory), Some(state));
         assert_eq!(known_pods(root.path()).expect("readable"), [pod.clone()]);

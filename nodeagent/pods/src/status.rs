@@ -1,4 +1,5 @@
-//! A pod's status as the API shows it: a pure function of the same three inputs that the planner has.
+//! A pod's status as the API shows it: a pure function of the same three inputs that the planner
+//! has.
 
 mod conditions;
 mod containers;
@@ -34,7 +35,8 @@ pub struct Inputs<'a> {
     pub held_back: &'a BTreeMap<String, Reason>,
     /// The reason why the pod's resize is pending, if it is.
     pub pending: Option<&'a Reason>,
-    /// The last status that was computed, or the API's: conditions keep their transition times from here.
+    /// The last status that was computed, or the API's: conditions keep their transition times from
+    /// here.
     pub previous: &'a PodStatus,
     pub host_ips: &'a [IpAddr],
     pub now: Timestamp,
@@ -42,7 +44,13 @@ pub struct Inputs<'a> {
 
 /// Computes the whole status.
 pub fn compute(inputs: Inputs<'_>) -> PodStatus {
-    if let Some(verdict) = inputs.memory.durable.verdict.as_ref().filter(|verdict| verdict.refused) {
+    if let Some(verdict) = inputs
+        .memory
+        .durable
+        .verdict
+        .as_ref()
+        .filter(|verdict| verdict.refused)
+    {
         return rejected_status(&inputs, verdict);
     }
     let mut init = containers::init_statuses(&inputs);
@@ -77,8 +85,13 @@ pub fn compute(inputs: Inputs<'_>) -> PodStatus {
         message,
         reason,
         host_ip: inputs.host_ips.first().map(IpAddr::to_string),
-        host_ips: (!inputs.host_ips.is_empty())
-            .then(|| inputs.host_ips.iter().map(|ip| HostIP { ip: ip.to_string() }).collect()),
+        host_ips: (!inputs.host_ips.is_empty()).then(|| {
+            inputs
+                .host_ips
+                .iter()
+                .map(|ip| HostIP { ip: ip.to_string() })
+                .collect()
+        }),
         pod_ip,
         pod_ips,
         start_time: inputs.memory.durable.start_time.map(Time),
@@ -93,8 +106,8 @@ pub fn compute(inputs: Inputs<'_>) -> PodStatus {
     }
 }
 
-/// Returns the Failed status of a pod that admission rejected, without container statuses and with its conditions unchanged. If
-/// the API already shows the pod as ended, returns that status.
+/// Returns the Failed status of a pod that admission rejected, without container statuses and with
+/// its conditions unchanged. If the API already shows the pod as ended, returns that status.
 fn rejected_status(inputs: &Inputs<'_>, verdict: &PodVerdict) -> PodStatus {
     let known = inputs.pod.status.clone().unwrap_or_default();
     if spec::has_ended(inputs.pod) {
@@ -120,8 +133,8 @@ fn is_over(inputs: &Inputs<'_>) -> bool {
             && inputs.seen.is_quiet())
 }
 
-/// Marks the containers of a terminated pod as terminated. As upstream, containers that were still waiting for an earlier init
-/// container stay as they are.
+/// Marks the containers of a terminated pod as terminated. As upstream, containers that were still
+/// waiting for an earlier init container stay as they are.
 fn mark_all_terminated(pod: &Pod, init: &mut [ContainerStatus], app: &mut [ContainerStatus]) {
     if is_initialized(pod, init, app) {
         app.iter_mut().for_each(mark_terminated);
@@ -132,27 +145,43 @@ fn mark_all_terminated(pod: &Pod, init: &mut [ContainerStatus], app: &mut [Conta
 
 /// Returns true if the container was started at least once.
 fn has_begun(status: &ContainerStatus) -> bool {
-    let is_waiting = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
-    !is_waiting || status.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
+    let is_waiting = status
+        .state
+        .as_ref()
+        .is_some_and(|state| state.waiting.is_some());
+    !is_waiting
+        || status
+            .last_state
+            .as_ref()
+            .is_some_and(|state| state.terminated.is_some())
 }
 
-/// Returns true if the pod is past its init containers: it has none, the last has succeeded (a sidecar: started), or an app
-/// container has started.
+/// Returns true if the pod is past its init containers: it has none, the last has succeeded (a
+/// sidecar: started), or an app container has started.
 fn is_initialized(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus]) -> bool {
-    let Some((container, status)) = spec::init_containers(pod).last().zip(init.last()) else { return true };
+    let Some((container, status)) = spec::init_containers(pod).last().zip(init.last()) else {
+        return true;
+    };
     let is_done = match spec::role_of_init(container) {
         Role::Sidecar => status.started == Some(true),
         _ => {
-            let ended = status.state.as_ref().and_then(|state| state.terminated.as_ref());
+            let ended = status
+                .state
+                .as_ref()
+                .and_then(|state| state.terminated.as_ref());
             ended.is_some_and(|ended| ended.exit_code == 0)
         }
     };
     is_done || app.iter().any(has_begun)
 }
 
-/// Sets a container that was never seen to exit to terminated, with exit code 137 and reason `ContainerStatusUnknown`.
+/// Sets a container that was never seen to exit to terminated, with exit code 137 and reason
+/// `ContainerStatusUnknown`.
 fn mark_terminated(status: &mut ContainerStatus) {
-    let terminated = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
+    let terminated = status
+        .state
+        .as_ref()
+        .is_some_and(|state| state.terminated.is_some());
     if terminated {
         return;
     }
@@ -162,22 +191,32 @@ fn mark_terminated(status: &mut ContainerStatus) {
         terminated: Some(ContainerStateTerminated {
             exit_code: 137,
             reason: Some("ContainerStatusUnknown".to_owned()),
-            message: Some("The container could not be located when the pod was terminated".to_owned()),
+            message: Some(
+                "The container could not be located when the pod was terminated".to_owned(),
+            ),
             ..ContainerStateTerminated::default()
         }),
         ..ContainerState::default()
     });
 }
 
-/// Returns `podIP` and `podIPs`: the sandbox's addresses, or the node's for hostNetwork. Without a running sandbox, the
-/// previous ones are kept.
+/// Returns `podIP` and `podIPs`: the sandbox's addresses, or the node's for hostNetwork. Without a
+/// running sandbox, the previous ones are kept.
 fn pod_ips(inputs: &Inputs<'_>) -> (Option<String>, Option<Vec<PodIP>>) {
     let sandbox = inputs.seen.running_sandbox();
     let ips: Vec<IpAddr> = match sandbox {
         Some(_) if spec::is_host_network(inputs.pod) => inputs.host_ips.to_vec(),
         Some(sandbox) => sandbox.ips.clone(),
-        None => return (inputs.previous.pod_ip.clone(), inputs.previous.pod_ips.clone()),
+        None => {
+            return (
+                inputs.previous.pod_ip.clone(),
+                inputs.previous.pod_ips.clone(),
+            );
+        }
     };
     let listed: Vec<PodIP> = ips.iter().map(|ip| PodIP { ip: ip.to_string() }).collect();
-    (ips.first().map(IpAddr::to_string), (!listed.is_empty()).then_some(listed))
+    (
+        ips.first().map(IpAddr::to_string),
+        (!listed.is_empty()).then_some(listed),
+    )
 }

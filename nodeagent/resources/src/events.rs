@@ -1,4 +1,5 @@
-//! What people are told of a pod: events, addressed to it or to one of its containers, and the reasons in its status.
+//! What people are told of a pod: events, addressed to it or to one of its containers, and the
+//! reasons in its status.
 
 use std::sync::Arc;
 
@@ -22,10 +23,15 @@ pub struct PodEvents {
 
 impl PodEvents {
     pub fn new(recorder: &EventRecorder, pod: &Pod) -> PodEvents {
-        let names =
-            |list: &[Container]| -> Vec<String> { list.iter().map(|container| container.name.clone()).collect() };
-        let lists =
-            [("initContainers", names(spec::init_containers(pod))), ("containers", names(spec::app_containers(pod)))];
+        let names = |list: &[Container]| -> Vec<String> {
+            list.iter()
+                .map(|container| container.name.clone())
+                .collect()
+        };
+        let lists = [
+            ("initContainers", names(spec::init_containers(pod))),
+            ("containers", names(spec::app_containers(pod))),
+        ];
         PodEvents {
             recorder: recorder.clone(),
             reference: Arc::new(keelson_client::reference(pod)),
@@ -36,31 +42,55 @@ impl PodEvents {
 
     /// For whoever repeats what a container has said.
     pub fn redacted(&self, redaction: impl Fn() -> Redaction + Send + Sync + 'static) -> PodEvents {
-        PodEvents { redaction: Some(Arc::new(redaction)), ..self.clone() }
+        PodEvents {
+            redaction: Some(Arc::new(redaction)),
+            ..self.clone()
+        }
     }
 
     pub fn normal(&self, container: &str, reason: &str, message: &str) {
-        self.recorder.event(&self.of_container(container), EventType::Normal, reason, message);
+        self.recorder.event(
+            &self.of_container(container),
+            EventType::Normal,
+            reason,
+            message,
+        );
     }
 
     pub fn warning(&self, container: &str, reason: &str, message: &str) {
-        let redacted = self.redaction.as_ref().map(|redaction| redaction().apply(message));
+        let redacted = self
+            .redaction
+            .as_ref()
+            .map(|redaction| redaction().apply(message));
         let message = redacted.as_deref().unwrap_or(message);
-        self.recorder.event(&self.of_container(container), EventType::Warning, reason, message);
+        self.recorder.event(
+            &self.of_container(container),
+            EventType::Warning,
+            reason,
+            message,
+        );
     }
 
     pub fn pod_normal(&self, reason: &str, message: &str) {
-        self.recorder.event(&self.reference, EventType::Normal, reason, message);
+        self.recorder
+            .event(&self.reference, EventType::Normal, reason, message);
     }
 
     pub fn pod_warning(&self, reason: &str, message: &str) {
-        self.recorder.event(&self.reference, EventType::Warning, reason, message);
+        self.recorder
+            .event(&self.reference, EventType::Warning, reason, message);
     }
 
     fn of_container(&self, name: &str) -> ObjectReference {
-        let known = self.lists.iter().find(|(_, names)| names.iter().any(|known| known == name));
+        let known = self
+            .lists
+            .iter()
+            .find(|(_, names)| names.iter().any(|known| known == name));
         let list = known.map_or("ephemeralContainers", |(list, _)| list);
-        ObjectReference { field_path: Some(format!("spec.{list}{{{name}}}")), ..(*self.reference).clone() }
+        ObjectReference {
+            field_path: Some(format!("spec.{list}{{{name}}}")),
+            ..(*self.reference).clone()
+        }
     }
 }
 
@@ -83,6 +113,9 @@ pub struct Reason {
 
 impl Reason {
     pub fn new(reason: &str, message: impl Into<String>) -> Self {
-        Reason { reason: reason.to_owned(), message: message.into() }
+        Reason {
+            reason: reason.to_owned(),
+            message: message.into(),
+        }
     }
 }

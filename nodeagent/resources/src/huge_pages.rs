@@ -1,4 +1,5 @@
-//! Huge pages: the pools that the kernel has, as resources of the node such as `hugepages-2Mi`, and what pods ask of them.
+//! Huge pages: the pools that the kernel has, as resources of the node such as `hugepages-2Mi`, and
+//! what pods ask of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -46,23 +47,46 @@ impl Pool {
 
 /// As they were when the agent started.
 pub fn pools() -> &'static [Pool] {
-    static POOLS: LazyLock<Vec<Pool>> = LazyLock::new(|| read(Path::new("/sys/kernel/mm/hugepages")));
+    static POOLS: LazyLock<Vec<Pool>> =
+        LazyLock::new(|| read(Path::new("/sys/kernel/mm/hugepages")));
     &POOLS
 }
 
 fn read(directory: &Path) -> Vec<Pool> {
     let pool = |entry: std::fs::DirEntry| {
-        let kibibytes: i64 = entry.file_name().to_str()?.strip_prefix(PREFIX)?.strip_suffix("kB")?.parse().ok()?;
-        let pages = std::fs::read_to_string(entry.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
-        Some(Pool { page_size: kibibytes.checked_mul(1024)?, pages })
+        let kibibytes: i64 = entry
+            .file_name()
+            .to_str()?
+            .strip_prefix(PREFIX)?
+            .strip_suffix("kB")?
+            .parse()
+            .ok()?;
+        let pages = std::fs::read_to_string(entry.path().join("nr_hugepages"))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()?;
+        Some(Pool {
+            page_size: kibibytes.checked_mul(1024)?,
+            pages,
+        })
     };
-    let mut pools: Vec<Pool> = std::fs::read_dir(directory).into_iter().flatten().flatten().filter_map(pool).collect();
+    let mut pools: Vec<Pool> = std::fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(pool)
+        .collect();
     pools.sort();
     pools
 }
 
 pub fn in_capacity(mut capacity: Resources, pools: &[Pool]) -> Resources {
-    capacity.extend(pools.iter().map(|pool| (pool.resource(), Quantity(binary(pool.bytes())))));
+    capacity.extend(
+        pools
+            .iter()
+            .map(|pool| (pool.resource(), Quantity(binary(pool.bytes())))),
+    );
     capacity
 }
 
@@ -77,16 +101,30 @@ pub fn in_allocatable(mut allocatable: Resources, pools: &[Pool]) -> Resources {
 
 /// The limit in bytes that `resources` sets for the pool.
 pub fn limit(resources: Option<&ResourceRequirements>, pool: Pool) -> Option<i64> {
-    resources?.limits.as_ref()?.get(&pool.resource()).map(quantity_value)
+    resources?
+        .limits
+        .as_ref()?
+        .get(&pool.resource())
+        .map(quantity_value)
 }
 
-/// The page size of an emptyDir with the medium `HugePages` or `HugePages-SIZE`; none for other media. Errors are upstream's texts.
+/// The page size of an emptyDir with the medium `HugePages` or `HugePages-SIZE`; none for other
+/// media. Errors are upstream's texts.
 pub fn of_medium(medium: &str, pod: &Pod) -> Result<Option<i64>, String> {
-    let Some(suffix) = medium.strip_prefix(MEDIUM) else { return Ok(None) };
+    let Some(suffix) = medium.strip_prefix(MEDIUM) else {
+        return Ok(None);
+    };
     let bytes = |size: &str| quantity_value(&Quantity(size.to_owned()));
     let of_containers = spec::all_containers(pod).map(|(container, _)| &container.resources);
-    let requests = of_containers.chain([&spec::spec(pod).resources]).flatten().flat_map(|one| &one.requests).flatten();
-    let mut sizes: BTreeSet<i64> = requests.filter_map(|(name, _)| name.strip_prefix(PREFIX)).map(bytes).collect();
+    let requests = of_containers
+        .chain([&spec::spec(pod).resources])
+        .flatten()
+        .flat_map(|one| &one.requests)
+        .flatten();
+    let mut sizes: BTreeSet<i64> = requests
+        .filter_map(|(name, _)| name.strip_prefix(PREFIX))
+        .map(bytes)
+        .collect();
     if let Some(named) = suffix.strip_prefix('-') {
         sizes.retain(|size| *size == bytes(named));
     }
@@ -95,7 +133,9 @@ pub fn of_medium(medium: &str, pod: &Pod) -> Result<Option<i64>, String> {
             "medium {medium}: hugePages storage requested, but there is no resource request for huge pages"
         )),
         1 => Ok(sizes.pop_first()),
-        _ => Err(format!("medium: {medium} can't be used if container requests multiple huge page sizes")),
+        _ => Err(format!(
+            "medium: {medium} can't be used if container requests multiple huge page sizes"
+        )),
     }
 }
 
@@ -112,15 +152,27 @@ mod tests {
     #[test]
     fn the_kernels_pools_are_resources_and_no_longer_memory() {
         let sysfs = tempfile::tempdir().expect("a directory");
-        for (name, pages) in [("hugepages-2048kB", "512\n"), ("hugepages-1048576kB", "0\n"), ("hugepages-64kB", "16")] {
+        for (name, pages) in [
+            ("hugepages-2048kB", "512\n"),
+            ("hugepages-1048576kB", "0\n"),
+            ("hugepages-64kB", "16"),
+        ] {
             std::fs::create_dir(sysfs.path().join(name)).expect("made");
             std::fs::write(sysfs.path().join(name).join("nr_hugepages"), pages).expect("written");
         }
         let pools = read(sysfs.path());
-        assert_eq!(pools.iter().map(|pool| pool.cgroup_size()).collect::<Vec<_>>(), ["64KB", "2MB", "1GB"]);
-        let allocatable = in_allocatable([("memory".to_owned(), Quantity("2Gi".into()))].into(), &pools);
-        let expected =
-            json!({"hugepages-1Gi": "0", "hugepages-2Mi": "1Gi", "hugepages-64Ki": "1Mi", "memory": "1047552Ki"});
+        assert_eq!(
+            pools
+                .iter()
+                .map(|pool| pool.cgroup_size())
+                .collect::<Vec<_>>(),
+            ["64KB", "2MB", "1GB"]
+        );
+        let allocatable = in_allocatable(
+            [("memory".to_owned(), Quantity("2Gi".into()))].into(),
+            &pools,
+        );
+        let expected = json!({"hugepages-1Gi": "0", "hugepages-2Mi": "1Gi", "hugepages-64Ki": "1Mi", "memory": "1047552Ki"});
         assert_eq!(json!(allocatable), expected);
     }
 
@@ -135,7 +187,13 @@ mod tests {
         assert_eq!(of_medium("Memory", &one), Ok(None));
         assert_eq!(of_medium("HugePages", &one), Ok(Some(2 << 20)));
         assert_eq!(of_medium("HugePages-1Gi", &two), Ok(Some(1 << 30)));
-        assert!(of_medium("HugePages", &two).is_err_and(|error| error.contains("multiple huge page sizes")));
-        assert!(of_medium("HugePages-1Gi", &one).is_err_and(|error| error.contains("no resource request")));
+        assert!(
+            of_medium("HugePages", &two)
+                .is_err_and(|error| error.contains("multiple huge page sizes"))
+        );
+        assert!(
+            of_medium("HugePages-1Gi", &one)
+                .is_err_and(|error| error.contains("no resource request"))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! What a pod's spec asks of its node beside containers: volumes, devices, CPUs and environment variables, and the plugins that
-//! provide them.
+//! What a pod's spec asks of its node beside containers: volumes, devices, CPUs and environment
+//! variables, and the plugins that provide them.
 //!
 //! The crate is internal: only what `nodeagent` exports is offered to other programs.
 

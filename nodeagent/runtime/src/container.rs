@@ -17,8 +17,8 @@ use super::stop::stop_signal;
 use super::table::Row;
 use super::user_namespace;
 use super::{
-    Container, ContainerFilter, ContainerSpec, ContainerState, Emptied, Error, Extras, Image, Runtime, Sandbox,
-    blocking, declared_volumes, logs, oci, random_id,
+    Container, ContainerFilter, ContainerSpec, ContainerState, Emptied, Error, Extras, Image,
+    Runtime, Sandbox, blocking, declared_volumes, logs, oci, random_id,
 };
 
 /// What the OCI spec of a container is made from.
@@ -37,8 +37,8 @@ struct SpecInputs {
 }
 
 impl Runtime {
-    /// Creates a container's root file system and its record in containerd, without starting it. Once begun, the creation
-    /// finishes even if this future is dropped.
+    /// Creates a container's root file system and its record in containerd, without starting it.
+    /// Once begun, the creation finishes even if this future is dropped.
     #[keelson_process::boxed]
     pub async fn create_container(
         &self,
@@ -48,11 +48,16 @@ impl Runtime {
     ) -> Result<Container, Error> {
         let emptied = self.empty_ended_containers(&sandbox.pod.uid).await?;
         let (runtime, sandbox, spec) = (self.clone(), sandbox.clone(), spec.clone());
-        super::to_the_end(async move { runtime.make_container(&sandbox, &spec, extras, emptied).await }).await
+        super::to_the_end(async move {
+            runtime
+                .make_container(&sandbox, &spec, extras, emptied)
+                .await
+        })
+        .await
     }
 
-    /// Prepares the container's snapshot, registers the container in containerd and adds it to the table. Removes the snapshot
-    /// on failure.
+    /// Prepares the container's snapshot, registers the container in containerd and adds it to the
+    /// table. Removes the snapshot on failure.
     async fn make_container(
         &self,
         sandbox: &Sandbox,
@@ -67,15 +72,25 @@ impl Runtime {
             return Err(Error::NotRunning(sandbox.id.clone()));
         }
         let name = extras.image_id.as_ref().unwrap_or(&spec.image);
-        let (image, unpacked) =
-            inner.images.find(name).await?.ok_or_else(|| Error::ImageNotPresent(spec.image.clone()))?;
+        let (image, unpacked) = inner
+            .images
+            .find(name)
+            .await?
+            .ok_or_else(|| Error::ImageNotPresent(spec.image.clone()))?;
 
-        let neighbour = spec.processes_of.as_deref().map(|target| self.running_pid(target)).transpose()?;
+        let neighbour = spec
+            .processes_of
+            .as_deref()
+            .map(|target| self.running_pid(target))
+            .transpose()?;
 
         let id = random_id(32);
         let termination_message_file = self.make_termination_message_file(sandbox, spec)?;
-        let volumes_home =
-            sandbox.directory.join("containers").join(&spec.name).join(format!("volumes.{}", spec.attempt));
+        let volumes_home = sandbox
+            .directory
+            .join("containers")
+            .join(&spec.name)
+            .join(format!("volumes.{}", spec.attempt));
         let made = async {
             let root = self.prepare_snapshot(&id, &unpacked.chain_id).await?;
             let inputs = SpecInputs {
@@ -99,7 +114,8 @@ impl Runtime {
             }
             Err(error) => {
                 self.remove_snapshot(&id).await?;
-                // containerd may have the container after all, and only its mark shows that it never ran.
+                // containerd may have the container after all, and only its mark shows that it
+                // never ran.
                 if !error.is_inconclusive() {
                     logs::remove_streams(&inner.options, &id)?;
                 }
@@ -108,7 +124,8 @@ impl Runtime {
         }
     }
 
-    /// Returns the PID of a container's first process. Fails if the container is unknown or does not run.
+    /// Returns the PID of a container's first process. Fails if the container is unknown or does
+    /// not run.
     fn running_pid(&self, id: &str) -> Result<u32, Error> {
         match self.inner.table.require(id)?.container.pid {
             0 => Err(Error::NotRunning(id.to_owned())),
@@ -116,7 +133,8 @@ impl Runtime {
         }
     }
 
-    /// Builds the OCI spec and the record of a container whose snapshot is prepared, and stores both in containerd.
+    /// Builds the OCI spec and the record of a container whose snapshot is prepared, and stores
+    /// both in containerd.
     async fn register_container(
         &self,
         inputs: SpecInputs,
@@ -125,24 +143,45 @@ impl Runtime {
     ) -> Result<ContainerRecord, Error> {
         let inner = &self.inner;
         let SpecInputs {
-            id, spec, sandbox, image: unpacked, root: mounts, termination_message_file, volumes_home, ..
+            id,
+            spec,
+            sandbox,
+            image: unpacked,
+            root: mounts,
+            termination_message_file,
+            volumes_home,
+            ..
         } = inputs.clone();
         let runtime = self.clone();
         let (pod_cgroup, volatile) = (sandbox.cgroup_parent.clone(), !extras.syncs_at_exit);
-        let mut oci =
-            blocking(move || extras.apply(runtime.oci_spec(inputs)?, &runtime.inner.cgroups, &pod_cgroup)).await?;
+        let mut oci = blocking(move || {
+            extras.apply(
+                runtime.oci_spec(inputs)?,
+                &runtime.inner.cgroups,
+                &pod_cgroup,
+            )
+        })
+        .await?;
         let handler = Handler::of_record(&sandbox.runtime);
-        oci::annotations::of_pod(&mut oci, &sandbox.pod, &handler.passed(&sandbox.annotations));
+        oci::annotations::of_pod(
+            &mut oci,
+            &sandbox.pod,
+            &handler.passed(&sandbox.annotations),
+        );
         oci::annotations::of_container(&mut oci, &spec.name, &spec.image);
         let mut shifted = Vec::new();
         if let Some(first) = sandbox.first_user {
-            user_namespace::give_root(&mounts, first).map_err(Error::io("giving away the root of", &id))?;
+            user_namespace::give_root(&mounts, first)
+                .map_err(Error::io("giving away the root of", &id))?;
             shifted = user_namespace::redirect(&mut oci, &self.shifted_mounts().join(&id));
         }
         let record = ContainerRecord {
             shifted,
             volatile,
-            user: oci.process().as_ref().map(|process| process.user().clone().into()),
+            user: oci
+                .process()
+                .as_ref()
+                .map(|process| process.user().clone().into()),
             pod: sandbox.pod.clone(),
             sandbox_id: sandbox.id.clone(),
             name: spec.name.clone(),
@@ -163,19 +202,30 @@ impl Runtime {
             volumes: Some(volumes_home),
             annotations: spec.annotations.clone(),
         };
-        let stored = Record::Container(record.clone()).stored(&id, Some(image), &oci, &inner.options)?;
-        logs::mark_unstarted(&inner.options, &id).map_err(Error::io("marking as not started", &id))?;
-        let create = CreateContainerRequest { container: Some(stored) };
-        inner.containerd.containers().create(create).await.map_err(failed("creating container"))?;
+        let stored =
+            Record::Container(record.clone()).stored(&id, Some(image), &oci, &inner.options)?;
+        logs::mark_unstarted(&inner.options, &id)
+            .map_err(Error::io("marking as not started", &id))?;
+        let create = CreateContainerRequest {
+            container: Some(stored),
+        };
+        inner
+            .containerd
+            .containers()
+            .create(create)
+            .await
+            .map_err(failed("creating container"))?;
         Ok(record)
     }
 
-    /// Builds a container's OCI runtime spec. Reads the image's users, and fills the volumes that it declares. Blocks.
+    /// Builds a container's OCI runtime spec. Reads the image's users, and fills the volumes that
+    /// it declares. Blocks.
     fn oci_spec(&self, inputs: SpecInputs) -> Result<oci_spec::runtime::Spec, Error> {
         let inner = &self.inner;
         let mut spec = inputs.spec;
         let declared = &inputs.image.execution.volumes;
-        let volumes = declared_volumes::make(declared, &spec.mounts, &inputs.root, &inputs.volumes_home)?;
+        let volumes =
+            declared_volumes::make(declared, &spec.mounts, &inputs.root, &inputs.volumes_home)?;
         spec.mounts.splice(..0, volumes);
         oci::container(&oci::ContainerInput {
             id: &inputs.id,
@@ -205,11 +255,18 @@ impl Runtime {
     }
 
     fn log_path(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> PathBuf {
-        self.pod_log_directory(&sandbox.pod).join(&spec.name).join(format!("{}.log", spec.attempt))
+        self.pod_log_directory(&sandbox.pod)
+            .join(&spec.name)
+            .join(format!("{}.log", spec.attempt))
     }
 
-    /// Creates the empty host file that is mounted at `terminationMessagePath`. Returns `None` if the spec has no such path.
-    fn make_termination_message_file(&self, sandbox: &Sandbox, spec: &ContainerSpec) -> Result<Option<PathBuf>, Error> {
+    /// Creates the empty host file that is mounted at `terminationMessagePath`. Returns `None` if
+    /// the spec has no such path.
+    fn make_termination_message_file(
+        &self,
+        sandbox: &Sandbox,
+        spec: &ContainerSpec,
+    ) -> Result<Option<PathBuf>, Error> {
         use std::os::unix::fs::PermissionsExt;
         if spec.termination_message_path.is_none() {
             return Ok(None);
@@ -219,23 +276,31 @@ impl Runtime {
         let path = directory.join(format!("termination-log.{}", spec.attempt));
         keelson_files::overwrite(&path, "").map_err(Error::io("creating", &path))?;
         // The container may run as any user, and must be able to write the file.
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).map_err(Error::io("opening up", &path))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o666))
+            .map_err(Error::io("opening up", &path))?;
         Ok(Some(path))
     }
 
-    /// Removes a container and its files, killing it first if it runs. Its log files stay. An unknown ID is no error.
+    /// Removes a container and its files, killing it first if it runs. Its log files stay. An
+    /// unknown ID is no error.
     #[keelson_process::boxed]
     pub async fn remove_container(&self, id: &str) -> Result<(), Error> {
-        let Some(row) = self.inner.table.row(id) else { return Ok(()) };
+        let Some(row) = self.inner.table.row(id) else {
+            return Ok(());
+        };
         if row.container.is_running() {
             self.stop_container(id, Duration::ZERO).await?;
         }
         self.discard_files(id).await?;
         let delete = DeleteContainerRequest { id: id.to_string() };
-        missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")?;
+        missing_is_fine(
+            self.inner.containerd.containers().delete(delete).await,
+            "removing container",
+        )?;
         self.release_shim(id).await;
         logs::remove_streams(&self.inner.options, id)?;
-        logs::unlink(&self.inner.options, id, &row.record).map_err(Error::io("removing the log's link of", id))?;
+        logs::unlink(&self.inner.options, id, &row.record)
+            .map_err(Error::io("removing the log's link of", id))?;
         if let Some(file) = &row.record.termination_message_file {
             untrusted::remove_tree(file).map_err(Error::io("removing", file))?;
         }
@@ -243,17 +308,27 @@ impl Runtime {
         Ok(())
     }
 
-    /// Deletes the writable layer and the image-declared volumes of an exited container. Its exit status and its log stay.
+    /// Deletes the writable layer and the image-declared volumes of an exited container. Its exit
+    /// status and its log stay.
     pub async fn discard_files(&self, id: &str) -> Result<(), Error> {
-        let Some(row) = self.inner.table.row(id) else { return Ok(()) };
+        let Some(row) = self.inner.table.row(id) else {
+            return Ok(());
+        };
         self.delete_task(id).await?;
         self.empty_cgroup(&row.record.cgroup).await?;
         if !row.is_snapshot_deleted {
             self.remove_snapshot(id).await?;
-            self.inner.table.change_row(id, |row| row.is_snapshot_deleted = true);
+            self.inner
+                .table
+                .change_row(id, |row| row.is_snapshot_deleted = true);
         }
-        if let Some(home) = row.record.volumes.filter(|home| !matches!(fs::exists(home), Ok(false))) {
-            blocking(move || untrusted::remove_tree(&home).map_err(Error::io("removing", &home))).await?;
+        if let Some(home) = row
+            .record
+            .volumes
+            .filter(|home| !matches!(fs::exists(home), Ok(false)))
+        {
+            blocking(move || untrusted::remove_tree(&home).map_err(Error::io("removing", &home)))
+                .await?;
         }
         Ok(())
     }

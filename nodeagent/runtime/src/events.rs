@@ -1,21 +1,27 @@
 //! containerd's events, and what is made of the end of a task.
 //!
-//! One subscription for the agent's life. When it breaks (containerd was restarted), it is made again and everything
-//! is compared with what containerd has: an exit that no event told of is found that way.
+//! One subscription for the agent's life. When it breaks (containerd was restarted), it is made
+//! again and everything is compared with what containerd has: an exit that no event told of is
+//! found that way.
 
 use std::path::Path;
 use std::sync::Weak;
 use std::time::{Duration, SystemTime};
 
 use containerd_client::events::TaskExit;
-use containerd_client::services::v1::{Container as Stored, PublishRequest, SubscribeRequest, UpdateContainerRequest};
+use containerd_client::services::v1::{
+    Container as Stored, PublishRequest, SubscribeRequest, UpdateContainerRequest,
+};
 use nodeagent_containerd::failed;
 use nodeagent_host::untrusted::Handle;
 use prost::Message;
 
 use super::record::{EXIT, exit_document};
 use super::table::Row;
-use super::{Container, ContainerState, Error, Event, Exit, Inner, Runtime, TerminationMessagePolicy, sandbox};
+use super::{
+    Container, ContainerState, Error, Event, Exit, Inner, Runtime, TerminationMessagePolicy,
+    sandbox,
+};
 
 const RECONNECT: Duration = Duration::from_millis(500);
 /// As the API documents them for terminationMessagePath and FallbackToLogsOnError.
@@ -36,7 +42,8 @@ pub async fn follow(inner: Weak<Inner>, stream: Subscription) {
 
 async fn follow_from(inner: &Weak<Inner>, mut stream: Option<Subscription>) {
     loop {
-        match futures::future::OptionFuture::from(stream.as_mut().map(Subscription::message)).await {
+        match futures::future::OptionFuture::from(stream.as_mut().map(Subscription::message)).await
+        {
             None => {}
             Some(Ok(Some(envelope))) => {
                 let Some(inner) = inner.upgrade() else { return };
@@ -57,7 +64,9 @@ async fn follow_from(inner: &Weak<Inner>, mut stream: Option<Subscription>) {
             let Some(inner) = inner.upgrade() else { return };
             let runtime = Runtime { inner };
             // Subscribed first: what happens while the lists are read is not missed.
-            let Ok(again) = runtime.subscribe().await else { continue };
+            let Ok(again) = runtime.subscribe().await else {
+                continue;
+            };
             match runtime.recover().await {
                 Ok(()) => {
                     tracing::info!("containerd is back");
@@ -76,12 +85,16 @@ pub type Subscription = tonic::Streaming<containerd_client::types::Envelope>;
 impl Runtime {
     /// When it responds, nothing that happens from then on is missed.
     ///
-    /// containerd responds to a subscription with its first event and not before, so one is published until it comes.
+    /// containerd responds to a subscription with its first event and not before, so one is
+    /// published until it comes.
     pub(super) async fn subscribe(&self) -> Result<Subscription, Error> {
         let namespace = &self.inner.options.namespace;
-        let filters = [EXIT_TOPIC, HELLO_TOPIC].map(|topic| format!("topic==\"{topic}\",namespace==\"{namespace}\""));
+        let filters = [EXIT_TOPIC, HELLO_TOPIC]
+            .map(|topic| format!("topic==\"{topic}\",namespace==\"{namespace}\""));
         let mut events = self.inner.containerd.with_timeout(None).events();
-        let request = SubscribeRequest { filters: filters.to_vec() };
+        let request = SubscribeRequest {
+            filters: filters.to_vec(),
+        };
         let mut call = std::pin::pin!(events.subscribe(request));
         let refused = failed("subscribing to events");
         for _ in 0..HELLO_LIMIT {
@@ -89,10 +102,20 @@ impl Runtime {
                 return response.map(tonic::Response::into_inner).map_err(refused);
             }
             let event = containerd_client::to_any(&TaskExit::default());
-            let hello = PublishRequest { topic: HELLO_TOPIC.into(), event: Some(event) };
-            self.inner.containerd.events().publish(hello).await.map_err(failed("publishing an event"))?;
+            let hello = PublishRequest {
+                topic: HELLO_TOPIC.into(),
+                event: Some(event),
+            };
+            self.inner
+                .containerd
+                .events()
+                .publish(hello)
+                .await
+                .map_err(failed("publishing an event"))?;
         }
-        Err(refused(tonic::Status::deadline_exceeded("no event of our own came back")))
+        Err(refused(tonic::Status::deadline_exceeded(
+            "no event of our own came back",
+        )))
     }
 
     fn on_exit(&self, event: TaskExit) {
@@ -106,14 +129,21 @@ impl Runtime {
             return;
         }
         // A task that is removed before its start exits too, though the container never ran.
-        if super::logs::unstarted_mark(&self.inner.options, &id).exists() || self.inner.table.row(&id).is_none() {
+        if super::logs::unstarted_mark(&self.inner.options, &id).exists()
+            || self.inner.table.row(&id).is_none()
+        {
             return;
         }
-        let finished_at = event.exited_at.map(system_time).unwrap_or_else(SystemTime::now);
+        let finished_at = event
+            .exited_at
+            .map(system_time)
+            .unwrap_or_else(SystemTime::now);
         let runtime = self.clone();
         // Not in the way of the next event: it writes to containerd and lets the task go.
         keelson_process::spawn(async move {
-            runtime.task_ended(&id, event.exit_status as i32, finished_at).await;
+            runtime
+                .task_ended(&id, event.exit_status as i32, finished_at)
+                .await;
         });
     }
 
@@ -124,7 +154,10 @@ impl Runtime {
             sandbox::ended(sandbox);
         });
         if let Some(sandbox) = sandbox.filter(|_| was_ready) {
-            self.inner.table.announce(Event::SandboxExited { pod_uid: sandbox.pod.uid, sandbox_id: sandbox.id });
+            self.inner.table.announce(Event::SandboxExited {
+                pod_uid: sandbox.pod.uid,
+                sandbox_id: sandbox.id,
+            });
         }
     }
 
@@ -133,21 +166,38 @@ impl Runtime {
     /// only then announces the exit. An agent that dies in between finds either the stopped task or
     /// the record.
     pub(super) async fn task_ended(&self, id: &str, exit_code: i32, finished_at: SystemTime) {
-        let Some(row) = self.inner.table.begin_end(id) else { return };
+        let Some(row) = self.inner.table.begin_end(id) else {
+            return;
+        };
         let started_at = match row.container.state {
             ContainerState::Running { started_at } => started_at.min(finished_at),
             _ => finished_at,
         };
         // Nobody else will end it now, so without an exit its pod would take it for running.
         let ending = self.record_end(&row, exit_code, started_at, finished_at);
-        let exit = keelson_process::supervision::caught("container-exit", ending).await.unwrap_or_else(|message| {
-            let (started_at, reason) = (Some(started_at), "Error".to_owned());
-            Exit { started_at, finished_at, exit_code, signal: 0, reason, message }
-        });
+        let exit = keelson_process::supervision::caught("container-exit", ending)
+            .await
+            .unwrap_or_else(|message| {
+                let (started_at, reason) = (Some(started_at), "Error".to_owned());
+                Exit {
+                    started_at,
+                    finished_at,
+                    exit_code,
+                    signal: 0,
+                    reason,
+                    message,
+                }
+            });
         self.tell(id, exit);
     }
 
-    async fn record_end(&self, row: &Row, exit_code: i32, started_at: SystemTime, finished_at: SystemTime) -> Exit {
+    async fn record_end(
+        &self,
+        row: &Row,
+        exit_code: i32,
+        started_at: SystemTime,
+        finished_at: SystemTime,
+    ) -> Exit {
         let id = row.container.id.as_str();
         let oom_killed = exit_code != 0 && self.inner.cgroups.was_oom_killed(&row.record.cgroup);
         let reason = match exit_code {
@@ -156,7 +206,8 @@ impl Runtime {
             _ => "Error",
         };
         let file = row.record.termination_message_file.as_deref();
-        // Codes past 128 are those of signals, as shells have it; the API's own field stays 0 with containerd.
+        // Codes past 128 are those of signals, as shells have it; the API's own field stays 0 with
+        // containerd.
         let mut exit = Exit {
             started_at: Some(started_at),
             finished_at,
@@ -170,7 +221,8 @@ impl Runtime {
         if let Err(error) = self.delete_task(id).await {
             tracing::warn!(container = id, %error, "cannot remove an ended task");
         }
-        let falls_back = row.record.termination_message_policy == TerminationMessagePolicy::FallbackToLogsOnError;
+        let falls_back = row.record.termination_message_policy
+            == TerminationMessagePolicy::FallbackToLogsOnError;
         if exit.message.is_empty() && exit_code != 0 && falls_back {
             exit.message = end_of_log(&row.record.log_path);
             self.write_down(id, &exit).await;
@@ -188,7 +240,8 @@ impl Runtime {
         }
     }
 
-    /// A process that stays runs no code of its own any more. It holds up the pod's next container, and the release of its volumes.
+    /// A process that stays runs no code of its own any more. It holds up the pod's next container,
+    /// and the release of its volumes.
     pub(super) async fn kill_remains(&self, row: &Row) {
         if let Err(error) = self.empty_cgroup(&row.record.cgroup).await {
             tracing::warn!(container = row.container.id, %error, "cannot end all processes of a container");
@@ -201,7 +254,10 @@ impl Runtime {
             container.pid = 0;
         });
         if let Some(container) = container {
-            let event = Event::ContainerExited { pod_uid: container.pod.uid, container_id: id.to_string() };
+            let event = Event::ContainerExited {
+                pod_uid: container.pod.uid,
+                container_id: id.to_string(),
+            };
             self.inner.table.announce(event);
         }
     }
@@ -216,13 +272,24 @@ impl Runtime {
     }
 
     async fn write_exit(&self, id: &str, exit: &Exit) -> Result<(), Error> {
-        let document = exit_document(exit).map_err(|error| Error::InvalidSpec(error.to_string()))?;
-        let stored =
-            Stored { id: id.to_string(), extensions: [(EXIT.to_string(), document)].into(), ..Stored::default() };
+        let document =
+            exit_document(exit).map_err(|error| Error::InvalidSpec(error.to_string()))?;
+        let stored = Stored {
+            id: id.to_string(),
+            extensions: [(EXIT.to_string(), document)].into(),
+            ..Stored::default()
+        };
         let paths = vec![format!("extensions.{EXIT}")];
-        let request =
-            UpdateContainerRequest { container: Some(stored), update_mask: Some(prost_types::FieldMask { paths }) };
-        self.inner.containerd.containers().update(request).await.map_err(failed("updating container"))?;
+        let request = UpdateContainerRequest {
+            container: Some(stored),
+            update_mask: Some(prost_types::FieldMask { paths }),
+        };
+        self.inner
+            .containerd
+            .containers()
+            .update(request)
+            .await
+            .map_err(failed("updating container"))?;
         Ok(())
     }
 }
@@ -256,7 +323,8 @@ fn end_of_log(path: &Path) -> String {
         .lines()
         .filter_map(|line| {
             let mut fields = line.splitn(4, ' ');
-            let is_line = fields.next()?.ends_with('Z') && matches!(fields.next()?, "stdout" | "stderr");
+            let is_line =
+                fields.next()?.ends_with('Z') && matches!(fields.next()?, "stdout" | "stderr");
             let is_whole = fields.next()? != "P";
             is_line.then_some((fields.next()?, is_whole))
         })
@@ -287,11 +355,22 @@ mod tests {
         }
         fs::write(&path, text).expect("write");
         let end = end_of_log(&path);
-        assert!(end.ends_with("line 198\nline 199\n") && end.starts_with("line 120\n"), "{end}");
+        assert!(
+            end.ends_with("line 198\nline 199\n") && end.starts_with("line 120\n"),
+            "{end}"
+        );
         assert!(end.len() <= FALLBACK_BYTES);
         assert_eq!(end_of_log(Path::new("/nonexistent")), "");
         let time = "2026-01-01T00:00:00.000000000Z";
-        fs::write(&path, format!("{time} stdout F whole\n{time} stdout P be\n{time} stdout P gun\n")).expect("write");
-        assert_eq!(end_of_log(&path), "whole\nbegun", "what was not ended gets no end");
+        fs::write(
+            &path,
+            format!("{time} stdout F whole\n{time} stdout P be\n{time} stdout P gun\n"),
+        )
+        .expect("write");
+        assert_eq!(
+            end_of_log(&path),
+            "whole\nbegun",
+            "what was not ended gets no end"
+        );
     }
 }

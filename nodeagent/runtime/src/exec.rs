@@ -1,4 +1,5 @@
-//! Commands in running containers: with streams for a person, or to completion for probes and hooks.
+//! Commands in running containers: with streams for a person, or to completion for probes and
+//! hooks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use containerd_client::services::v1::{
-    CloseIoRequest, DeleteProcessRequest, ExecProcessRequest, GetContainerRequest, KillRequest, ResizePtyRequest,
-    StartRequest, WaitRequest,
+    CloseIoRequest, DeleteProcessRequest, ExecProcessRequest, GetContainerRequest, KillRequest,
+    ResizePtyRequest, StartRequest, WaitRequest,
 };
 use futures::future::OptionFuture;
 use nodeagent_containerd::error::is_inconclusive;
@@ -24,7 +25,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::shims::Need;
 use super::stdin::Unread;
-use super::{Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, processes, random_id};
+use super::{
+    Error, ExecResult, ExecSpec, Output, Runtime, Session, TerminalSize, logs, processes, random_id,
+};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
 const READ_SIZE: usize = 16 << 10;
@@ -32,15 +35,18 @@ const READ_SIZE: usize = 16 << 10;
 const BACKLOG: usize = 16;
 /// What a command run to completion may say, a stream.
 const RESULT_LIMIT: usize = 16 << 10;
-/// How long output is waited for after the command ended: a child that it left may hold the pipe for ever.
+/// How long output is waited for after the command ended: a child that it left may hold the pipe
+/// for ever.
 const DRAIN_LIMIT: Duration = Duration::from_secs(1);
 
-/// Commands that are being started in one container. A container can make a start hang for ever, with a named pipe as its
-/// /etc/passwd, and its probes would pile up.
+/// Commands that are being started in one container. A container can make a start hang for ever,
+/// with a named pipe as its /etc/passwd, and its probes would pile up.
 pub(super) const PARALLEL_STARTS: usize = 8;
-/// Sent along as the call's deadline, at which the shim kills runc. Until then the container cannot be stopped.
+/// Sent along as the call's deadline, at which the shim kills runc. Until then the container cannot
+/// be stopped.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often, a second apart, the wait for a command is begun again: the command outlives a restart of containerd.
+/// How often, a second apart, the wait for a command is begun again: the command outlives a restart
+/// of containerd.
 const WAIT_RETRIES: u32 = 120;
 
 /// Ends the exec when it is dropped before its end.
@@ -53,7 +59,10 @@ enum End {
     /// A command: its exit code comes from containerd.
     Exec(ExecGuard),
     /// The container itself.
-    Attach { runtime: Runtime, container_id: String },
+    Attach {
+        runtime: Runtime,
+        container_id: String,
+    },
 }
 
 /// Resizes a session's terminal from wherever the sizes come from.
@@ -77,8 +86,16 @@ impl Resizer {
             width: size.width.into(),
             height: size.height.into(),
         };
-        missing_is_fine(self.runtime.inner.containerd.tasks().resize_pty(request).await, "resizing terminal")
-            .map(|_| ())
+        missing_is_fine(
+            self.runtime
+                .inner
+                .containerd
+                .tasks()
+                .resize_pty(request)
+                .await,
+            "resizing terminal",
+        )
+        .map(|_| ())
     }
 }
 
@@ -95,9 +112,15 @@ impl Session {
     pub async fn wait(&mut self) -> Result<i32, Error> {
         match &mut self.control.end {
             End::Exec(guard) => guard.wait().await,
-            End::Attach { runtime, container_id } => {
+            End::Attach {
+                runtime,
+                container_id,
+            } => {
                 let ended = runtime.wait_for_exit(container_id).await?;
-                ended.exit().map(|exit| exit.exit_code).ok_or_else(|| Error::NotRunning(container_id.clone()))
+                ended
+                    .exit()
+                    .map(|exit| exit.exit_code)
+                    .ok_or_else(|| Error::NotRunning(container_id.clone()))
             }
         }
     }
@@ -119,7 +142,10 @@ impl ExecGuard {
         if let Some(code) = self.exit {
             return Ok(code);
         }
-        let request = WaitRequest { container_id: self.container_id.clone(), exec_id: self.exec_id.clone() };
+        let request = WaitRequest {
+            container_id: self.container_id.clone(),
+            exec_id: self.exec_id.clone(),
+        };
         let mut tasks = self.runtime.inner.containerd.with_timeout(None).tasks();
         let mut retries = 0..WAIT_RETRIES;
         let response = loop {
@@ -130,21 +156,29 @@ impl ExecGuard {
                 response => break response,
             }
         };
-        let code = response.map_err(failed("waiting for command"))?.into_inner().exit_status as i32;
+        let code = response
+            .map_err(failed("waiting for command"))?
+            .into_inner()
+            .exit_status as i32;
         self.exit = Some(code);
         Ok(code)
     }
 
-    /// The kernel decides whether the command took too long, because containerd or the shim may only be late with its exit.
+    /// The kernel decides whether the command took too long, because containerd or the shim may
+    /// only be late with its exit.
     async fn wait_within(&mut self, timeout: Duration) -> Result<i32, Error> {
         let pid = self.pid;
         let mut wait = std::pin::pin!(self.wait());
         match tokio::time::timeout(timeout, &mut wait).await {
             Ok(outcome) => return outcome,
-            Err(_) if pid == 0 || processes::is_running(pid) => return Err(Error::ExecTimeout(timeout)),
+            Err(_) if pid == 0 || processes::is_running(pid) => {
+                return Err(Error::ExecTimeout(timeout));
+            }
             Err(_) => {}
         }
-        tokio::time::timeout(QUICK_TIMEOUT, wait).await.map_err(|_| no_response("waiting for command"))?
+        tokio::time::timeout(QUICK_TIMEOUT, wait)
+            .await
+            .map_err(|_| no_response("waiting for command"))?
     }
 }
 
@@ -153,7 +187,9 @@ impl Drop for ExecGuard {
         let runtime = self.runtime.clone();
         let (container_id, exec_id) = (self.container_id.clone(), self.exec_id.clone());
         let (directory, ended) = (self.directory.clone(), self.exit.is_some());
-        let Ok(handle) = tokio::runtime::Handle::try_current() else { return };
+        let Ok(handle) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
         keelson_process::spawn_on(&handle, async move {
             let containerd = &runtime.inner.containerd;
             if !ended {
@@ -165,11 +201,17 @@ impl Drop for ExecGuard {
                 };
                 let killed = containerd.tasks().kill(kill).await;
                 if killed.is_ok() {
-                    let wait = WaitRequest { container_id: container_id.clone(), exec_id: exec_id.clone() };
+                    let wait = WaitRequest {
+                        container_id: container_id.clone(),
+                        exec_id: exec_id.clone(),
+                    };
                     let _ = containerd.tasks().wait(wait).await;
                 }
             }
-            let delete = DeleteProcessRequest { container_id, exec_id };
+            let delete = DeleteProcessRequest {
+                container_id,
+                exec_id,
+            };
             let _ = containerd.tasks().delete_process(delete).await;
             let _ = fs::remove_dir_all(directory);
         });
@@ -200,11 +242,25 @@ impl Runtime {
         if let Some(stderr) = pipes.stderr {
             keelson_process::spawn(forward(stderr, sender, Output::Stderr));
         }
-        let stdin = pipes.stdin.map(|pipe| Box::new(Stdin { pipe, close: Some(resizer.clone()) }) as _);
-        Ok(Session { stdin, output, ends_with_input: false, control: Control { resizer, end: End::Exec(guard) } })
+        let stdin = pipes.stdin.map(|pipe| {
+            Box::new(Stdin {
+                pipe,
+                close: Some(resizer.clone()),
+            }) as _
+        });
+        Ok(Session {
+            stdin,
+            output,
+            ends_with_input: false,
+            control: Control {
+                resizer,
+                end: End::Exec(guard),
+            },
+        })
     }
 
-    /// Runs to completion; killed when it has run for `timeout`. As in containerd's CRI, the time of its start does not count.
+    /// Runs to completion; killed when it has run for `timeout`. As in containerd's CRI, the time
+    /// of its start does not count.
     #[keelson_process::boxed]
     pub async fn exec_sync(
         &self,
@@ -224,19 +280,33 @@ impl Runtime {
         let stderr = collect(pipes.stderr);
         let exit_code = guard.wait_within(timeout).await?;
         let (stdout, stderr) = tokio::join!(stdout.finish(), stderr.finish());
-        Ok(ExecResult { exit_code, stdout, stderr })
+        Ok(ExecResult {
+            exit_code,
+            stdout,
+            stderr,
+        })
     }
 
-    /// Goes on to its end if it is given up: the shim waits half a minute for the reader of a pipe that has gone, and nothing
-    /// in the container can be killed meanwhile.
+    /// Goes on to its end if it is given up: the shim waits half a minute for the reader of a pipe
+    /// that has gone, and nothing in the container can be killed meanwhile.
     async fn start_exec(&self, spec: &ExecSpec) -> Result<(ExecGuard, Pipes), Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
         let permit = self.inner.exec_starts.acquire(&spec.container_id).await;
         let starting = keelson_process::spawn(async move {
             let _permit = permit;
-            runtime.through_shim(&spec.container_id, Need::Response, runtime.begin_exec(&spec)).await
+            runtime
+                .through_shim(
+                    &spec.container_id,
+                    Need::Response,
+                    runtime.begin_exec(&spec),
+                )
+                .await
         });
-        starting.await.unwrap_or_else(|error| Err(Error::Oci(format!("the start of a command broke off: {error}"))))
+        starting.await.unwrap_or_else(|error| {
+            Err(Error::Oci(format!(
+                "the start of a command broke off: {error}"
+            )))
+        })
     }
 
     async fn begin_exec(&self, spec: &ExecSpec) -> Result<(ExecGuard, Pipes), Error> {
@@ -258,48 +328,87 @@ impl Runtime {
         };
 
         let path = |wanted: bool, name: &str| -> Result<Option<PathBuf>, Error> {
-            if wanted { logs::fifo(&directory, name).map(Some) } else { Ok(None) }
+            if wanted {
+                logs::fifo(&directory, name).map(Some)
+            } else {
+                Ok(None)
+            }
         };
         let stdin = path(spec.stdin, "stdin")?;
         let stdout = path(spec.stdout || spec.tty, "stdout")?;
         // A terminal has one output.
         let stderr = path(spec.stderr && !spec.tty, "stderr")?;
-        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let text = |path: &Option<PathBuf>| {
+            path.as_ref()
+                .map(|path| path.display().to_string())
+                .unwrap_or_default()
+        };
         // Without a terminal the shim opens both outputs, wanted or not.
         let output = |path: &Option<PathBuf>| match path {
             None if !spec.tty => "/dev/null".to_owned(),
             path => text(path),
         };
-        let value = serde_json::to_vec(&process).map_err(|error| Error::InvalidSpec(error.to_string()))?;
+        let value =
+            serde_json::to_vec(&process).map_err(|error| Error::InvalidSpec(error.to_string()))?;
         let request = ExecProcessRequest {
             container_id: spec.container_id.clone(),
             stdin: text(&stdin),
             stdout: output(&stdout),
             stderr: output(&stderr),
             terminal: spec.tty,
-            spec: Some(Any { type_url: PROCESS_TYPE.into(), value }),
+            spec: Some(Any {
+                type_url: PROCESS_TYPE.into(),
+                value,
+            }),
             exec_id: exec_id.clone(),
         };
         // Ours are open before the shim's, so that none of its opens waits.
         let read = |path: Option<PathBuf>| path.map(|path| open_reader(&path)).transpose();
         let (stdout, stderr) = (read(stdout)?, read(stderr)?);
-        let mut tasks = self.inner.containerd.with_timeout(Some(START_TIMEOUT)).tasks();
+        let mut tasks = self
+            .inner
+            .containerd
+            .with_timeout(Some(START_TIMEOUT))
+            .tasks();
         tasks.exec(request).await.map_err(exec_failure)?;
         let stdin = stdin.map(Unread::open).transpose()?;
-        let start = StartRequest { container_id: spec.container_id.clone(), exec_id };
-        guard.pid = tasks.start(start).await.map_err(exec_failure)?.into_inner().pid;
-        let stdin = OptionFuture::from(stdin.map(|stdin| stdin.until_read(START_TIMEOUT))).await.transpose()?;
-        Ok((guard, Pipes { stdin, stdout, stderr }))
+        let start = StartRequest {
+            container_id: spec.container_id.clone(),
+            exec_id,
+        };
+        guard.pid = tasks
+            .start(start)
+            .await
+            .map_err(exec_failure)?
+            .into_inner()
+            .pid;
+        let stdin = OptionFuture::from(stdin.map(|stdin| stdin.until_read(START_TIMEOUT)))
+            .await
+            .transpose()?;
+        Ok((
+            guard,
+            Pipes {
+                stdin,
+                stdout,
+                stderr,
+            },
+        ))
     }
 
     async fn process_of(&self, id: &str) -> Result<Process, Error> {
         let request = GetContainerRequest { id: id.to_string() };
         let response = self.inner.containerd.containers().get(request).await;
-        let container = response.map_err(failed("reading container"))?.into_inner().container.unwrap_or_default();
+        let container = response
+            .map_err(failed("reading container"))?
+            .into_inner()
+            .container
+            .unwrap_or_default();
         let spec = container.spec.unwrap_or_default();
         let spec: Spec = serde_json::from_slice(&spec.value)
             .map_err(|error| Error::InvalidSpec(format!("specification of {id}: {error}")))?;
-        spec.process().clone().ok_or_else(|| Error::InvalidSpec(format!("{id} has no process")))
+        spec.process()
+            .clone()
+            .ok_or_else(|| Error::InvalidSpec(format!("{id} has no process")))
     }
 
     /// Output from now on, and if asked for, stdin of a container that has one.
@@ -319,7 +428,8 @@ impl Runtime {
         let stdin = match with_stdin {
             true => {
                 let path = logs::directory(&self.inner.options, container_id).join("stdin");
-                // The shim began to open its end before it started the container, and may have closed it again.
+                // The shim began to open its end before it started the container, and may have
+                // closed it again.
                 let pipe = pipe::OpenOptions::new().read_write(true).open_sender(&path);
                 let pipe = pipe.map_err(Error::io("opening", &path))?;
                 let close = row.record.stdin_once.then(|| resizer.clone());
@@ -329,7 +439,8 @@ impl Runtime {
         };
         let (sender, output) = mpsc::channel(BACKLOG);
         let follower = super::follow::Follower::at_end(&row.container.log_path)?;
-        // The table hears of an end late. After an error kubectl prints the log, after an empty success nothing.
+        // The table hears of an end late. After an error kubectl prints the log, after an empty
+        // success nothing.
         if std::fs::read_link(format!("/proc/{}/root", row.container.pid))
             .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
         {
@@ -338,26 +449,45 @@ impl Runtime {
         let mut events = self.events();
         let (runtime, id) = (self.clone(), container_id.to_string());
         let ended = async move {
-            while runtime.inner.table.row(&id).is_some_and(|row| row.container.is_running()) {
+            while runtime
+                .inner
+                .table
+                .row(&id)
+                .is_some_and(|row| row.container.is_running())
+            {
                 if events.recv().await.is_none() {
                     return;
                 }
             }
         };
         keelson_process::spawn(follower.forward(sender, ended));
-        let end = End::Attach { runtime: self.clone(), container_id: container_id.to_string() };
-        // As containerd has it: with `stdinOnce` and no terminal, the container reads the end and says what it makes of it.
+        let end = End::Attach {
+            runtime: self.clone(),
+            container_id: container_id.to_string(),
+        };
+        // As containerd has it: with `stdinOnce` and no terminal, the container reads the end and
+        // says what it makes of it.
         let ends_with_input = with_stdin && (row.container.tty || !row.record.stdin_once);
-        Ok(Session { stdin, output, ends_with_input, control: Control { resizer, end } })
+        Ok(Session {
+            stdin,
+            output,
+            ends_with_input,
+            control: Control { resizer, end },
+        })
     }
 }
 
 /// The container's own process, running something else.
 fn exec_process(mut process: Process, spec: &ExecSpec) -> Process {
-    process.set_args(Some(spec.command.clone())).set_terminal(Some(spec.tty));
+    process
+        .set_args(Some(spec.command.clone()))
+        .set_terminal(Some(spec.tty));
     if spec.tty {
         let mut environment = process.env().clone().unwrap_or_default();
-        if !environment.iter().any(|variable| variable.starts_with("TERM=")) {
+        if !environment
+            .iter()
+            .any(|variable| variable.starts_with("TERM="))
+        {
             environment.push("TERM=xterm".into());
         }
         process.set_env(Some(environment));
@@ -374,10 +504,16 @@ fn exec_failure(status: tonic::Status) -> Error {
 }
 
 fn open_reader(path: &Path) -> Result<pipe::Receiver, Error> {
-    pipe::OpenOptions::new().open_receiver(path).map_err(Error::io("opening", path))
+    pipe::OpenOptions::new()
+        .open_receiver(path)
+        .map_err(Error::io("opening", path))
 }
 
-async fn forward(mut pipe: pipe::Receiver, sender: mpsc::Sender<Output>, kind: fn(bytes::Bytes) -> Output) {
+async fn forward(
+    mut pipe: pipe::Receiver,
+    sender: mpsc::Sender<Output>,
+    kind: fn(bytes::Bytes) -> Output,
+) {
     let mut buffer = vec![0; READ_SIZE];
     loop {
         tokio::select! {
@@ -413,7 +549,10 @@ fn collect(pipe: Option<impl AsyncRead + Send + Unpin + 'static>) -> Collected {
             text.extend_from_slice(&buffer[..count.min(room)]);
         }
     });
-    Collected { task: AbortOnDropHandle::new(task), text }
+    Collected {
+        task: AbortOnDropHandle::new(task),
+        text,
+    }
 }
 
 impl Collected {
@@ -432,25 +571,49 @@ struct Stdin {
 
 impl Drop for Stdin {
     fn drop(&mut self) {
-        let Some(Resizer { runtime, container_id, exec_id, .. }) = self.close.take() else { return };
-        let Ok(handle) = tokio::runtime::Handle::try_current() else { return };
+        let Some(Resizer {
+            runtime,
+            container_id,
+            exec_id,
+            ..
+        }) = self.close.take()
+        else {
+            return;
+        };
+        let Ok(handle) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
         keelson_process::spawn_on(&handle, async move {
-            let request = CloseIoRequest { container_id, exec_id, stdin: true };
+            let request = CloseIoRequest {
+                container_id,
+                exec_id,
+                stdin: true,
+            };
             let _ = runtime.inner.containerd.tasks().close_io(request).await;
         });
     }
 }
 
 impl AsyncWrite for Stdin {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
         Pin::new(&mut self.pipe).poll_write(context, bytes)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+    fn poll_flush(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.pipe).poll_flush(context)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+    fn poll_shutdown(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.pipe).poll_shutdown(context)
     }
 }

@@ -15,8 +15,11 @@ pub fn write_pod_files(spec: &SandboxSpec, addresses: &[IpAddr]) -> Result<(), E
     } else {
         resolv_conf(&spec.dns)
     };
-    let node_hosts =
-        if spec.host_network { keelson_formats::text::read(NODE_HOSTS).unwrap_or_default() } else { String::new() };
+    let node_hosts = if spec.host_network {
+        keelson_formats::text::read(NODE_HOSTS).unwrap_or_default()
+    } else {
+        String::new()
+    };
     let files = [
         ("etc-hosts", hosts(spec, addresses, &node_hosts)),
         ("hostname", format!("{}\n", spec.hostname)),
@@ -100,7 +103,10 @@ mod tests {
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n"));
         assert!(text.contains("10.244.0.7\tweb-0.web.default.svc.cluster.local\tweb-0\n"));
         assert!(text.ends_with("# Entries added by HostAliases.\n10.9.9.9\tdb\tdb.local\n"));
-        let host = SandboxSpec { host_network: true, ..spec };
+        let host = SandboxSpec {
+            host_network: true,
+            ..spec
+        };
         assert!(
             hosts(&host, &[], "127.0.0.1 node\n")
                 .starts_with("# Kubernetes-managed hosts file (host network).\n127.0.0.1 node\n")
@@ -114,6 +120,9 @@ mod tests {
             searches: vec!["a".into(), "b".into()],
             options: vec!["ndots:5".into()],
         };
-        assert_eq!(resolv_conf(&dns), "search a b\nnameserver 10.96.0.10\noptions ndots:5\n");
+        assert_eq!(
+            resolv_conf(&dns),
+            "search a b\nnameserver 10.96.0.10\noptions ndots:5\n"
+        );
     }
 }

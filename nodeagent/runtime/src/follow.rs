@@ -24,11 +24,15 @@ impl Follower {
         // The directory: the file is renamed away and made anew when it is rotated.
         let watch = DirectoryWatch::around(path).map_err(Error::io("watching", path))?;
         let cursor = Cursor::open(path, Some(0)).map_err(Error::io("opening", path))?;
-        Ok(Follower { path: path.to_path_buf(), cursor, watch })
+        Ok(Follower {
+            path: path.to_path_buf(),
+            cursor,
+            watch,
+        })
     }
 
-    /// Until the logger closes the log, or nobody reads. Some time after `ended` (the container has) it is over in any
-    /// case: the logger may have been killed.
+    /// Until the logger closes the log, or nobody reads. Some time after `ended` (the container
+    /// has) it is over in any case: the logger may have been killed.
     pub async fn forward(mut self, sender: mpsc::Sender<Output>, ended: impl Future<Output = ()>) {
         let ended = async {
             ended.await;
@@ -41,8 +45,10 @@ impl Follower {
                 match self.cursor.read() {
                     Ok(lines) if lines.is_empty() => break,
                     Ok(lines) => {
-                        let chunks: Vec<_> =
-                            lines.split_inclusive(|byte| *byte == b'\n').filter_map(output_of).collect();
+                        let chunks: Vec<_> = lines
+                            .split_inclusive(|byte| *byte == b'\n')
+                            .filter_map(output_of)
+                            .collect();
                         for chunk in chunks {
                             if sender.send(chunk).await.is_err() {
                                 return;
@@ -68,10 +74,16 @@ impl Follower {
     }
 }
 
-/// `<time> stdout|stderr F|P <text>\n` to its text, with the end of the line where the line is whole.
+/// `<time> stdout|stderr F|P <text>\n` to its text, with the end of the line where the line is
+/// whole.
 fn output_of(line: &[u8]) -> Option<Output> {
     let mut fields = line.splitn(4, |byte| *byte == b' ');
-    let (_time, stream, tag, text) = (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+    let (_time, stream, tag, text) = (
+        fields.next()?,
+        fields.next()?,
+        fields.next()?,
+        fields.next()?,
+    );
     let text = match tag {
         b"P" => text.strip_suffix(b"\n").unwrap_or(text),
         _ => text,
@@ -102,13 +114,19 @@ mod tests {
         tokio::spawn(follower.forward(sender, std::future::pending()));
         write!(file, "t stdout P promp").expect("write");
         writeln!(file, "t> ").expect("write");
-        assert_eq!(receiver.recv().await, Some(Output::Stdout("prompt> ".into())));
+        assert_eq!(
+            receiver.recv().await,
+            Some(Output::Stdout("prompt> ".into()))
+        );
         // As the logger rotates: the new one is there before the old one is closed.
         std::fs::rename(&path, directory.path().join("0.log.1")).expect("rotate");
         let old = std::mem::replace(&mut file, File::create(&path).expect("log"));
         drop(old);
         writeln!(file, "t stderr F after").expect("write");
-        assert_eq!(receiver.recv().await, Some(Output::Stderr("after\n".into())));
+        assert_eq!(
+            receiver.recv().await,
+            Some(Output::Stderr("after\n".into()))
+        );
         drop(file);
         assert_eq!(receiver.recv().await, None);
     }

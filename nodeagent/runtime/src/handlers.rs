@@ -1,7 +1,9 @@
-//! The runtimes that a RuntimeClass may name: those of `--runtime-handler`, and well-known ones that are installed.
+//! The runtimes that a RuntimeClass may name: those of `--runtime-handler`, and well-known ones
+//! that are installed.
 //!
-//! A handler is one text, in the flag as in the record of each container, so that a pod keeps its runtime whatever is configured
-//! later. An earlier release takes that text for the name of a shim, and so fails rather than run the container under runc.
+//! A handler is one text, in the flag as in the record of each container, so that a pod keeps its
+//! runtime whatever is configured later. An earlier release takes that text for the name of a shim,
+//! and so fails rather than run the container under runc.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,10 +13,12 @@ use std::str::FromStr;
 use prost::Message;
 use prost_types::Any;
 
-/// containerd's name of the runtime of all pods whose class names no other. It also runs other binaries with runc's commands.
+/// containerd's name of the runtime of all pods whose class names no other. It also runs other
+/// binaries with runc's commands.
 pub const RUNC: &str = "io.containerd.runc.v2";
 
-/// Handlers by their usual names, each with its shim or binary. Of two with one name the first that is installed counts.
+/// Handlers by their usual names, each with its shim or binary. Of two with one name the first that
+/// is installed counts.
 const WELL_KNOWN: [(&str, &str); 14] = [
     ("crun", "crun"),
     ("gvisor", "io.containerd.runsc.v1"),
@@ -45,23 +49,39 @@ pub struct Handler {
     pub runsc_flags: Vec<String>,
 }
 
-/// Settings with `;` between them: `shim=`, `binary=`, `config=`, `pod-annotations=`, `runsc-flags=`, or a bare shim or binary.
+/// Settings with `;` between them: `shim=`, `binary=`, `config=`, `pod-annotations=`,
+/// `runsc-flags=`, or a bare shim or binary.
 impl FromStr for Handler {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut handler = Self { shim: RUNC.to_owned(), ..Self::default() };
+        let mut handler = Self {
+            shim: RUNC.to_owned(),
+            ..Self::default()
+        };
         for setting in text.split(';') {
             let bare = if is_shim(setting) { "shim" } else { "binary" };
             match setting.split_once('=').unwrap_or((bare, setting)) {
-                (_, "") => return Err("expected a shim such as io.containerd.kata.v2, or a binary".to_owned()),
-                ("shim", shim) if is_shim(shim) || shim.starts_with('/') => handler.shim = shim.to_owned(),
-                ("shim", _) => return Err("a shim has a name such as io.containerd.kata.v2, or a path".to_owned()),
+                (_, "") => {
+                    return Err(
+                        "expected a shim such as io.containerd.kata.v2, or a binary".to_owned()
+                    );
+                }
+                ("shim", shim) if is_shim(shim) || shim.starts_with('/') => {
+                    handler.shim = shim.to_owned()
+                }
+                ("shim", _) => {
+                    return Err(
+                        "a shim has a name such as io.containerd.kata.v2, or a path".to_owned()
+                    );
+                }
                 ("binary", path) if path.starts_with('/') || !path.contains('/') => {
                     handler.binary = Some(path.to_owned())
                 }
                 ("config", path) if path.starts_with('/') => handler.config = Some(path.to_owned()),
-                ("binary" | "config", path) => return Err(format!("{path} is not an absolute path")),
+                ("binary" | "config", path) => {
+                    return Err(format!("{path} is not an absolute path"));
+                }
                 ("pod-annotations", name) => handler.pod_annotations.push(name.to_owned()),
                 ("runsc-flags", flag) => handler.runsc_flags.push(flag.to_owned()),
                 (key, _) => {
@@ -72,8 +92,16 @@ impl FromStr for Handler {
             }
         }
         match &handler {
-            Self { binary: Some(_), shim, .. } if shim != RUNC => Err("give either a shim or a binary".to_owned()),
-            Self { config: Some(_), shim, .. } if shim == RUNC => Err("only a shim has a config".to_owned()),
+            Self {
+                binary: Some(_),
+                shim,
+                ..
+            } if shim != RUNC => Err("give either a shim or a binary".to_owned()),
+            Self {
+                config: Some(_),
+                shim,
+                ..
+            } if shim == RUNC => Err("only a shim has a config".to_owned()),
             _ if !handler.runsc_flags.is_empty() && !handler.is_runsc_without_its_shim() => {
                 Err("runsc-flags needs runsc as the binary".to_owned())
             }
@@ -94,13 +122,25 @@ impl fmt::Display for Handler {
         write!(
             formatter,
             "{}{}",
-            if is_shim(&self.shim) && !self.shim.contains('=') { "" } else { "shim=" },
+            if is_shim(&self.shim) && !self.shim.contains('=') {
+                ""
+            } else {
+                "shim="
+            },
             self.shim
         )?;
-        self.binary.iter().try_for_each(|path| write!(formatter, ";binary={path}"))?;
-        self.config.iter().try_for_each(|path| write!(formatter, ";config={path}"))?;
-        self.runsc_flags.iter().try_for_each(|flag| write!(formatter, ";runsc-flags={flag}"))?;
-        self.pod_annotations.iter().try_for_each(|name| write!(formatter, ";pod-annotations={name}"))
+        self.binary
+            .iter()
+            .try_for_each(|path| write!(formatter, ";binary={path}"))?;
+        self.config
+            .iter()
+            .try_for_each(|path| write!(formatter, ";config={path}"))?;
+        self.runsc_flags
+            .iter()
+            .try_for_each(|flag| write!(formatter, ";runsc-flags={flag}"))?;
+        self.pod_annotations
+            .iter()
+            .try_for_each(|name| write!(formatter, ";pod-annotations={name}"))
     }
 }
 
@@ -125,7 +165,10 @@ struct ShimOptions {
 impl Handler {
     /// From the record of a container. What cannot be read is left to containerd to refuse.
     pub fn of_record(text: &str) -> Self {
-        text.parse().unwrap_or(Self { shim: text.to_owned(), ..Self::default() })
+        text.parse().unwrap_or(Self {
+            shim: text.to_owned(),
+            ..Self::default()
+        })
     }
 
     fn binary_name(&self) -> Option<&str> {
@@ -134,14 +177,16 @@ impl Handler {
 
     /// See [`super::gvisor`].
     pub fn is_runsc_without_its_shim(&self) -> bool {
-        self.binary_name().is_some_and(|name| name.starts_with("runsc"))
+        self.binary_name()
+            .is_some_and(|name| name.starts_with("runsc"))
     }
 
     pub fn is_runc(&self) -> bool {
         self.shim == RUNC && self.binary.is_none()
     }
 
-    /// Returns true for runc and crun, whose containers are plain processes that join the namespaces which they are given.
+    /// Returns true for runc and crun, whose containers are plain processes that join the
+    /// namespaces which they are given.
     pub fn is_native(&self) -> bool {
         self.is_runc() || self.binary_name() == Some("crun")
     }
@@ -149,9 +194,15 @@ impl Handler {
     /// Returns the pod annotations that are passed to the runtime.
     pub fn passed(&self, annotations: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let matches = |name: &str, pattern: &String| {
-            pattern.strip_suffix('*').map_or(name == pattern, |beginning| name.starts_with(beginning))
+            pattern
+                .strip_suffix('*')
+                .map_or(name == pattern, |beginning| name.starts_with(beginning))
         };
-        let is_passed = |name: &str| self.pod_annotations.iter().any(|pattern| matches(name, pattern));
+        let is_passed = |name: &str| {
+            self.pod_annotations
+                .iter()
+                .any(|pattern| matches(name, pattern))
+        };
         annotations
             .iter()
             .filter(|(name, _)| is_passed(name))
@@ -162,22 +213,41 @@ impl Handler {
     /// What the shim is told beside the specification.
     pub fn shim_options(&self, runc_root: Option<&Path>) -> Option<Any> {
         if self.shim != RUNC {
-            let options = ShimOptions { type_url: format!("{}.options", self.shim), config_path: self.config.clone()? };
-            return Some(Any { type_url: "runtimeoptions.v1.Options".into(), value: options.encode_to_vec() });
+            let options = ShimOptions {
+                type_url: format!("{}.options", self.shim),
+                config_path: self.config.clone()?,
+            };
+            return Some(Any {
+                type_url: "runtimeoptions.v1.Options".into(),
+                value: options.encode_to_vec(),
+            });
         }
         // Each binary has its own format of state.
-        let suffix = self.binary_name().map(|name| format!("-{name}")).unwrap_or_default();
-        let root = runc_root.map(|root| format!("{}{suffix}", root.display())).unwrap_or_default();
-        let options = RuncOptions { binary_name: self.binary.clone().unwrap_or_default(), root };
-        (options != RuncOptions::default())
-            .then(|| Any { type_url: "containerd.runc.v1.Options".into(), value: options.encode_to_vec() })
+        let suffix = self
+            .binary_name()
+            .map(|name| format!("-{name}"))
+            .unwrap_or_default();
+        let root = runc_root
+            .map(|root| format!("{}{suffix}", root.display()))
+            .unwrap_or_default();
+        let options = RuncOptions {
+            binary_name: self.binary.clone().unwrap_or_default(),
+            root,
+        };
+        (options != RuncOptions::default()).then(|| Any {
+            type_url: "containerd.runc.v1.Options".into(),
+            value: options.encode_to_vec(),
+        })
     }
 }
 
 /// For `--runtime-handler`, so that a mistake is refused before the agent is restarted with it.
 pub fn validate_flag(text: &str) -> Result<String, String> {
     if !text.is_empty() {
-        text.split_once('=').ok_or("expected NAME=SHIM or NAME=BINARY")?.1.parse::<Handler>()?;
+        text.split_once('=')
+            .ok_or("expected NAME=SHIM or NAME=BINARY")?
+            .1
+            .parse::<Handler>()?;
     }
     Ok(text.to_owned())
 }
@@ -193,7 +263,12 @@ impl<'a> Handlers<'a> {
     pub fn new(configured: &'a BTreeMap<String, String>) -> Self {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let directories = std::env::split_paths(&path).filter(|directory| directory.is_absolute());
-        Self { configured, directories: directories.chain(["/usr/local/nvidia/toolkit".into()]).collect() }
+        Self {
+            configured,
+            directories: directories
+                .chain(["/usr/local/nvidia/toolkit".into()])
+                .collect(),
+        }
     }
 
     /// The empty name is that of pods without a class.
@@ -201,23 +276,35 @@ impl<'a> Handlers<'a> {
         let text = match self.configured.get(name) {
             _ if name.is_empty() => Some(RUNC.to_owned()),
             Some(text) => Some(text.clone()),
-            None => {
-                WELL_KNOWN.iter().filter(|(known, _)| *known == name).find_map(|(_, runtime)| self.installed(runtime))
-            }
+            None => WELL_KNOWN
+                .iter()
+                .filter(|(known, _)| *known == name)
+                .find_map(|(_, runtime)| self.installed(runtime)),
         };
-        text.ok_or_else(|| format!("no runtime for {name:?} is configured"))?.parse()
+        text.ok_or_else(|| format!("no runtime for {name:?} is configured"))?
+            .parse()
     }
 
     pub fn names(&self) -> BTreeSet<String> {
-        let installed = WELL_KNOWN.iter().filter(|(_, runtime)| self.installed(runtime).is_some());
-        installed.map(|(name, _)| (*name).to_owned()).chain(self.configured.keys().cloned()).collect()
+        let installed = WELL_KNOWN
+            .iter()
+            .filter(|(_, runtime)| self.installed(runtime).is_some());
+        installed
+            .map(|(name, _)| (*name).to_owned())
+            .chain(self.configured.keys().cloned())
+            .collect()
     }
 
     fn installed(&self, runtime: &str) -> Option<String> {
-        let find =
-            |file: &str| self.directories.iter().map(|directory| directory.join(file)).find(|path| path.is_file());
+        let find = |file: &str| {
+            self.directories
+                .iter()
+                .map(|directory| directory.join(file))
+                .find(|path| path.is_file())
+        };
         match runtime.strip_prefix("io.containerd.") {
-            Some(shim) => find(&format!("containerd-shim-{}", shim.replace('.', "-"))).map(|_| runtime.to_owned()),
+            Some(shim) => find(&format!("containerd-shim-{}", shim.replace('.', "-")))
+                .map(|_| runtime.to_owned()),
             None => find(runtime).map(|path| path.display().to_string()),
         }
     }
@@ -234,24 +321,48 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let install = |file| std::fs::write(directory.path().join(file), "").expect("written");
         let configured = [("crun".to_owned(), "/opt/crun".to_owned())].into();
-        let handlers = Handlers { configured: &configured, directories: vec![directory.path().to_owned()] };
-        assert_eq!(handlers.get("gvisor"), Err(r#"no runtime for "gvisor" is configured"#.to_owned()));
-        ["runsc", "crun", "containerd-shim-kata-clh-v2"].into_iter().for_each(install);
-        assert_eq!(Vec::from_iter(handlers.names()), ["crun", "gvisor", "kata-clh", "runsc"]);
-        assert!(handlers.get("gvisor").is_ok_and(|handler| handler.is_runsc_without_its_shim()));
+        let handlers = Handlers {
+            configured: &configured,
+            directories: vec![directory.path().to_owned()],
+        };
+        assert_eq!(
+            handlers.get("gvisor"),
+            Err(r#"no runtime for "gvisor" is configured"#.to_owned())
+        );
+        ["runsc", "crun", "containerd-shim-kata-clh-v2"]
+            .into_iter()
+            .for_each(install);
+        assert_eq!(
+            Vec::from_iter(handlers.names()),
+            ["crun", "gvisor", "kata-clh", "runsc"]
+        );
+        assert!(
+            handlers
+                .get("gvisor")
+                .is_ok_and(|handler| handler.is_runsc_without_its_shim())
+        );
         install("containerd-shim-runsc-v1");
         let text = |name| handlers.get(name).expect(name).to_string();
         assert_eq!(
             ["", "gvisor", "crun"].map(text),
-            [RUNC, "io.containerd.runsc.v1", "io.containerd.runc.v2;binary=/opt/crun"]
+            [
+                RUNC,
+                "io.containerd.runsc.v1",
+                "io.containerd.runc.v2;binary=/opt/crun"
+            ]
         );
     }
 
     #[test]
     fn a_runtime_gets_only_the_annotations_that_its_handler_names() {
-        let all = ["io.kata.memory", "io.katana", "b", "bb"].map(|name| (name.to_owned(), String::new())).into();
+        let all = ["io.kata.memory", "io.katana", "b", "bb"]
+            .map(|name| (name.to_owned(), String::new()))
+            .into();
         let passed = |text| Vec::from_iter(Handler::of_record(text).passed(&all).into_keys());
-        assert_eq!(passed("a.b.v2;pod-annotations=io.kata.*;pod-annotations=b"), ["b", "io.kata.memory"]);
+        assert_eq!(
+            passed("a.b.v2;pod-annotations=io.kata.*;pod-annotations=b"),
+            ["b", "io.kata.memory"]
+        );
         assert_eq!(passed("a.b.v2"), [""; 0]);
     }
 
@@ -269,11 +380,23 @@ mod tests {
         ] {
             assert!(validate_flag(text).is_err(), "{text}");
         }
-        const PIECES: [&str; 10] =
-            ["shim=", "binary=", "config=", "pod-annotations=", ";", "=", "/", "a.v2", "é", "containerd-shim"];
+        const PIECES: [&str; 10] = [
+            "shim=",
+            "binary=",
+            "config=",
+            "pod-annotations=",
+            ";",
+            "=",
+            "/",
+            "a.v2",
+            "é",
+            "containerd-shim",
+        ];
         let mut random = rand::rngs::StdRng::seed_from_u64(4);
         for _ in 0..5000 {
-            let text: String = (0..random.random_range(0..7)).map(|_| PIECES[random.random_range(0..10)]).collect();
+            let text: String = (0..random.random_range(0..7))
+                .map(|_| PIECES[random.random_range(0..10)])
+                .collect();
             if let Ok(handler) = text.parse::<Handler>() {
                 assert_eq!(handler.to_string().parse(), Ok(handler), "{text}");
             }

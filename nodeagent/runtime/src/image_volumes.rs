@@ -18,15 +18,27 @@ fn key(pod_uid: &str, volume: &str) -> String {
 
 /// Whose pod the snapshot is for, if it is one for a volume.
 pub(super) fn is_of(snapshot: &str, pod_uid: &str) -> bool {
-    snapshot.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with(pod_uid))
+    snapshot
+        .strip_prefix(PREFIX)
+        .is_some_and(|rest| rest.starts_with(pod_uid))
 }
 
 impl Runtime {
     /// `target` exists and nothing is mounted there.
     #[keelson_process::boxed]
-    pub async fn mount_image(&self, image: &str, pod_uid: &str, volume: &str, target: &Path) -> Result<(), Error> {
+    pub async fn mount_image(
+        &self,
+        image: &str,
+        pod_uid: &str,
+        volume: &str,
+        target: &Path,
+    ) -> Result<(), Error> {
         let inner = &self.inner;
-        let (_, unpacked) = inner.images.find(image).await?.ok_or_else(|| Error::ImageNotPresent(image.to_string()))?;
+        let (_, unpacked) = inner
+            .images
+            .find(image)
+            .await?
+            .ok_or_else(|| Error::ImageNotPresent(image.to_string()))?;
         let key = key(pod_uid, volume);
         let request = ViewSnapshotRequest {
             snapshotter: inner.options.snapshotter.clone(),
@@ -37,10 +49,15 @@ impl Runtime {
         // One from before a restart may show layers that have been replaced since.
         self.remove_snapshot(&key).await?;
         let viewed = inner.containerd.snapshots().view(request).await;
-        let mounts = viewed.map_err(failed("preparing snapshot"))?.into_inner().mounts;
+        let mounts = viewed
+            .map_err(failed("preparing snapshot"))?
+            .into_inner()
+            .mounts;
         let target = target.to_owned();
-        super::blocking(move || mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target)))
-            .await
+        super::blocking(move || {
+            mounting::mount_snapshot(&mounts, &target).map_err(Error::io("mounting", &target))
+        })
+        .await
     }
 
     /// After it was unmounted.

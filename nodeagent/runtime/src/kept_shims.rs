@@ -1,6 +1,7 @@
 //! Has containerd keep each container's shim across its restarts, so that no exit code is lost.
 //!
-//! `nodeagent_containerd` has the reason and the calls. A failure here stops no container: on a full disk, pods still have to end.
+//! `nodeagent_containerd` has the reason and the calls. A failure here stops no container: on a
+//! full disk, pods still have to end.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +15,12 @@ impl Runtime {
         if !self.inner.can_keep_shims.load(Ordering::SeqCst) {
             return Ok(());
         }
-        match self.inner.containerd.keep_shim(id, &Handler::of_record(&record.runtime).shim).await {
+        match self
+            .inner
+            .containerd
+            .keep_shim(id, &Handler::of_record(&record.runtime).shim)
+            .await
+        {
             Err(error) if !error.is_inconclusive() => {
                 tracing::warn!(container = id, %error, "a restart of containerd may lose a container's exit code");
                 Ok(())
@@ -32,7 +38,8 @@ impl Runtime {
         }
     }
 
-    /// Covers the containers that an earlier release or containerd 1.6 has started, and drops the records of removed ones.
+    /// Covers the containers that an earlier release or containerd 1.6 has started, and drops the
+    /// records of removed ones.
     pub(super) async fn sync_kept_shims(&self) -> Result<(), Error> {
         let kept = match self.inner.containerd.kept_shims().await {
             Err(error) if !error.is_inconclusive() => {
@@ -41,7 +48,9 @@ impl Runtime {
             }
             outcome => outcome?,
         };
-        self.inner.can_keep_shims.store(kept.is_some(), Ordering::SeqCst);
+        self.inner
+            .can_keep_shims
+            .store(kept.is_some(), Ordering::SeqCst);
         let Some(mut kept) = kept else { return Ok(()) };
         for container in self.inner.table.containers(&ContainerFilter::default()) {
             if !kept.remove(&container.id)

@@ -1,11 +1,14 @@
 //! Containers on this node: images, sandboxes, containers, exec and logs, through containerd.
 //!
 //! [`Runtime`] is a cheap handle. It promises that
-//! - every call is idempotent or says [`Error::NotFound`], so a caller killed half way can do it again;
-//! - what it reports after a restart of the agent or of containerd is what is really there: identity lives in the
-//!   labels of containerd's containers, exits are written to containerd before the task is let go;
+//! - every call is idempotent or says [`Error::NotFound`], so a caller killed half way can do it
+//!   again;
+//! - what it reports after a restart of the agent or of containerd is what is really there:
+//!   identity lives in the labels of containerd's containers, exits are written to containerd
+//!   before the task is let go;
 //! - containers run and log on while the agent is dead;
-//! - a container of which nothing is known counts as running, and none is created beside what is left of one that has ended.
+//! - a container of which nothing is known counts as running, and none is created beside what is
+//!   left of one that has ended.
 //!
 //! It decides nothing about pods: no pull policy, no restart policy, no order of containers.
 //!
@@ -128,10 +131,16 @@ impl Runtime {
     /// `node_ip` is the node's first address.
     #[keelson_process::boxed]
     pub async fn connect(options: Options, node_ip: std::net::IpAddr) -> Result<Runtime, Error> {
-        let containerd = containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
+        let containerd =
+            containerd::Containerd::connect(&options.endpoint, &options.namespace).await?;
         let cgroups = cgroup::Cgroups::discover()?;
-        // The state directory itself stays open: the root of a pod's user namespace has to pass through it.
-        for directory in [options.log_dir.clone(), options.state_dir.join("shm"), options.state_dir.join("io")] {
+        // The state directory itself stays open: the root of a pod's user namespace has to pass
+        // through it.
+        for directory in [
+            options.log_dir.clone(),
+            options.state_dir.join("shm"),
+            options.state_dir.join("io"),
+        ] {
             private_directory::ensure(&directory).map_err(Error::io("creating", &directory))?;
         }
         let inner = Inner {
@@ -163,7 +172,9 @@ impl Runtime {
             containerd,
             options,
         };
-        let runtime = Runtime { inner: Arc::new(inner) };
+        let runtime = Runtime {
+            inner: Arc::new(inner),
+        };
         // Subscribed first: what ends while the lists are read is not missed.
         let stream = runtime.subscribe().await?;
         // An agent has to start on a full disk, to make room.
@@ -178,9 +189,16 @@ impl Runtime {
 
     pub async fn version(&self) -> Result<Version, Error> {
         let containerd = &self.inner.containerd;
-        let response = containerd.version().version(()).await.map_err(containerd::failed("asking for the version"))?;
+        let response = containerd
+            .version()
+            .version(())
+            .await
+            .map_err(containerd::failed("asking for the version"))?;
         let version = response.into_inner().version;
-        Ok(Version { name: "containerd".into(), version: version.trim_start_matches('v').to_string() })
+        Ok(Version {
+            name: "containerd".into(),
+            version: version.trim_start_matches('v').to_string(),
+        })
     }
 
     /// The names that a RuntimeClass may have as its handler here.
@@ -192,24 +210,33 @@ impl Runtime {
     #[keelson_process::boxed]
     pub async fn network_ready(&self) -> Result<(), String> {
         let ready = tokio::time::timeout(STATUS_TIMEOUT, self.inner.network.ready()).await;
-        let ready = ready.map_err(|_| format!("the CNI plugins did not respond within {STATUS_TIMEOUT:?}"))?;
+        let ready = ready
+            .map_err(|_| format!("the CNI plugins did not respond within {STATUS_TIMEOUT:?}"))?;
         ready.map_err(|error| error.to_string())
     }
 
-    /// Has every pod's plugins check whether its network is as they made it. Ours puts back what the node's tables have lost.
+    /// Has every pod's plugins check whether its network is as they made it. Ours puts back what
+    /// the node's tables have lost.
     #[keelson_process::boxed]
     pub async fn check_networks(&self) {
         let sandboxes = self.inner.table.sandboxes();
-        for sandbox in sandboxes.iter().filter(|sandbox| sandbox.ready && !sandbox.host_network) {
+        for sandbox in sandboxes
+            .iter()
+            .filter(|sandbox| sandbox.ready && !sandbox.host_network)
+        {
             if let Err(error) = self.inner.network.check(&sandbox.id).await {
                 tracing::warn!(pod = sandbox.pod.name, namespace = sandbox.pod.namespace, %error, "a pod's network is damaged");
             }
         }
     }
 
-    /// Shows the pods' network namespaces where add-ons look for them. To be called while nothing is being made.
+    /// Shows the pods' network namespaces where add-ons look for them. To be called while nothing
+    /// is being made.
     pub fn publish_network_namespaces(&self) -> Result<(), Error> {
-        Ok(self.inner.namespaces.publish_in(network::STANDARD_DIRECTORY.as_ref())?)
+        Ok(self
+            .inner
+            .namespaces
+            .publish_in(network::STANDARD_DIRECTORY.as_ref())?)
     }
 
     pub fn pauses(&self) -> &pauses::Pauses {
@@ -218,7 +245,9 @@ impl Runtime {
 
     /// Returns the directory of the cgroup by which a pod can be paused.
     pub fn freezer(&self, sandbox: &Sandbox) -> Option<PathBuf> {
-        self.inner.cgroups.directory(&sandbox.cgroup_parent, "freezer")
+        self.inner
+            .cgroups
+            .directory(&sandbox.cgroup_parent, "freezer")
     }
 
     pub fn state_directory(&self) -> &std::path::Path {
@@ -231,7 +260,12 @@ impl Runtime {
 
     /// The image if it is present, unpacked and whole.
     pub async fn image(&self, reference: &str) -> Result<Option<Image>, Error> {
-        Ok(self.inner.images.find(reference).await?.map(|(image, _)| image))
+        Ok(self
+            .inner
+            .images
+            .find(reference)
+            .await?
+            .map(|(image, _)| image))
     }
 
     /// Keeps the image that `reference` names findable by its ID, whatever becomes of its tag.
@@ -240,7 +274,11 @@ impl Runtime {
     }
 
     /// Pulls, whatever is there already. `auths` are tried in order; empty means anonymous.
-    pub async fn pull_image(&self, reference: &str, auths: &[RegistryAuth]) -> Result<Image, Error> {
+    pub async fn pull_image(
+        &self,
+        reference: &str,
+        auths: &[RegistryAuth],
+    ) -> Result<Image, Error> {
         let began = std::time::Instant::now();
         let pulled = self.inner.images.pull(reference, auths).await;
         nodeagent_host::metrics::runtime_operation("pull_image", pulled.is_ok(), began);
@@ -275,9 +313,14 @@ impl Runtime {
         self.inner.images.current_digest(reference, auths).await
     }
 
-    /// Whether who has these credentials may have an image that is here already. One that cannot be asked about is pulled anew.
+    /// Whether who has these credentials may have an image that is here already. One that cannot be
+    /// asked about is pulled anew.
     pub async fn may_use_image(&self, reference: &str, auths: &[RegistryAuth]) -> bool {
-        self.inner.images.is_open_to(reference, auths).await.unwrap_or(false)
+        self.inner
+            .images
+            .is_open_to(reference, auths)
+            .await
+            .unwrap_or(false)
     }
 
     /// The node's own credentials for `host/path`.
@@ -303,7 +346,10 @@ impl Runtime {
 
     /// `<log dir>/<namespace>_<name>_<uid>`
     pub fn pod_log_directory(&self, pod: &PodIdentity) -> PathBuf {
-        self.inner.options.log_dir.join(format!("{}_{}_{}", pod.namespace, pod.name, pod.uid))
+        self.inner
+            .options
+            .log_dir
+            .join(format!("{}_{}_{}", pod.namespace, pod.name, pod.uid))
     }
 
     /// The directory of the machine's logs, in which those of pods have theirs.
@@ -316,13 +362,16 @@ impl Runtime {
     /// (`cgroup_parent`).
     pub fn usage(&self, cgroup: &str) -> Option<Usage> {
         let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
-        self.inner.cgroups.usage(of_container.as_deref().unwrap_or(cgroup))
+        self.inner
+            .cgroups
+            .usage(of_container.as_deref().unwrap_or(cgroup))
     }
 
     /// What else the kernel counts of a container. Blocks.
     pub fn counts(&self, id: &str) -> Counts {
         let row = self.inner.table.row(id);
-        row.map(|row| self.counts_of_cgroup(&row.record.cgroup)).unwrap_or_default()
+        row.map(|row| self.counts_of_cgroup(&row.record.cgroup))
+            .unwrap_or_default()
     }
 
     /// The same of any cgroup. Blocks.
@@ -330,14 +379,18 @@ impl Runtime {
         Counts::read(&self.inner.cgroups, cgroup)
     }
 
-    /// Returns the directory in which the pids controller has a container ([`Container::id`]) or any cgroup.
+    /// Returns the directory in which the pids controller has a container ([`Container::id`]) or
+    /// any cgroup.
     pub fn pids_directory(&self, cgroup: &str) -> Option<PathBuf> {
         let of_container = self.inner.table.row(cgroup).map(|row| row.record.cgroup);
-        self.inner.cgroups.directory(of_container.as_deref().unwrap_or(cgroup), "pids")
+        self.inner
+            .cgroups
+            .directory(of_container.as_deref().unwrap_or(cgroup), "pids")
     }
 }
 
-/// Runs it to its end, whether or not the caller stays to hear of it: what is made in several steps is made whole.
+/// Runs it to its end, whether or not the caller stays to hear of it: what is made in several steps
+/// is made whole.
 async fn to_the_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {

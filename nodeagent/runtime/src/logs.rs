@@ -1,13 +1,16 @@
 //! Where a container's output goes.
 //!
-//! A decision, and why: containers must go on running *and logging* while the agent is dead, and the log needs the
-//! time at which each line was written. containerd's `file://` writes no times, so the format cannot be made when it
-//! is read; FIFOs read by the agent fill up, and block the container, as soon as the agent is gone. So each container
-//! has a logger of its own, `pause/logger.rs`: started by the shim (`binary://`), it reads the container's pipes and
-//! writes the log, rotates it, and needs nobody. It is static and has no standard library: some tens of kilobytes.
+//! A decision, and why: containers must go on running *and logging* while the agent is dead, and
+//! the log needs the time at which each line was written. containerd's `file://` writes no times,
+//! so the format cannot be made when it is read; FIFOs read by the agent fill up, and block the
+//! container, as soon as the agent is gone. So each container has a logger of its own,
+//! `pause/logger.rs`: started by the shim (`binary://`), it reads the container's pipes and writes
+//! the log, rotates it, and needs nobody. It is static and has no standard library: some tens of
+//! kilobytes.
 //!
-//! A shim offers no stdin beside `binary://`, unless there is a terminal. A container with a stdin and no terminal
-//! gets FIFOs, which the same logger reads, started by the agent. While it runs, the agent also [supervises](super::loggers) all of them.
+//! A shim offers no stdin beside `binary://`, unless there is a terminal. A container with a stdin
+//! and no terminal gets FIFOs, which the same logger reads, started by the agent. While it runs,
+//! the agent also [supervises](super::loggers) all of them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -32,7 +35,8 @@ pub struct Streams {
     pub stdin: String,
     pub stdout: String,
     pub stderr: String,
-    /// A reader of a pipe that never had a writer reads its end at once: ours is there until the shim has its own.
+    /// A reader of a pipe that never had a writer reads its end at once: ours is there until the
+    /// shim has its own.
     _writers: Vec<File>,
 }
 
@@ -43,33 +47,66 @@ pub fn install_logger(data_dir: &Path) -> Result<PathBuf, Error> {
     let path = directory.join(format!("logger-{}", &digest[..12]));
     fs::create_dir_all(&directory).map_err(Error::io("creating", &directory))?;
     // It is compared at each start of the agent.
-    Volatile.write(&path, LOGGER, 0o755).map_err(Error::io("writing", &path))?;
+    Volatile
+        .write(&path, LOGGER, 0o755)
+        .map_err(Error::io("writing", &path))?;
     Ok(path)
 }
 
-/// Makes the log's directory, the FIFOs where there is a stdin, and starts the logger where no shim does.
-pub fn streams(options: &Options, logger: &Path, id: &str, record: &ContainerRecord) -> Result<Streams, Error> {
+/// Makes the log's directory, the FIFOs where there is a stdin, and starts the logger where no shim
+/// does.
+pub fn streams(
+    options: &Options,
+    logger: &Path,
+    id: &str,
+    record: &ContainerRecord,
+) -> Result<Streams, Error> {
     if let Some(directory) = record.log_path.parent() {
         // On a full disk the container starts all the same, and its logger tries again.
         let _ = fs::create_dir_all(directory);
     }
     if !has_fifos(record) {
         let uri = binary_uri(logger, &arguments(options, id, record));
-        let stdin =
-            if record.stdin { fifo(&directory(options, id), "stdin")?.display().to_string() } else { String::new() };
-        let stderr = if record.tty { String::new() } else { uri.clone() };
-        return Ok(Streams { stdin, stdout: uri, stderr, _writers: Vec::new() });
+        let stdin = if record.stdin {
+            fifo(&directory(options, id), "stdin")?
+                .display()
+                .to_string()
+        } else {
+            String::new()
+        };
+        let stderr = if record.tty {
+            String::new()
+        } else {
+            uri.clone()
+        };
+        return Ok(Streams {
+            stdin,
+            stdout: uri,
+            stderr,
+            _writers: Vec::new(),
+        });
     }
     let directory = directory(options, id);
-    let [stdin, stdout, stderr] =
-        [fifo(&directory, "stdin")?, fifo(&directory, "stdout")?, fifo(&directory, "stderr")?];
+    let [stdin, stdout, stderr] = [
+        fifo(&directory, "stdin")?,
+        fifo(&directory, "stdout")?,
+        fifo(&directory, "stderr")?,
+    ];
     let open = |how: fn(&Path) -> io::Result<File>| {
-        how(&stdout).and_then(|first| Ok([first, how(&stderr)?])).map_err(Error::io("opening the pipes in", &directory))
+        how(&stdout)
+            .and_then(|first| Ok([first, how(&stderr)?]))
+            .map_err(Error::io("opening the pipes in", &directory))
     };
     let _writers = open(open_both_ends)?.into();
-    start_logger(options, logger, id, record, &open(open_reader)?).map_err(Error::io("starting", logger))?;
+    start_logger(options, logger, id, record, &open(open_reader)?)
+        .map_err(Error::io("starting", logger))?;
     let text = |path: PathBuf| path.display().to_string();
-    Ok(Streams { stdin: text(stdin), stdout: text(stdout), stderr: text(stderr), _writers })
+    Ok(Streams {
+        stdin: text(stdin),
+        stdout: text(stdout),
+        stderr: text(stderr),
+        _writers,
+    })
 }
 
 /// Whether the output goes through named pipes to a logger that the agent starts.
@@ -83,11 +120,15 @@ pub(super) fn open_both_ends(pipe: &Path) -> io::Result<File> {
 }
 
 pub(super) fn open_reader(pipe: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open(pipe)
+    OpenOptions::new()
+        .read(true)
+        .custom_flags(nix::libc::O_NONBLOCK)
+        .open(pipe)
 }
 
-/// Where log collectors look for the logs of all containers: `<pod>_<namespace>_<container>-<id>.log` beside the directory of
-/// the pods' logs, a link to the log itself.
+/// Where log collectors look for the logs of all containers:
+/// `<pod>_<namespace>_<container>-<id>.log` beside the directory of the pods' logs, a link to the
+/// log itself.
 pub fn link(options: &Options, id: &str, record: &ContainerRecord) -> io::Result<()> {
     let link = link_path(options, id, record);
     if let Some(directory) = link.parent() {
@@ -119,20 +160,25 @@ fn link_path(options: &Options, id: &str, record: &ContainerRecord) -> PathBuf {
     let pod = &record.pod;
     let mut name = format!("{}_{}_{}-{id}", pod.name, pod.namespace, record.name);
     name.truncate(MAX_NAME_BYTES);
-    options.log_dir.with_file_name("containers").join(name + ".log")
+    options
+        .log_dir
+        .with_file_name("containers")
+        .join(name + ".log")
 }
 
 pub fn remove_streams(options: &Options, id: &str) -> Result<(), Error> {
     let directory = directory(options, id);
-    if_found(fs::remove_dir_all(&directory)).map(drop).map_err(Error::io("removing", directory))
+    if_found(fs::remove_dir_all(&directory))
+        .map(drop)
+        .map_err(Error::io("removing", directory))
 }
 
 pub fn directory(options: &Options, id: &str) -> PathBuf {
     options.state_dir.join("io").join(id)
 }
 
-/// A file that is there from the making of a container until its task is told to start. The log does not say whether a
-/// container ran: the logger makes it while the task is created.
+/// A file that is there from the making of a container until its task is told to start. The log
+/// does not say whether a container ran: the logger makes it while the task is created.
 pub fn unstarted_mark(options: &Options, id: &str) -> PathBuf {
     directory(options, id).join("unstarted")
 }
@@ -153,7 +199,9 @@ pub fn fifo(directory: &Path, name: &str) -> Result<PathBuf, Error> {
     fs::create_dir_all(directory).map_err(Error::io("creating", directory))?;
     let path = directory.join(name);
     match nix::unistd::mkfifo(&path, Mode::S_IRUSR | Mode::S_IWUSR) {
-        Err(errno) if errno != nix::errno::Errno::EEXIST => Err(Error::io("creating pipe", &path)(errno.into())),
+        Err(errno) if errno != nix::errno::Errno::EEXIST => {
+            Err(Error::io("creating pipe", &path)(errno.into()))
+        }
         _ => Ok(path),
     }
 }
@@ -163,15 +211,28 @@ fn arguments(options: &Options, id: &str, record: &ContainerRecord) -> Vec<(&'st
         ("path", record.log_path.display().to_string()),
         ("bytes", options.log_max_bytes.to_string()),
         ("files", options.log_max_files.to_string()),
-        ("unstarted", unstarted_mark(options, id).display().to_string()),
+        (
+            "unstarted",
+            unstarted_mark(options, id).display().to_string(),
+        ),
         // A client that attaches must see a prompt that has no newline yet.
-        ("partial", if record.tty || record.stdin { "1" } else { "0" }.to_string()),
+        (
+            "partial",
+            if record.tty || record.stdin { "1" } else { "0" }.to_string(),
+        ),
     ]
 }
 
 fn binary_uri(logger: &Path, arguments: &[(&str, String)]) -> String {
-    let query: Vec<String> = arguments.iter().map(|(key, value)| format!("{key}={}", escape(value))).collect();
-    format!("binary://{}?{}", escape(&logger.display().to_string()), query.join("&"))
+    let query: Vec<String> = arguments
+        .iter()
+        .map(|(key, value)| format!("{key}={}", escape(value)))
+        .collect();
+    format!(
+        "binary://{}?{}",
+        escape(&logger.display().to_string()),
+        query.join("&")
+    )
 }
 
 /// `pipes` are the container's stdout and stderr.
@@ -187,7 +248,10 @@ pub(super) fn start_logger(
     for (key, value) in arguments(options, id, record) {
         command.arg(key).arg(value);
     }
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     // SAFETY: between fork and exec only system calls that are safe there are made.
     unsafe {
         command.pre_exec(move || {
@@ -207,14 +271,16 @@ pub(super) fn start_logger(
                 }
                 nix::libc::close(source);
             }
-            // Where a shim waits for it to be closed; nobody waits here, but it must not become the log's.
+            // Where a shim waits for it to be closed; nobody waits here, but it must not become the
+            // log's.
             if nix::libc::dup2(0, 5) < 0 {
                 return Err(io::Error::last_os_error());
             }
             Ok(())
         });
     }
-    // Nobody has to wait for it: tokio reaps it when it ends, and init does where we are gone by then.
+    // Nobody has to wait for it: tokio reaps it when it ends, and init does where we are gone by
+    // then.
     command.spawn()
 }
 
@@ -230,12 +296,23 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let shell = |script: &str| {
             let mut command = std::process::Command::new("sh");
-            command.args(["-ec", script]).current_dir(&directory).stdin(Stdio::piped()).spawn()
+            command
+                .args(["-ec", script])
+                .current_dir(&directory)
+                .stdin(Stdio::piped())
+                .spawn()
         };
-        let binary = install_logger(directory.path()).map_err(io::Error::other)?.display().to_string();
-        let mut logger =
-            shell(&format!("exec '{binary}' path pods/p/c/0.log bytes 200 files 2 3<&0 4</dev/null 5<&4"))?;
-        let (mut output, log) = (logger.stdin.take().expect("a pipe"), directory.path().join("pods/p/c/0.log"));
+        let binary = install_logger(directory.path())
+            .map_err(io::Error::other)?
+            .display()
+            .to_string();
+        let mut logger = shell(&format!(
+            "exec '{binary}' path pods/p/c/0.log bytes 200 files 2 3<&0 4</dev/null 5<&4"
+        ))?;
+        let (mut output, log) = (
+            logger.stdin.take().expect("a pipe"),
+            directory.path().join("pods/p/c/0.log"),
+        );
         for script in [
             "true",
             "rm pods/p/c/0.log",
@@ -248,7 +325,9 @@ mod tests {
             for number in 0..6 {
                 let line = format!("{number} after {script}\n");
                 output.write_all(line.as_bytes())?;
-                keelson_wait::blocking(&line, || fs::read_to_string(&log).is_ok_and(|text| text.ends_with(&line)));
+                keelson_wait::blocking(&line, || {
+                    fs::read_to_string(&log).is_ok_and(|text| text.ends_with(&line))
+                });
                 assert!(log.metadata()?.len() <= 200, "{line}");
             }
         }
@@ -260,7 +339,13 @@ mod tests {
 
     #[test]
     fn the_uri_carries_any_path() {
-        let uri = binary_uri(Path::new("/opt/a b/logger"), &[("path", "/logs/x&y=z".into()), ("bytes", "5".into())]);
-        assert_eq!(uri, "binary:///opt/a%20b/logger?path=/logs/x%26y%3Dz&bytes=5");
+        let uri = binary_uri(
+            Path::new("/opt/a b/logger"),
+            &[("path", "/logs/x&y=z".into()), ("bytes", "5".into())],
+        );
+        assert_eq!(
+            uri,
+            "binary:///opt/a%20b/logger?path=/logs/x%26y%3Dz&bytes=5"
+        );
     }
 }

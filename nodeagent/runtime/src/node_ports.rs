@@ -17,7 +17,10 @@ type Annotations = BTreeMap<String, String>;
 
 impl Runtime {
     /// Returns them as of now. The node's annotations say which ports the gateway has given up.
-    pub async fn listeners(&self, annotations: Option<&Annotations>) -> io::Result<MutexGuard<'_, Listeners>> {
+    pub async fn listeners(
+        &self,
+        annotations: Option<&Annotations>,
+    ) -> io::Result<MutexGuard<'_, Listeners>> {
         let present = keelson_process::spawn_blocking(listeners::read).await??;
         let mut known = self.inner.listeners.lock();
         known.follow_gateway(annotations, Instant::now());
@@ -26,7 +29,11 @@ impl Runtime {
     }
 
     /// Runs until the process stops.
-    pub async fn track_listeners(&self, annotations: impl Fn() -> Option<Annotations>, shutdown: &Shutdown) {
+    pub async fn track_listeners(
+        &self,
+        annotations: impl Fn() -> Option<Annotations>,
+        shutdown: &Shutdown,
+    ) {
         loop {
             if let Err(error) = self.listeners(annotations().as_ref()).await.map(drop) {
                 tracing::warn!(%error, "cannot read which ports of the node are in use");

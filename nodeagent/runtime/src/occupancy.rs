@@ -1,7 +1,8 @@
 //! Whether a container or a pod still has processes, which only its cgroup can show.
 //!
-//! containerd reports an exit for every task of a shim that has died, also where it then fails to kill them
-//! (`cleanupAfterDeadShim`), and a killed process stays for as long as it waits for a disk.
+//! containerd reports an exit for every task of a shim that has died, also where it then fails to
+//! kill them (`cleanupAfterDeadShim`), and a killed process stays for as long as it waits for a
+//! disk.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,28 +25,41 @@ pub enum Occupancy {
     Unknown(io::Error),
 }
 
-/// Proof that the kernel has shown a cgroup without processes. What must not happen beside them takes it as an argument.
+/// Proof that the kernel has shown a cgroup without processes. What must not happen beside them
+/// takes it as an argument.
 pub struct Emptied(());
 
 impl Runtime {
     /// Returns a directory that lists the processes of the cgroup.
     pub fn cgroup_directory(&self, group: &str) -> Option<PathBuf> {
-        self.inner.cgroups.directory(group, "memory").or(self.inner.cgroups.directory(group, "cpu"))
+        self.inner
+            .cgroups
+            .directory(group, "memory")
+            .or(self.inner.cgroups.directory(group, "cpu"))
     }
 
     pub(super) fn occupancy(&self, group: &str) -> Occupancy {
         let directory = self.cgroup_directory(group);
-        match directory.ok_or_else(|| io::Error::other("no cgroups are mounted")).and_then(|path| pids_below(&path)) {
+        match directory
+            .ok_or_else(|| io::Error::other("no cgroups are mounted"))
+            .and_then(|path| pids_below(&path))
+        {
             Ok(pids) if pids.is_empty() => Occupancy::Empty,
             Ok(pids) => Occupancy::Occupied(pids),
             Err(error) => Occupancy::Unknown(error),
         }
     }
 
-    /// The oldest process of a container's cgroup, or 0, for when the shim does not name the first process.
+    /// The oldest process of a container's cgroup, or 0, for when the shim does not name the first
+    /// process.
     pub(super) fn first_process(&self, group: &str) -> u32 {
-        let Occupancy::Occupied(pids) = self.occupancy(group) else { return 0 };
-        pids.into_iter().filter_map(|pid| Some((processes::started_at(pid)?, pid))).min().map_or(0, |(_, pid)| pid)
+        let Occupancy::Occupied(pids) = self.occupancy(group) else {
+            return 0;
+        };
+        pids.into_iter()
+            .filter_map(|pid| Some((processes::started_at(pid)?, pid)))
+            .min()
+            .map_or(0, |(_, pid)| pid)
     }
 
     /// Kills the processes of a cgroup until it has none.
@@ -55,7 +69,9 @@ impl Runtime {
             let pids = match self.occupancy(group) {
                 Occupancy::Empty => return Ok(Emptied(())),
                 Occupancy::Occupied(pids) => pids,
-                Occupancy::Unknown(error) => return Err(Error::io("reading the processes of cgroup", group)(error)),
+                Occupancy::Unknown(error) => {
+                    return Err(Error::io("reading the processes of cgroup", group)(error));
+                }
             };
             if Instant::now() > deadline {
                 return Err(Error::Oci(format!(
@@ -76,8 +92,17 @@ impl Runtime {
 
     /// Kills what is left of the containers of a pod that count as ended.
     pub(super) async fn empty_ended_containers(&self, pod_uid: &str) -> Result<Emptied, Error> {
-        let filter = ContainerFilter { pod_uid: Some(pod_uid.to_owned()), ..ContainerFilter::default() };
-        for ended in self.inner.table.containers(&filter).iter().filter(|container| container.exit().is_some()) {
+        let filter = ContainerFilter {
+            pod_uid: Some(pod_uid.to_owned()),
+            ..ContainerFilter::default()
+        };
+        for ended in self
+            .inner
+            .table
+            .containers(&filter)
+            .iter()
+            .filter(|container| container.exit().is_some())
+        {
             if let Some(row) = self.inner.table.row(&ended.id) {
                 self.empty_cgroup(&row.record.cgroup).await?;
             }
@@ -105,7 +130,8 @@ pub fn pids_below(top: &Path) -> io::Result<Vec<u32>> {
             Ok(())
         };
         match read() {
-            // Only an empty group can be removed, and the processes of a threaded group are listed in its parent.
+            // Only an empty group can be removed, and the processes of a threaded group are listed
+            // in its parent.
             Err(error) if matches!(error.raw_os_error(), Some(ENOENT | ENODEV | EOPNOTSUPP)) => {}
             outcome => outcome?,
         }

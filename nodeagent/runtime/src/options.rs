@@ -15,7 +15,8 @@ pub struct Options {
     pub snapshotter: String,
     /// The OCI runtime's state directory; `None` leaves containerd's default.
     pub runc_root: Option<PathBuf>,
-    /// Kept over a reboot, on a file system that binaries may run from: the logger. E.g. `/var/lib/keelson/node1`.
+    /// Kept over a reboot, on a file system that binaries may run from: the logger. E.g.
+    /// `/var/lib/keelson/node1`.
     pub data_dir: PathBuf,
     /// Lost on reboot: network namespaces, shared memory, exec pipes. E.g. `/run/keelson/node1`.
     pub state_dir: PathBuf,
@@ -30,7 +31,8 @@ pub struct Options {
     pub cni_bin_dirs: Vec<PathBuf>,
     /// Results of CNI ADD, kept for DEL and CHECK.
     pub cni_cache_dir: PathBuf,
-    /// The runtimes that RuntimeClasses may ask for: their handler, and its shim or binary as `--runtime-handler` takes it.
+    /// The runtimes that RuntimeClasses may ask for: their handler, and its shim or binary as
+    /// `--runtime-handler` takes it.
     pub handlers: BTreeMap<String, String>,
     pub registries: Registries,
     pub max_parallel_pulls: usize,

@@ -20,7 +20,10 @@ pub struct Pauses {
 
 impl Pauses {
     pub fn new() -> Pauses {
-        Pauses { turns: KeyedSemaphore::new(1), ends: Mutex::default() }
+        Pauses {
+            turns: KeyedSemaphore::new(1),
+            ends: Mutex::default(),
+        }
     }
 
     /// Notes that the pod is paused for so much longer.

@@ -13,7 +13,12 @@ use tokio::io::unix::AsyncFd;
 fn stat_field(pid: u32, number: usize) -> Option<String> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     // The second field is the name, which may hold anything, spaces and parentheses too.
-    String::from_utf8_lossy(&stat).rsplit_once(')')?.1.split_whitespace().nth(number - 3).map(str::to_owned)
+    String::from_utf8_lossy(&stat)
+        .rsplit_once(')')?
+        .1
+        .split_whitespace()
+        .nth(number - 3)
+        .map(str::to_owned)
 }
 
 /// A process that has ended stays a zombie for as long as its shim hangs.
@@ -22,7 +27,9 @@ pub fn is_running(pid: u32) -> bool {
 }
 
 pub fn name(pid: u32) -> Option<String> {
-    fs::read(format!("/proc/{pid}/comm")).ok().map(|name| String::from_utf8_lossy(&name).trim_end().to_owned())
+    fs::read(format!("/proc/{pid}/comm"))
+        .ok()
+        .map(|name| String::from_utf8_lossy(&name).trim_end().to_owned())
 }
 
 pub fn parent(pid: u32) -> Option<u32> {
@@ -32,8 +39,12 @@ pub fn parent(pid: u32) -> Option<u32> {
 pub fn started_at(pid: u32) -> Option<SystemTime> {
     let ticks: u64 = stat_field(pid, 22)?.parse().ok()?;
     let system = fs::read_to_string("/proc/stat").ok()?;
-    let boot: u64 = system.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok())?;
-    let per_second = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok()??.max(1) as u64;
+    let boot: u64 = system
+        .lines()
+        .find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok())?;
+    let per_second = nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK)
+        .ok()??
+        .max(1) as u64;
     let since_boot = Duration::from_millis(ticks * 1000 / per_second);
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(boot) + since_boot)
 }
@@ -41,9 +52,12 @@ pub fn started_at(pid: u32) -> Option<SystemTime> {
 /// A descriptor that is readable once the process has ended, reaped or not. Fails before Linux 5.3.
 pub fn pidfd(pid: u32) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the call takes two integers.
-    let descriptor = Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })? as RawFd;
+    let descriptor =
+        Errno::result(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })? as RawFd;
     // SAFETY: the descriptor is new, and stays open for as long as the AsyncFd owns it.
-    Ok(unsafe { AsyncFd::register_with_interest(OwnedFd::from_raw_fd(descriptor), Interest::READABLE) }?)
+    Ok(unsafe {
+        AsyncFd::register_with_interest(OwnedFd::from_raw_fd(descriptor), Interest::READABLE)
+    }?)
 }
 
 /// Returns when the process has ended.
@@ -56,7 +70,8 @@ pub async fn ended(pid: u32) -> io::Result<()> {
 
 /// Returns whether the signal was sent. It is a number because nix has no real-time signals.
 pub fn signal(pid: u32, signal: i32) -> bool {
-    // A cgroup lists a process of another PID namespace as 0, which kill(2) would take for the agent's process group.
+    // A cgroup lists a process of another PID namespace as 0, which kill(2) would take for the
+    // agent's process group.
     // SAFETY: the call takes two integers.
     i32::try_from(pid).is_ok_and(|pid| pid > 0 && unsafe { libc::kill(pid, signal) } == 0)
 }
@@ -66,10 +81,13 @@ pub fn shims_of(task_id: &str) -> io::Result<Vec<u32>> {
     let argument = format!("\0-id\0{task_id}\0");
     let is_shim = |pid: &u32| {
         let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-        // The name comes first: to read a command line waits for a process that hangs in a page fault.
+        // The name comes first: to read a command line waits for a process that hangs in a page
+        // fault.
         read("comm").starts_with("containerd-shim") && read("cmdline").contains(&argument)
     };
-    let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let pids = fs::read_dir("/proc")?
+        .flatten()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     Ok(pids.filter(is_shim).collect())
 }
 
@@ -80,7 +98,9 @@ mod tests {
     #[test]
     fn our_own_start_is_a_moment_ago() {
         let started = started_at(std::process::id()).expect("from /proc");
-        let age = SystemTime::now().duration_since(started).unwrap_or_default();
+        let age = SystemTime::now()
+            .duration_since(started)
+            .unwrap_or_default();
         assert!(age < Duration::from_secs(3600), "{age:?}");
     }
 

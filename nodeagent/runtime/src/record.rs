@@ -1,7 +1,8 @@
 //! What is written into containerd beside each container, so that a restarted agent knows it again.
 //!
-//! Identity stands in labels, where other tools see it and lists can be filtered by it; the rest is one JSON document
-//! in an extension. How a container ended is a second one, written before its task is let go.
+//! Identity stands in labels, where other tools see it and lists can be filtered by it; the rest is
+//! one JSON document in an extension. How a container ended is a second one, written before its
+//! task is let go.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -106,7 +107,10 @@ impl Record {
     fn labels(&self) -> HashMap<String, String> {
         let pod = self.pod();
         let mut labels = HashMap::from([
-            ("io.kubernetes.pod.namespace".to_string(), pod.namespace.clone()),
+            (
+                "io.kubernetes.pod.namespace".to_string(),
+                pod.namespace.clone(),
+            ),
             ("io.kubernetes.pod.name".to_string(), pod.name.clone()),
             ("io.kubernetes.pod.uid".to_string(), pod.uid.clone()),
         ]);
@@ -126,7 +130,8 @@ impl Record {
         labels
     }
 
-    /// Returns the container that containerd is told to create. Without an image it has no snapshot.
+    /// Returns the container that containerd is told to create. Without an image it has no
+    /// snapshot.
     pub fn stored(
         &self,
         id: &str,
@@ -139,15 +144,23 @@ impl Record {
         Ok(Stored {
             id: id.to_string(),
             labels: self.labels(),
-            image: image.map(|image| image.reference.clone()).unwrap_or_default(),
+            image: image
+                .map(|image| image.reference.clone())
+                .unwrap_or_default(),
             runtime: Some(StoredRuntime {
                 options: handler.shim_options(options.runc_root.as_deref()),
                 name: handler.shim,
             }),
-            spec: Some(Any { type_url: SPEC_TYPE.into(), value: serde_json::to_vec(spec).map_err(invalid)? }),
+            spec: Some(Any {
+                type_url: SPEC_TYPE.into(),
+                value: serde_json::to_vec(spec).map_err(invalid)?,
+            }),
             snapshotter: options.snapshotter.clone(),
             snapshot_key: image.map(|_| id.to_string()).unwrap_or_default(),
-            extensions: HashMap::from([(RECORD.to_string(), document(RECORD, self).map_err(invalid)?)]),
+            extensions: HashMap::from([(
+                RECORD.to_string(),
+                document(RECORD, self).map_err(invalid)?,
+            )]),
             ..Stored::default()
         })
     }
@@ -172,7 +185,10 @@ pub fn exit_document(exit: &Exit) -> Result<Any, serde_json::Error> {
 }
 
 fn document(kind: &str, value: &impl Serialize) -> Result<Any, serde_json::Error> {
-    Ok(Any { type_url: kind.to_string(), value: serde_json::to_vec(value)? })
+    Ok(Any {
+        type_url: kind.to_string(),
+        value: serde_json::to_vec(value)?,
+    })
 }
 
 fn read<T: DeserializeOwned>(stored: &Stored, kind: &str) -> Option<T> {

@@ -1,7 +1,7 @@
 //! What a caller asks of the runtime: plain data, resolved from the pod by the caller.
 //!
-//! Nothing in here knows the Kubernetes API types: env values, mounts and resources arrive as the values they have
-//! on this node.
+//! Nothing in here knows the Kubernetes API types: env values, mounts and resources arrive as the
+//! values they have on this node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -60,14 +60,16 @@ pub struct Resources {
     pub pids_limit: Option<i64>,
 }
 
-/// A pod's sandbox: its cgroup, its namespaces, its network and the pause container that holds them.
+/// A pod's sandbox: its cgroup, its namespaces, its network and the pause container that holds
+/// them.
 #[derive(Clone, Debug, Default)]
 pub struct SandboxSpec {
     pub pod: PodIdentity,
     /// Counts the sandboxes that this pod has had, from 0.
     pub attempt: u32,
-    /// The pod's cgroup as an absolute path below each controller's mount,
-    /// e.g. `/keelson/node1/kubepods/burstable/pod<uid>`. Made (with its parents) by the runtime, which removes it with the sandbox.
+    /// The pod's cgroup as an absolute path below each controller's mount, e.g.
+    /// `/keelson/node1/kubepods/burstable/pod<uid>`. Made (with its parents) by the runtime, which
+    /// removes it with the sandbox.
     pub cgroup_parent: String,
     /// What the pod's RuntimeClass calls its runtime; empty for the usual one.
     pub handler: String,
@@ -76,13 +78,16 @@ pub struct SandboxSpec {
     pub hostname: String,
     /// The same without a domain, where the hostname has one.
     pub short_hostname: String,
-    /// Written as they are to the pod's resolv.conf; empty: the node's resolv.conf is taken (dnsPolicy Default).
+    /// Written as they are to the pod's resolv.conf; empty: the node's resolv.conf is taken
+    /// (dnsPolicy Default).
     pub dns: DnsConfig,
-    /// `domain` of /etc/hosts entries: `<ip> <hostname>.<subdomain>.<ns>.svc.<cluster domain> <hostname>`.
+    /// `domain` of /etc/hosts entries: `<ip> <hostname>.<subdomain>.<ns>.svc.<cluster domain>
+    /// <hostname>`.
     pub fqdn: Option<String>,
     /// hostAliases, as (ip, names).
     pub host_aliases: Vec<(String, Vec<String>)>,
-    /// Where the runtime keeps `etc-hosts`, `hostname` and `resolv.conf` of the pod; the caller's pod directory.
+    /// Where the runtime keeps `etc-hosts`, `hostname` and `resolv.conf` of the pod; the caller's
+    /// pod directory.
     pub directory: PathBuf,
     pub host_network: bool,
     pub host_pid: bool,
@@ -93,7 +98,8 @@ pub struct SandboxSpec {
     pub share_process_namespace: bool,
     pub sysctls: BTreeMap<String, String>,
     pub port_mappings: Vec<PortMapping>,
-    /// Labels and annotations of the caller, kept with the sandbox and given back by [`super::Runtime::sandboxes`].
+    /// Labels and annotations of the caller, kept with the sandbox and given back by
+    /// [`super::Runtime::sandboxes`].
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -131,7 +137,8 @@ pub struct Security {
     pub privileged: bool,
     pub run_as_user: Option<i64>,
     pub run_as_group: Option<i64>,
-    /// Refuse (with [`super::Error::RunAsNonRoot`] and its like) to make a container that would run as root.
+    /// Refuse (with [`super::Error::RunAsNonRoot`] and its like) to make a container that would run
+    /// as root.
     pub run_as_non_root: bool,
     pub supplemental_groups: Vec<i64>,
     pub read_only_root_filesystem: bool,

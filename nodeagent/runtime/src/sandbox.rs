@@ -1,6 +1,7 @@
 //! Sandboxes: a pod's cgroup, namespaces and network, made and taken down as one.
 //!
-//! Either [bind mounts](super::pinning) or a [pause container](super::pause_container) hold the namespaces.
+//! Either [bind mounts](super::pinning) or a [pause container](super::pause_container) hold the
+//! namespaces.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,8 +20,8 @@ use serde_json::json;
 use super::handlers::{Handler, Handlers};
 use super::record::{Record, SandboxRecord};
 use super::{
-    ContainerFilter, Error, Image, Protocol, Resources, Runtime, Sandbox, SandboxSpec, files, gvisor, oci, pinning,
-    random_id, user_namespace,
+    ContainerFilter, Error, Image, Protocol, Resources, Runtime, Sandbox, SandboxSpec, files,
+    gvisor, oci, pinning, random_id, user_namespace,
 };
 
 /// Mount options for a pod's `/dev/shm`, the same as upstream's.
@@ -39,10 +40,14 @@ pub struct PodDetails {
 }
 
 impl Runtime {
-    /// Creates the pod's cgroup, namespaces and network. Cleans up on failure. Dropping this future does
-    /// not cancel the work: the sandbox then appears in [`Runtime::sandboxes`].
+    /// Creates the pod's cgroup, namespaces and network. Cleans up on failure. Dropping this future
+    /// does not cancel the work: the sandbox then appears in [`Runtime::sandboxes`].
     #[keelson_process::boxed]
-    pub async fn create_sandbox(&self, spec: &SandboxSpec, details: PodDetails) -> Result<Sandbox, Error> {
+    pub async fn create_sandbox(
+        &self,
+        spec: &SandboxSpec,
+        details: PodDetails,
+    ) -> Result<Sandbox, Error> {
         let (runtime, spec) = (self.clone(), spec.clone());
         super::to_the_end(async move {
             let id = random_id(32);
@@ -64,11 +69,13 @@ impl Runtime {
         .await
     }
 
-    /// Looks up the runtime handler that the spec names. For gVisor without its own shim, substitutes a wrapper for the binary.
+    /// Looks up the runtime handler that the spec names. For gVisor without its own shim,
+    /// substitutes a wrapper for the binary.
     fn handler(&self, spec: &SandboxSpec) -> Result<Handler, Error> {
         let options = &self.inner.options;
         let handler = Handlers::new(&options.handlers).get(&spec.handler);
-        let mut handler = handler.map_err(|why| Error::InvalidSpec(format!("failed to get sandbox runtime: {why}")))?;
+        let mut handler = handler
+            .map_err(|why| Error::InvalidSpec(format!("failed to get sandbox runtime: {why}")))?;
         if handler.is_runsc_without_its_shim() {
             handler.binary = handler
                 .binary
@@ -78,19 +85,33 @@ impl Runtime {
         Ok(handler)
     }
 
-    /// Sets up a sandbox's cgroup, shared memory, namespaces, network and files in `/etc`. The caller cleans up on failure.
-    async fn build_sandbox(&self, id: &str, spec: &SandboxSpec, details: &PodDetails) -> Result<Sandbox, Error> {
+    /// Sets up a sandbox's cgroup, shared memory, namespaces, network and files in `/etc`. The
+    /// caller cleans up on failure.
+    async fn build_sandbox(
+        &self,
+        id: &str,
+        spec: &SandboxSpec,
+        details: &PodDetails,
+    ) -> Result<Sandbox, Error> {
         let inner = &self.inner;
         let handler = self.handler(spec)?;
         fs::create_dir_all(&spec.directory).map_err(Error::io("creating", &spec.directory))?;
         let directory = spec.directory.clone();
-        let reserve =
-            move || user_namespace::reserve(&directory).map_err(Error::io("reserving user ids in", &directory));
-        let first_user = if spec.own_users { Some(super::blocking(reserve).await?) } else { None };
+        let reserve = move || {
+            user_namespace::reserve(&directory)
+                .map_err(Error::io("reserving user ids in", &directory))
+        };
+        let first_user = if spec.own_users {
+            Some(super::blocking(reserve).await?)
+        } else {
+            None
+        };
         let record = new_record(spec, details, &handler, first_user);
         let sandbox = self.sandbox_of_record(id, &record);
 
-        nodeagent_host::metrics::of_cgroup("create", || inner.cgroups.ensure(&spec.cgroup_parent, &spec.resources))?;
+        nodeagent_host::metrics::of_cgroup("create", || {
+            inner.cgroups.ensure(&spec.cgroup_parent, &spec.resources)
+        })?;
         if !spec.host_ipc {
             self.mount_shared_memory(id)?;
         }
@@ -99,10 +120,12 @@ impl Runtime {
             inner.namespaces.create(id).await?;
         }
         let (addresses, pid) = if record.pinned {
-            self.register_sandbox(&sandbox, spec, details, record, None).await?;
+            self.register_sandbox(&sandbox, spec, details, record, None)
+                .await?;
             (self.attach_network(id, spec, details).await?, 0)
         } else {
-            self.start_with_pause(&sandbox, spec, details, record).await?
+            self.start_with_pause(&sandbox, spec, details, record)
+                .await?
         };
         files::write_pod_files(spec, &addresses)?;
         if let Some(pins) = &sandbox.pins {
@@ -113,13 +136,17 @@ impl Runtime {
             sandbox.pid = pid;
             sandbox.ready = true;
         });
-        ready.ok_or_else(|| Error::NotFound { kind: "sandbox", id: id.to_string() })?;
+        ready.ok_or_else(|| Error::NotFound {
+            kind: "sandbox",
+            id: id.to_string(),
+        })?;
         // The subnet may have changed while the network was being made.
         self.retire_misplaced();
         inner.table.require_sandbox(id)
     }
 
-    /// Runs CNI ADD and returns the pod's addresses, the primary one first. Does nothing for a hostNetwork pod.
+    /// Runs CNI ADD and returns the pod's addresses, the primary one first. Does nothing for a
+    /// hostNetwork pod.
     pub(super) async fn attach_network(
         &self,
         id: &str,
@@ -153,7 +180,8 @@ impl Runtime {
             .map_err(Error::Network)
     }
 
-    /// Stores the sandbox's record and OCI spec in containerd, as a container. `pause` is its image, if it is going to run.
+    /// Stores the sandbox's record and OCI spec in containerd, as a container. `pause` is its
+    /// image, if it is going to run.
     pub(super) async fn register_sandbox(
         &self,
         sandbox: &Sandbox,
@@ -163,7 +191,12 @@ impl Runtime {
         pause: Option<(&Image, &Unpacked)>,
     ) -> Result<(), Error> {
         let (inner, (image, unpacked)) = (&self.inner, pause.unzip());
-        let mut oci = oci::sandbox(&oci::SandboxInput { sandbox, spec, image: unpacked, limits: &inner.limits })?;
+        let mut oci = oci::sandbox(&oci::SandboxInput {
+            sandbox,
+            spec,
+            image: unpacked,
+            limits: &inner.limits,
+        })?;
         let handler = Handler::of_record(&record.runtime);
         if handler.is_runsc_without_its_shim() {
             gvisor::allow_low_ports(&mut oci);
@@ -171,9 +204,20 @@ impl Runtime {
         oci::annotations::of_pod(&mut oci, &spec.pod, &handler.passed(&record.annotations));
         oci::annotations::of_sandbox(&mut oci, &details.containers);
         let create = CreateContainerRequest {
-            container: Some(Record::Sandbox(record).stored(&sandbox.id, image, &oci, &inner.options)?),
+            container: Some(Record::Sandbox(record).stored(
+                &sandbox.id,
+                image,
+                &oci,
+                &inner.options,
+            )?),
         };
-        inner.containerd.containers().create(create).await.map(drop).map_err(failed("creating container"))
+        inner
+            .containerd
+            .containers()
+            .create(create)
+            .await
+            .map(drop)
+            .map_err(failed("creating container"))
     }
 
     /// Builds a sandbox from its stored record: not ready, and without addresses or a PID.
@@ -210,38 +254,56 @@ impl Runtime {
     }
 
     pub fn sandboxes_of_pod(&self, uid: &str) -> Vec<Sandbox> {
-        self.inner.table.sandboxes_where(|sandbox| sandbox.pod.uid == uid)
+        self.inner
+            .table
+            .sandboxes_where(|sandbox| sandbox.pod.uid == uid)
     }
 
-    /// Kills the sandbox's containers, releases its namespaces, takes its network down (CNI DEL), and frees its shared memory.
+    /// Kills the sandbox's containers, releases its namespaces, takes its network down (CNI DEL),
+    /// and frees its shared memory.
     #[keelson_process::boxed]
     pub async fn stop_sandbox(&self, id: &str) -> Result<(), Error> {
-        let Some(sandbox) = self.inner.table.sandbox(id) else { return Ok(()) };
+        let Some(sandbox) = self.inner.table.sandbox(id) else {
+            return Ok(());
+        };
         self.end_containers(id).await?;
         self.inner.table.change_sandbox(id, ended);
         if let Some(pins) = &sandbox.pins {
             pinning::unpin(pins)?;
             self.detach_network(id, sandbox.host_network).await?;
         } else {
-            tokio::try_join!(self.stop_pause(id), self.detach_network(id, sandbox.host_network))?;
+            tokio::try_join!(
+                self.stop_pause(id),
+                self.detach_network(id, sandbox.host_network)
+            )?;
         }
         self.unmount_shared_memory(id)
     }
 
-    /// Stops a sandbox and removes it with its containers, and the pod's cgroup unless another sandbox uses that. Logs and the
-    /// pod's directory stay.
+    /// Stops a sandbox and removes it with its containers, and the pod's cgroup unless another
+    /// sandbox uses that. Logs and the pod's directory stay.
     #[keelson_process::boxed]
     pub async fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
-        let Some(sandbox) = self.inner.table.sandbox(id) else { return Ok(()) };
+        let Some(sandbox) = self.inner.table.sandbox(id) else {
+            return Ok(());
+        };
         self.end_containers(id).await?;
         self.inner.table.change_sandbox(id, ended);
         let containers = self.inner.table.containers(&sandbox_filter(id));
-        futures::future::try_join_all(containers.iter().map(|container| self.remove_container(&container.id))).await?;
+        futures::future::try_join_all(
+            containers
+                .iter()
+                .map(|container| self.remove_container(&container.id)),
+        )
+        .await?;
         self.tear_down_sandbox(id, sandbox.host_network).await?;
         // The cgroup is the pod's: another sandbox of the pod may live in it.
-        let shares_cgroup = |other: &Sandbox| other.id != id && other.cgroup_parent == sandbox.cgroup_parent;
+        let shares_cgroup =
+            |other: &Sandbox| other.id != id && other.cgroup_parent == sandbox.cgroup_parent;
         if self.inner.table.sandboxes_where(shares_cgroup).is_empty() {
-            nodeagent_host::metrics::of_cgroup("destroy", || self.inner.cgroups.remove(&sandbox.cgroup_parent))?;
+            nodeagent_host::metrics::of_cgroup("destroy", || {
+                self.inner.cgroups.remove(&sandbox.cgroup_parent)
+            })?;
         }
         self.inner.table.remove_sandbox(id);
         Ok(())
@@ -250,7 +312,9 @@ impl Runtime {
     /// Stops all containers of a sandbox without a grace period.
     async fn end_containers(&self, sandbox_id: &str) -> Result<(), Error> {
         let containers = self.inner.table.containers(&sandbox_filter(sandbox_id));
-        let ends = containers.iter().map(|container| self.end_container(&container.id));
+        let ends = containers
+            .iter()
+            .map(|container| self.end_container(&container.id));
         futures::future::try_join_all(ends).await.map(|_| ())
     }
 
@@ -262,17 +326,26 @@ impl Runtime {
         }
     }
 
-    /// Removes a sandbox's namespaces, network, record and shared memory. Parts that are already gone cause no error.
+    /// Removes a sandbox's namespaces, network, record and shared memory. Parts that are already
+    /// gone cause no error.
     async fn tear_down_sandbox(&self, id: &str, host_network: bool) -> Result<(), Error> {
         let removal = async {
-            if let Some(pins) = self.inner.table.sandbox(id).and_then(|sandbox| sandbox.pins) {
+            if let Some(pins) = self
+                .inner
+                .table
+                .sandbox(id)
+                .and_then(|sandbox| sandbox.pins)
+            {
                 pinning::unpin(&pins)?;
             } else {
                 self.stop_pause(id).await?;
                 self.remove_snapshot(id).await?;
             }
             let delete = DeleteContainerRequest { id: id.to_string() };
-            missing_is_fine(self.inner.containerd.containers().delete(delete).await, "removing container")
+            missing_is_fine(
+                self.inner.containerd.containers().delete(delete).await,
+                "removing container",
+            )
         };
         let (removed, detached) = tokio::join!(removal, self.detach_network(id, host_network));
         detached?;
@@ -280,7 +353,8 @@ impl Runtime {
         self.unmount_shared_memory(id)
     }
 
-    /// Runs CNI DEL and removes the sandbox's network namespace. Does nothing for a hostNetwork pod.
+    /// Runs CNI DEL and removes the sandbox's network namespace. Does nothing for a hostNetwork
+    /// pod.
     async fn detach_network(&self, id: &str, host_network: bool) -> Result<(), Error> {
         if host_network {
             return Ok(());
@@ -303,19 +377,32 @@ impl Runtime {
         let path = self.shared_memory(id);
         fs::create_dir_all(&path).map_err(Error::io("creating", &path))?;
         let flags = MsFlags::MS_NOEXEC | MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-        mount(Some("shm"), &path, Some("tmpfs"), flags, Some(SHM_MOUNT_OPTIONS))
-            .map_err(|errno| Error::io("mounting", &path)(errno.into()))
+        mount(
+            Some("shm"),
+            &path,
+            Some("tmpfs"),
+            flags,
+            Some(SHM_MOUNT_OPTIONS),
+        )
+        .map_err(|errno| Error::io("mounting", &path)(errno.into()))
     }
 
     pub(super) fn unmount_shared_memory(&self, id: &str) -> Result<(), Error> {
         let path = self.shared_memory(id);
         while umount2(&path, MntFlags::MNT_DETACH).is_ok() {}
-        if_found(fs::remove_dir(&path)).map(drop).map_err(Error::io("removing", &path))
+        if_found(fs::remove_dir(&path))
+            .map(drop)
+            .map_err(Error::io("removing", &path))
     }
 }
 
 /// Builds the record that is stored in containerd for a sandbox that is created now.
-fn new_record(spec: &SandboxSpec, details: &PodDetails, handler: &Handler, first_user: Option<u32>) -> SandboxRecord {
+fn new_record(
+    spec: &SandboxSpec,
+    details: &PodDetails,
+    handler: &Handler,
+    first_user: Option<u32>,
+) -> SandboxRecord {
     SandboxRecord {
         first_user,
         pod: spec.pod.clone(),
@@ -330,11 +417,16 @@ fn new_record(spec: &SandboxSpec, details: &PodDetails, handler: &Handler, first
         host_ipc: spec.host_ipc,
         share_process_namespace: spec.share_process_namespace,
         pinned: details.may_omit_pause && !pinning::needs_pause(spec, handler),
-        annotations: handler.passed(&details.annotations).into_iter().chain(spec.annotations.clone()).collect(),
+        annotations: handler
+            .passed(&details.annotations)
+            .into_iter()
+            .chain(spec.annotations.clone())
+            .collect(),
     }
 }
 
-/// Marks a sandbox as stopped. Call this before killing the pause container, so that its exit is not announced as unexpected.
+/// Marks a sandbox as stopped. Call this before killing the pause container, so that its exit is
+/// not announced as unexpected.
 pub(super) fn ended(sandbox: &mut Sandbox) {
     sandbox.ready = false;
     sandbox.pid = 0;
@@ -342,7 +434,10 @@ pub(super) fn ended(sandbox: &mut Sandbox) {
 
 /// Returns a filter that matches the containers of one sandbox.
 fn sandbox_filter(id: &str) -> ContainerFilter {
-    ContainerFilter { sandbox_id: Some(id.to_string()), ..ContainerFilter::default() }
+    ContainerFilter {
+        sandbox_id: Some(id.to_string()),
+        ..ContainerFilter::default()
+    }
 }
 
 /// Returns the pod's hostPorts as the JSON of CNI's `portMappings` capability.

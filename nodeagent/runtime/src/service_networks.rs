@@ -1,5 +1,6 @@
-//! Network namespaces with an address of the pod network, for what the node itself serves there. They belong to no sandbox, and stay
-//! until their owner removes them. Their addresses stay reserved after a reboot too.
+//! Network namespaces with an address of the pod network, for what the node itself serves there.
+//! They belong to no sandbox, and stay until their owner removes them. Their addresses stay
+//! reserved after a reboot too.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,10 +20,22 @@ impl Runtime {
         let netns = &self.inner.namespaces.create(&id).await?;
         // Plugins that are chained behind ours leave alone what has no pod's name.
         let port_mappings = serde_json::json!([]);
-        let pod = network::Pod { sandbox_id: &id, netns, namespace: "", name: "", uid: "", port_mappings };
+        let pod = network::Pod {
+            sandbox_id: &id,
+            netns,
+            namespace: "",
+            name: "",
+            uid: "",
+            port_mappings,
+        };
         match self.inner.network.add(&pod, None).await {
             Ok(ips) => Ok((id, self.primary_first(ips)[0])),
-            Err(error) => self.inner.namespaces.remove(&id).and(Err(error)).map_err(Error::Network),
+            Err(error) => self
+                .inner
+                .namespaces
+                .remove(&id)
+                .and(Err(error))
+                .map_err(Error::Network),
         }
     }
 
@@ -31,7 +44,12 @@ impl Runtime {
     }
 
     pub fn service_networks(&self) -> Result<BTreeSet<String>, Error> {
-        let all = self.inner.network.ids()?.into_iter().chain(self.inner.namespaces.names()?);
+        let all = self
+            .inner
+            .network
+            .ids()?
+            .into_iter()
+            .chain(self.inner.namespaces.names()?);
         Ok(all.filter(|id| id.starts_with(PREFIX)).collect())
     }
 

@@ -23,7 +23,10 @@ pub struct Space {
 
 impl Sum for Space {
     fn sum<All: Iterator<Item = Space>>(all: All) -> Space {
-        all.fold(Space::default(), |sum, one| Space { bytes: sum.bytes + one.bytes, inodes: sum.inodes + one.inodes })
+        all.fold(Space::default(), |sum, one| Space {
+            bytes: sum.bytes + one.bytes,
+            inodes: sum.inodes + one.inodes,
+        })
     }
 }
 
@@ -32,10 +35,17 @@ impl Space {
     /// disappear meanwhile are not counted.
     pub fn below(directory: &Path) -> io::Result<Space> {
         let mut space = Space::default();
-        let Some(top) = if_found(Handle::open_unfollowed(directory))? else { return Ok(space) };
+        let Some(top) = if_found(Handle::open_unfollowed(directory))? else {
+            return Ok(space);
+        };
         untrusted::walk(&top, Mounts::Skip, |file, _| {
-            // Blocks have 512 bytes, whatever the file system's own are. The names of a file share them.
-            let names = if file.metadata().is_dir() { 1 } else { file.metadata().nlink().max(1) };
+            // Blocks have 512 bytes, whatever the file system's own are. The names of a file share
+            // them.
+            let names = if file.metadata().is_dir() {
+                1
+            } else {
+                file.metadata().nlink().max(1)
+            };
             space.bytes += (file.metadata().blocks() * 512).div_ceil(names);
             space.inodes += 1;
             Ok(())
@@ -51,21 +61,40 @@ impl Space {
 
     /// What the logs of all runs of a container take.
     pub async fn of_logs(container: &Container) -> io::Result<Space> {
-        Space::measure(container.log_path.parent().unwrap_or(&container.log_path).to_owned()).await
+        Space::measure(
+            container
+                .log_path
+                .parent()
+                .unwrap_or(&container.log_path)
+                .to_owned(),
+        )
+        .await
     }
 }
 
 impl Runtime {
     /// A directory on the disk of images and writable layers.
     pub async fn image_directory(&self) -> Result<&Path, Error> {
-        let (containerd, options, known) = (&self.inner.containerd, &self.inner.options, &self.inner.images.directory);
+        let (containerd, options, known) = (
+            &self.inner.containerd,
+            &self.inner.options,
+            &self.inner.images.directory,
+        );
         if let Some(directory) = known.get() {
             return Ok(directory);
         }
-        let snapshotter = format!("type==io.containerd.snapshotter.v1,id=={:?}", options.snapshotter);
-        let named = containerd.plugin_directory(&snapshotter).await?.or(containerd.content_directory().await?);
+        let snapshotter = format!(
+            "type==io.containerd.snapshotter.v1,id=={:?}",
+            options.snapshotter
+        );
+        let named = containerd
+            .plugin_directory(&snapshotter)
+            .await?
+            .or(containerd.content_directory().await?);
         // A containerd in another mount namespace may name a path that the agent cannot see.
-        let seen = named.map(PathBuf::from).filter(|directory| directory.exists());
+        let seen = named
+            .map(PathBuf::from)
+            .filter(|directory| directory.exists());
         Ok(known.get_or_init(|| seen.unwrap_or_else(|| options.data_dir.clone())))
     }
 
@@ -77,9 +106,13 @@ impl Runtime {
     #[keelson_process::boxed]
     pub async fn written(&self, container: &Container) -> Result<Space, Error> {
         let snapshotter = self.inner.options.snapshotter.clone();
-        let request = UsageRequest { snapshotter, key: container.id.clone() };
+        let request = UsageRequest {
+            snapshotter,
+            key: container.id.clone(),
+        };
         let response = self.inner.containerd.snapshots().usage(request).await;
-        let written = missing_is_fine(response, "measuring snapshot")?.map(|response| response.into_inner());
+        let written =
+            missing_is_fine(response, "measuring snapshot")?.map(|response| response.into_inner());
         Ok(written.map_or_else(Space::default, |usage| Space {
             bytes: u64::try_from(usage.size).unwrap_or_default(),
             inodes: u64::try_from(usage.inodes).unwrap_or_default(),
@@ -102,6 +135,9 @@ mod tests {
         let full = Space::below(directory.path()).expect("measured");
         assert_eq!(full.inodes, 4);
         assert!(full.bytes >= empty.bytes + 100_000, "{full:?}");
-        assert_eq!(Space::below(&directory.path().join("none")).expect("nothing"), Space::default());
+        assert_eq!(
+            Space::below(&directory.path().join("none")).expect("nothing"),
+            Space::default()
+        );
     }
 }

@@ -30,11 +30,13 @@ enum Start {
 }
 
 impl Runtime {
-    /// Starts a created container. An error leaves it Exited with reason `StartError` and exit code 128, or Created if
-    /// containerd or the shim did not respond before it could run. A container whose sandbox has died is removed. `redaction`
-    /// is applied to the error, which also becomes the exit message.
+    /// Starts a created container. An error leaves it Exited with reason `StartError` and exit code
+    /// 128, or Created if containerd or the shim did not respond before it could run. A container
+    /// whose sandbox has died is removed. `redaction` is applied to the error, which also becomes
+    /// the exit message.
     ///
-    /// `gate` is asked when the container's process is in its cgroup but has run no code yet. Its error removes the container.
+    /// `gate` is asked when the container's process is in its cgroup but has run no code yet. Its
+    /// error removes the container.
     #[keelson_process::boxed]
     pub async fn start_container(
         &self,
@@ -65,7 +67,8 @@ impl Runtime {
                 if let Err(reason) = gate() {
                     return self.remove_container(id).await.and(Err(Error::Oci(reason)));
                 }
-                self.through_shim(id, Need::Response, self.start_task(id, pid)).await
+                self.through_shim(id, Need::Response, self.start_task(id, pid))
+                    .await
             }
             Err(error) => Err(error),
         };
@@ -79,7 +82,8 @@ impl Runtime {
         }
     }
 
-    /// Marks a container as running unless it has already exited, arranges to learn of its exit, and announces the start.
+    /// Marks a container as running unless it has already exited, arranges to learn of its exit,
+    /// and announces the start.
     fn record_started(&self, id: &str, start: Start) -> Result<Container, Error> {
         let (Start::Confirmed { pid } | Start::Unknown { pid }) = start;
         let started_at = SystemTime::now();
@@ -89,30 +93,47 @@ impl Runtime {
                 container.state = ContainerState::Running { started_at };
                 container.pid = pid;
             } else if let ContainerState::Exited(exit) = &mut container.state {
-                exit.started_at.get_or_insert(started_at.min(exit.finished_at));
+                exit.started_at
+                    .get_or_insert(started_at.min(exit.finished_at));
             }
         });
-        let container = container.ok_or_else(|| Error::NotFound { kind: "container", id: id.to_string() })?;
+        let container = container.ok_or_else(|| Error::NotFound {
+            kind: "container",
+            id: id.to_string(),
+        })?;
         self.expect_exit_event(id, pid);
         if let Start::Unknown { .. } = start {
             self.poll_shim(id, Need::Progress);
         }
-        self.inner
-            .table
-            .announce(Event::ContainerStarted { pod_uid: container.pod.uid.clone(), container_id: id.to_string() });
+        self.inner.table.announce(Event::ContainerStarted {
+            pod_uid: container.pod.uid.clone(),
+            container_id: id.to_string(),
+        });
         Ok(container)
     }
 
-    /// Records a failed start as an exit with reason `StartError`, or removes the container if its sandbox has died.
-    /// Always fails: with the redacted `error`, or with the error of the clean-up.
-    async fn fail_start(&self, id: &str, row: &Row, error: Error, redaction: &Redaction) -> Result<Container, Error> {
+    /// Records a failed start as an exit with reason `StartError`, or removes the container if its
+    /// sandbox has died. Always fails: with the redacted `error`, or with the error of the
+    /// clean-up.
+    async fn fail_start(
+        &self,
+        id: &str,
+        row: &Row,
+        error: Error,
+        redaction: &Redaction,
+    ) -> Result<Container, Error> {
         let (now, message) = (SystemTime::now(), redaction.apply(&error.to_string()));
         let quotes_secret = message != error.to_string();
-        // The runtime has also written its error to the logger, which drops it only until the container is removed.
+        // The runtime has also written its error to the logger, which drops it only until the
+        // container is removed.
         if quotes_secret && let Err(error) = logs::discard(&row.record) {
             tracing::warn!(container = id, %error, "cannot empty the log of a container that did not start");
         }
-        let error = if quotes_secret { Error::Oci(message) } else { error };
+        let error = if quotes_secret {
+            Error::Oci(message)
+        } else {
+            error
+        };
         let exit = Exit {
             started_at: None,
             finished_at: now,
@@ -131,10 +152,17 @@ impl Runtime {
         Err(error)
     }
 
-    /// Sets up the container's mounts and log streams, and creates its containerd task. Returns its PID, or 0 if that is unknown.
-    async fn create_task(&self, id: &str, record: &ContainerRecord) -> Result<(u32, logs::Streams), Error> {
+    /// Sets up the container's mounts and log streams, and creates its containerd task. Returns its
+    /// PID, or 0 if that is unknown.
+    async fn create_task(
+        &self,
+        id: &str,
+        record: &ContainerRecord,
+    ) -> Result<(u32, logs::Streams), Error> {
         let inner = &self.inner;
-        inner.table.change_row(id, |row| row.is_task_deleted = false);
+        inner
+            .table
+            .change_row(id, |row| row.is_task_deleted = false);
         let mut rootfs = self.snapshot_mounts(id).await?;
         let _marker = record.volatile.then(|| volatile::skip_syncs(&mut rootfs));
         let sandbox = inner.table.require_sandbox(&record.sandbox_id)?;
@@ -143,7 +171,8 @@ impl Runtime {
             let (directory, sources) = (self.shifted_mounts().join(id), record.shifted.clone());
             let failed = Error::io("shifting the mounts of", id.to_owned());
             let shift = move || {
-                let shifted = Shifted::new(directory, (sandbox.pid, first), &sources, &mut rootfs).map_err(failed)?;
+                let shifted = Shifted::new(directory, (sandbox.pid, first), &sources, &mut rootfs)
+                    .map_err(failed)?;
                 Ok((Some(shifted), rootfs))
             };
             (shifted, rootfs) = blocking(shift).await?;
@@ -159,7 +188,8 @@ impl Runtime {
             stdout: streams.stdout.clone(),
             stderr: streams.stderr.clone(),
             terminal: record.tty,
-            options: Handler::of_record(&record.runtime).shim_options(inner.options.runc_root.as_deref()),
+            options: Handler::of_record(&record.runtime)
+                .shim_options(inner.options.runc_root.as_deref()),
             ..CreateTaskRequest::default()
         };
         let pid = match inner.containerd.tasks().create(task).await {
@@ -169,7 +199,8 @@ impl Runtime {
             Err(status) => return Err(oci_failure(status)),
         };
         if shifted.is_some() && pid != 0 {
-            user_namespace::give_streams(pid).map_err(Error::io("giving away the streams of", id))?;
+            user_namespace::give_streams(pid)
+                .map_err(Error::io("giving away the streams of", id))?;
         }
         Ok((pid, streams))
     }
@@ -177,9 +208,14 @@ impl Runtime {
     async fn start_task(&self, id: &str, pid: u32) -> Result<Start, Error> {
         let inner = &self.inner;
         logs::mark_started(&inner.options, id).map_err(Error::io("marking as started", id))?;
-        let start = StartRequest { container_id: id.to_string(), exec_id: String::new() };
+        let start = StartRequest {
+            container_id: id.to_string(),
+            exec_id: String::new(),
+        };
         match inner.containerd.tasks().start(start).await {
-            Ok(started) => Ok(Start::Confirmed { pid: started.into_inner().pid.max(pid) }),
+            Ok(started) => Ok(Start::Confirmed {
+                pid: started.into_inner().pid.max(pid),
+            }),
             Err(status) if is_inconclusive(&status) => Ok(Start::Unknown { pid }),
             Err(status) => Err(oci_failure(status)),
         }

@@ -43,7 +43,11 @@ pub struct Sandbox {
 impl Sandbox {
     /// Returns the ID of [the shim](super::shims) that serves one of its containers.
     pub(super) fn shim_group<'a>(&'a self, container_id: &'a str) -> &'a str {
-        if self.pins.is_some() { container_id } else { &self.id }
+        if self.pins.is_some() {
+            container_id
+        } else {
+            &self.id
+        }
     }
 }
 
@@ -62,7 +66,8 @@ pub struct Exit {
     pub finished_at: SystemTime,
     pub exit_code: i32,
     pub signal: i32,
-    /// `Completed`, `Error`, `OOMKilled`, `StartError`, or `ContainerStatusUnknown` where its end was not seen.
+    /// `Completed`, `Error`, `OOMKilled`, `StartError`, or `ContainerStatusUnknown` where its end
+    /// was not seen.
     pub reason: String,
     /// Termination message (at most 4096 bytes), or the start error.
     pub message: String,
@@ -104,8 +109,8 @@ impl Container {
     }
 }
 
-/// Something happened that the caller did not do itself. The state is to be read again (`container`, `sandbox`);
-/// it is already up to date when the event arrives.
+/// Something happened that the caller did not do itself. The state is to be read again
+/// (`container`, `sandbox`); it is already up to date when the event arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     ContainerStarted {
@@ -120,7 +125,8 @@ pub enum Event {
         pod_uid: String,
         sandbox_id: String,
     },
-    /// Events may have been lost (containerd restarted, or this receiver was slow): read everything again.
+    /// Events may have been lost (containerd restarted, or this receiver was slow): read everything
+    /// again.
     Resync,
 }
 
@@ -130,7 +136,8 @@ pub struct Session {
     pub stdin: Option<Box<dyn tokio::io::AsyncWrite + Send + Unpin>>,
     /// Chunks in order; closes when both outputs are at their end.
     pub output: mpsc::Receiver<Output>,
-    /// The session is over when the caller's input is: an attach to a container whose stdin stays open.
+    /// The session is over when the caller's input is: an attach to a container whose stdin stays
+    /// open.
     pub ends_with_input: bool,
     pub(crate) control: super::exec::Control,
 }

@@ -1,8 +1,8 @@
 //! The FIFO through which a command gets its input.
 //!
-//! containerd's shim opens the reading end in a goroutine, which may run only after the start has been reported. A FIFO that nobody
-//! has open loses what is in it, and the shim would then wait for a writer for ever. So nothing is written, and no end is closed,
-//! before the shim is there.
+//! containerd's shim opens the reading end in a goroutine, which may run only after the start has
+//! been reported. A FIFO that nobody has open loses what is in it, and the shim would then wait for
+//! a writer for ever. So nothing is written, and no end is closed, before the shim is there.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -27,8 +27,15 @@ pub(super) struct Unread {
 
 impl Unread {
     pub fn open(path: PathBuf) -> Result<Unread, Error> {
-        // To open it for writing alone waits for a reader, so this process is one for a moment (fifo(7)).
-        let open = |read| OpenOptions::new().read(read).write(true).open(&path).map_err(Error::io("opening", &path));
+        // To open it for writing alone waits for a reader, so this process is one for a moment
+        // (fifo(7)).
+        let open = |read| {
+            OpenOptions::new()
+                .read(read)
+                .write(true)
+                .open(&path)
+                .map_err(Error::io("opening", &path))
+        };
         let _reader = open(true)?;
         let _writer = open(false)?;
         Ok(Unread { path, _writer })
@@ -43,7 +50,9 @@ impl Unread {
                     return Err(Error::io("opening", &self.path)(error));
                 }
                 Err(_) if Instant::now() >= deadline => {
-                    return Err(Error::io("waiting for the shim to open", &self.path)(io::ErrorKind::TimedOut.into()));
+                    return Err(Error::io("waiting for the shim to open", &self.path)(
+                        io::ErrorKind::TimedOut.into(),
+                    ));
                 }
                 Err(_) => tokio::time::sleep(backoff.fail()).await,
                 Ok(sender) => return Ok(sender),
@@ -67,12 +76,19 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let path = fifo(directory.path(), "stdin").unwrap();
             let mut client = pin!(async {
-                let mut sender = Unread::open(path.clone()).unwrap().until_read(Duration::from_secs(60)).await.unwrap();
+                let mut sender = Unread::open(path.clone())
+                    .unwrap()
+                    .until_read(Duration::from_secs(60))
+                    .await
+                    .unwrap();
                 sender.write_all(input.as_bytes()).await.unwrap();
             });
             assert!(futures::poll!(client.as_mut()).is_pending());
             let path = path.clone();
-            let ((), read) = tokio::join!(client, tokio::task::spawn_blocking(|| std::fs::read_to_string(path)));
+            let ((), read) = tokio::join!(
+                client,
+                tokio::task::spawn_blocking(|| std::fs::read_to_string(path))
+            );
             assert_eq!(read.unwrap().unwrap(), input);
         }
     }
@@ -81,7 +97,13 @@ mod tests {
     async fn a_shim_that_never_comes_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let unread = Unread::open(fifo(directory.path(), "stdin").unwrap()).unwrap();
-        let error = unread.until_read(Duration::from_secs(60)).await.unwrap_err();
-        assert!(error.to_string().contains("waiting for the shim"), "{error}");
+        let error = unread
+            .until_read(Duration::from_secs(60))
+            .await
+            .unwrap_err();
+        assert!(
+            error.to_string().contains("waiting for the shim"),
+            "{error}"
+        );
     }
 }

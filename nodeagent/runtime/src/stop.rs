@@ -17,8 +17,8 @@ const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 const KILL_LIMIT: Duration = Duration::from_secs(120);
 
 impl Runtime {
-    /// Sends the stop signal, waits `grace`, kills; returns the container as it ended. One that does not run is no
-    /// error.
+    /// Sends the stop signal, waits `grace`, kills; returns the container as it ended. One that
+    /// does not run is no error.
     #[keelson_process::boxed]
     pub async fn stop_container(&self, id: &str, grace: Duration) -> Result<Container, Error> {
         let row = self.inner.table.require(id)?;
@@ -34,14 +34,21 @@ impl Runtime {
         }
         self.signal(&row, Signal::SIGKILL as i32, true).await?;
         self.empty_cgroup(&row.record.cgroup).await?;
-        if let Ok(ended) = timeout(KILL_LIMIT, self.through_shim(id, Need::Progress, self.wait_for_exit(id))).await {
+        if let Ok(ended) = timeout(
+            KILL_LIMIT,
+            self.through_shim(id, Need::Progress, self.wait_for_exit(id)),
+        )
+        .await
+        {
             return ended;
         }
         // A shim that responds and has missed the exit would never report it.
         if self.sync_container(id).await.is_ok() && !self.inner.table.require(id)?.ending {
             self.kill_shim(&self.shim_of(id)).await;
         }
-        Err(Error::Oci(format!("container {id} is still there {KILL_LIMIT:?} after it was killed")))
+        Err(Error::Oci(format!(
+            "container {id} is still there {KILL_LIMIT:?} after it was killed"
+        )))
     }
 
     /// Returns when the container no longer runs.
@@ -58,19 +65,27 @@ impl Runtime {
         }
     }
 
-    /// To a container that has ended is no error. `all` asks the shim to signal the other processes too.
+    /// To a container that has ended is no error. `all` asks the shim to signal the other processes
+    /// too.
     ///
-    /// A first process that is in the container's cgroup gets the signal from the kernel, which is all that runc would do, so that
-    /// nothing that hangs keeps it from ending in order. Under gVisor or in a virtual machine, only the shim reaches it.
+    /// A first process that is in the container's cgroup gets the signal from the kernel, which is
+    /// all that runc would do, so that nothing that hangs keeps it from ending in order. Under
+    /// gVisor or in a virtual machine, only the shim reaches it.
     async fn signal(&self, row: &Row, signal: i32, all: bool) -> Result<(), Error> {
         let Container { id, pid, .. } = &row.container;
-        let is_in_cgroup =
-            matches!(self.occupancy(&row.record.cgroup), Occupancy::Occupied(pids) if pids.contains(pid));
+        let is_in_cgroup = matches!(self.occupancy(&row.record.cgroup), Occupancy::Occupied(pids) if pids.contains(pid));
         if is_in_cgroup && processes::signal(*pid, signal) {
             return Ok(());
         }
-        let kill = KillRequest { container_id: id.clone(), exec_id: String::new(), signal: signal as u32, all };
-        let killed = self.through_shim(id, Need::Progress, self.inner.containerd.tasks().kill(kill)).await;
+        let kill = KillRequest {
+            container_id: id.clone(),
+            exec_id: String::new(),
+            signal: signal as u32,
+            all,
+        };
+        let killed = self
+            .through_shim(id, Need::Progress, self.inner.containerd.tasks().kill(kill))
+            .await;
         missing_is_fine(killed, "killing container").map(drop)
     }
 }
@@ -91,11 +106,16 @@ fn signal_number(text: &str) -> Option<i32> {
     let name = text.to_ascii_uppercase();
     let name = name.strip_prefix("SIG").unwrap_or(&name);
     if let Some(offset) = name.strip_prefix("RTMIN") {
-        let offset: i32 = offset.strip_prefix('+').map_or(Some(0), |number| number.parse().ok())?;
+        let offset: i32 = offset
+            .strip_prefix('+')
+            .map_or(Some(0), |number| number.parse().ok())?;
         // The kernel's numbering less the two that C libraries keep.
         return (0..=30).contains(&offset).then_some(34 + offset);
     }
-    format!("SIG{name}").parse::<Signal>().ok().map(|signal| signal as i32)
+    format!("SIG{name}")
+        .parse::<Signal>()
+        .ok()
+        .map(|signal| signal as i32)
 }
 
 #[cfg(test)]
@@ -121,7 +141,10 @@ mod tests {
 
     #[test]
     fn the_pods_stop_signal_wins_over_the_images() {
-        let asked = ContainerSpec { stop_signal: Some("SIGINT".into()), ..ContainerSpec::default() };
+        let asked = ContainerSpec {
+            stop_signal: Some("SIGINT".into()),
+            ..ContainerSpec::default()
+        };
         assert_eq!(stop_signal(&asked, "SIGQUIT"), "SIGINT");
         assert_eq!(stop_signal(&ContainerSpec::default(), "SIGQUIT"), "SIGQUIT");
         assert_eq!(stop_signal(&ContainerSpec::default(), ""), "SIGTERM");

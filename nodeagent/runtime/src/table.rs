@@ -1,4 +1,5 @@
-//! What this node runs, in memory: filled from containerd at the start, then kept by our own calls and by events.
+//! What this node runs, in memory: filled from containerd at the start, then kept by our own calls
+//! and by events.
 
 use std::collections::{HashMap, HashSet};
 
@@ -35,13 +36,22 @@ pub struct Row {
 
 impl Row {
     pub fn new(container: Container, record: ContainerRecord) -> Row {
-        Row { container, record, ending: false, is_task_deleted: false, is_snapshot_deleted: false }
+        Row {
+            container,
+            record,
+            ending: false,
+            is_task_deleted: false,
+            is_snapshot_deleted: false,
+        }
     }
 }
 
 impl Default for Table {
     fn default() -> Self {
-        Table { rows: Mutex::default(), events: broadcast::Sender::new(EVENT_BACKLOG) }
+        Table {
+            rows: Mutex::default(),
+            events: broadcast::Sender::new(EVENT_BACKLOG),
+        }
     }
 }
 
@@ -60,7 +70,10 @@ impl Table {
     }
 
     pub fn require_sandbox(&self, id: &str) -> Result<Sandbox, Error> {
-        self.sandbox(id).ok_or_else(|| Error::NotFound { kind: "sandbox", id: id.to_string() })
+        self.sandbox(id).ok_or_else(|| Error::NotFound {
+            kind: "sandbox",
+            id: id.to_string(),
+        })
     }
 
     pub fn sandboxes(&self) -> Vec<Sandbox> {
@@ -68,11 +81,20 @@ impl Table {
     }
 
     pub fn sandboxes_where(&self, is_wanted: impl Fn(&Sandbox) -> bool) -> Vec<Sandbox> {
-        self.rows.lock().sandboxes.values().filter(|sandbox| is_wanted(sandbox)).cloned().collect()
+        self.rows
+            .lock()
+            .sandboxes
+            .values()
+            .filter(|sandbox| is_wanted(sandbox))
+            .cloned()
+            .collect()
     }
 
     pub fn put_sandbox(&self, sandbox: Sandbox) {
-        self.rows.lock().sandboxes.insert(sandbox.id.clone(), sandbox);
+        self.rows
+            .lock()
+            .sandboxes
+            .insert(sandbox.id.clone(), sandbox);
     }
 
     pub fn change_sandbox(&self, id: &str, change: impl FnOnce(&mut Sandbox)) -> Option<Sandbox> {
@@ -91,31 +113,52 @@ impl Table {
     }
 
     pub fn require(&self, id: &str) -> Result<Row, Error> {
-        self.row(id).ok_or_else(|| Error::NotFound { kind: "container", id: id.to_string() })
+        self.row(id).ok_or_else(|| Error::NotFound {
+            kind: "container",
+            id: id.to_string(),
+        })
     }
 
     pub fn containers(&self, filter: &ContainerFilter) -> Vec<Container> {
         let wanted = |container: &Container| {
-            filter.pod_uid.as_ref().is_none_or(|uid| *uid == container.pod.uid)
-                && filter.sandbox_id.as_ref().is_none_or(|id| *id == container.sandbox_id)
+            filter
+                .pod_uid
+                .as_ref()
+                .is_none_or(|uid| *uid == container.pod.uid)
+                && filter
+                    .sandbox_id
+                    .as_ref()
+                    .is_none_or(|id| *id == container.sandbox_id)
         };
         let rows = self.rows.lock();
-        let mut found: Vec<Container> =
-            rows.containers.values().map(|row| &row.container).filter(|one| wanted(one)).cloned().collect();
-        found.sort_by(|left, right| (left.created_at, &left.id).cmp(&(right.created_at, &right.id)));
+        let mut found: Vec<Container> = rows
+            .containers
+            .values()
+            .map(|row| &row.container)
+            .filter(|one| wanted(one))
+            .cloned()
+            .collect();
+        found
+            .sort_by(|left, right| (left.created_at, &left.id).cmp(&(right.created_at, &right.id)));
         found
     }
 
-    /// Returns the containers that have started and are not among `known`, from which it drops those that were removed.
+    /// Returns the containers that have started and are not among `known`, from which it drops
+    /// those that were removed.
     pub fn newly_started(&self, known: &mut HashSet<String>) -> Vec<Row> {
         let rows = self.rows.lock();
         known.retain(|id| rows.containers.contains_key(id));
-        let is_new = |row: &&Row| row.container.state != ContainerState::Created && !known.contains(&row.container.id);
+        let is_new = |row: &&Row| {
+            row.container.state != ContainerState::Created && !known.contains(&row.container.id)
+        };
         rows.containers.values().filter(is_new).cloned().collect()
     }
 
     pub fn put(&self, row: Row) {
-        self.rows.lock().containers.insert(row.container.id.clone(), row);
+        self.rows
+            .lock()
+            .containers
+            .insert(row.container.id.clone(), row);
     }
 
     /// The right to settle how it ended, which one caller gets.
@@ -149,7 +192,11 @@ impl Table {
     /// The IDs of all sandboxes and containers.
     pub fn ids(&self) -> HashSet<String> {
         let rows = self.rows.lock();
-        rows.sandboxes.keys().chain(rows.containers.keys()).cloned().collect()
+        rows.sandboxes
+            .keys()
+            .chain(rows.containers.keys())
+            .cloned()
+            .collect()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Pods with users of their own (`hostUsers: false`, KEP-127): their root is nobody on the node.
 //!
-//! Each such pod has a range of ids. Images and volumes stay on the disk as they are, and are shown to it through mounts that
-//! shift their owners. The agent makes these itself, so neither containerd 2 nor runc 1.2 is needed. They are there only while a
-//! container is made, which keeps its own copies of them.
+//! Each such pod has a range of ids. Images and volumes stay on the disk as they are, and are shown
+//! to it through mounts that shift their owners. The agent makes these itself, so neither
+//! containerd 2 nor runc 1.2 is needed. They are there only while a container is made, which keeps
+//! its own copies of them.
 
 use std::fs::{self, File};
 use std::io;
@@ -29,22 +30,39 @@ const FILE: &str = "first-user";
 pub fn reserve(pod_directory: &Path) -> io::Result<u32> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
-    let read =
-        |directory: &Path| str::from_utf8(&keelson_files::read(&directory.join(FILE)).ok()?).ok()?.parse::<u32>().ok();
+    let read = |directory: &Path| {
+        str::from_utf8(&keelson_files::read(&directory.join(FILE)).ok()?)
+            .ok()?
+            .parse::<u32>()
+            .ok()
+    };
     if let Some(first) = read(pod_directory) {
         return Ok(first);
     }
     let pods = fs::read_dir(pod_directory.join(".."))?;
     let taken: Vec<u32> = pods.flatten().filter_map(|pod| read(&pod.path())).collect();
-    let free = (0..MAX_PODS).map(|number| FIRST + number * IDS).find(|first| !taken.contains(first));
-    let first = free.ok_or_else(|| io::Error::other("could not find an empty slot to allocate a user namespace"))?;
-    keelson_files::Durable.write(&pod_directory.join(FILE), first.to_string().as_bytes(), 0o644)?;
+    let free = (0..MAX_PODS)
+        .map(|number| FIRST + number * IDS)
+        .find(|first| !taken.contains(first));
+    let first = free.ok_or_else(|| {
+        io::Error::other("could not find an empty slot to allocate a user namespace")
+    })?;
+    keelson_files::Durable.write(
+        &pod_directory.join(FILE),
+        first.to_string().as_bytes(),
+        0o644,
+    )?;
     Ok(first)
 }
 
-/// Lets the container take what it binds from `directory`, and gives what [`Shifted::new`] has to put there.
+/// Lets the container take what it binds from `directory`, and gives what [`Shifted::new`] has to
+/// put there.
 pub fn redirect(spec: &mut Spec, directory: &Path) -> Vec<PathBuf> {
-    let binds = spec.mounts_mut().iter_mut().flatten().filter(|mount| mount.typ().as_deref() == Some("bind"));
+    let binds = spec
+        .mounts_mut()
+        .iter_mut()
+        .flatten()
+        .filter(|mount| mount.typ().as_deref() == Some("bind"));
     let mut sources = Vec::new();
     for mount in binds {
         let shifted = directory.join(sources.len().to_string());
@@ -56,10 +74,18 @@ pub fn redirect(spec: &mut Spec, directory: &Path) -> Vec<PathBuf> {
 
 /// Gives the top directory of a root file system to the pod.
 pub fn give_root(rootfs: &[Mount], first: u32) -> io::Result<()> {
-    let upper = rootfs.iter().flat_map(|mount| &mount.options).find_map(|option| option.strip_prefix("upperdir="));
-    let upper = upper.ok_or_else(|| io::Error::other("user namespaces need --snapshotter=overlayfs"))?;
+    let upper = rootfs
+        .iter()
+        .flat_map(|mount| &mount.options)
+        .find_map(|option| option.strip_prefix("upperdir="));
+    let upper =
+        upper.ok_or_else(|| io::Error::other("user namespaces need --snapshotter=overlayfs"))?;
     let top = fs::metadata(upper)?;
-    chown(upper, Some(first + top.uid() % IDS), Some(first + top.gid() % IDS))
+    chown(
+        upper,
+        Some(first + top.uid() % IDS),
+        Some(first + top.gid() % IDS),
+    )
 }
 
 /// Gives a container that has not begun its pipes, without which it cannot open `/dev/stdout`.
@@ -77,8 +103,8 @@ pub fn give_streams(pid: u32) -> io::Result<()> {
 pub struct Shifted(PathBuf);
 
 impl Shifted {
-    /// Shows `sources` and the layers of `rootfs` at `directory` as the user namespace of the process `pid` needs them;
-    /// `first` is its root.
+    /// Shows `sources` and the layers of `rootfs` at `directory` as the user namespace of the
+    /// process `pid` needs them; `first` is its root.
     pub fn new(
         directory: PathBuf,
         (pid, first): (u32, u32),
@@ -99,7 +125,9 @@ impl Shifted {
                 Ok(()) => Ok(target.display().to_string()),
                 Err(error) => {
                     let source = source.display();
-                    Err(io::Error::other(format!("{source}: {error} (its file system may not support idmap mounts)")))
+                    Err(io::Error::other(format!(
+                        "{source}: {error} (its file system may not support idmap mounts)"
+                    )))
                 }
             }
         };
@@ -108,7 +136,10 @@ impl Shifted {
         }
         for option in rootfs.iter_mut().flat_map(|mount| &mut mount.options) {
             if let Some(layers) = option.strip_prefix("lowerdir=") {
-                let layers: io::Result<Vec<String>> = layers.split(':').map(|layer| show(Path::new(layer))).collect();
+                let layers: io::Result<Vec<String>> = layers
+                    .split(':')
+                    .map(|layer| show(Path::new(layer)))
+                    .collect();
                 *option = format!("lowerdir={}", layers?.join(":"));
             }
         }
@@ -135,11 +166,17 @@ pub fn clear(directory: &Path) -> io::Result<()> {
 }
 
 fn shift(source: &Path, target: &Path, users: &File) -> io::Result<()> {
-    if source.is_dir() { fs::create_dir(target) } else { File::create_new(target).map(drop) }?;
-    let flags = libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_RECURSIVE as libc::c_uint;
+    if source.is_dir() {
+        fs::create_dir(target)
+    } else {
+        File::create_new(target).map(drop)
+    }?;
+    let flags =
+        libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC | libc::AT_RECURSIVE as libc::c_uint;
     // SAFETY: the path ends in NUL and outlives the call.
-    let tree = source
-        .with_nix_path(|path| unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) })?;
+    let tree = source.with_nix_path(|path| unsafe {
+        libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags)
+    })?;
     // SAFETY: the kernel has just given us this descriptor.
     let tree = unsafe { OwnedFd::from_raw_fd(Errno::result(tree)? as RawFd) };
     let (descriptor, itself) = (tree.as_raw_fd(), c"".as_ptr());
@@ -150,10 +187,20 @@ fn shift(source: &Path, target: &Path, users: &File) -> io::Result<()> {
         propagation: libc::MS_PRIVATE,
         userns_fd: users.as_raw_fd() as u64,
     };
-    let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of_val(&attributes));
+    let (flags, size) = (
+        libc::AT_EMPTY_PATH | libc::AT_RECURSIVE,
+        size_of_val(&attributes),
+    );
     // SAFETY: the attributes are as long as the kernel is told.
     Errno::result(unsafe {
-        libc::syscall(libc::SYS_mount_setattr, descriptor, itself, flags, &raw const attributes, size)
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            descriptor,
+            itself,
+            flags,
+            &raw const attributes,
+            size,
+        )
     })?;
     // SAFETY: both paths end in NUL and outlive the call.
     let moved = target.with_nix_path(|path| unsafe {

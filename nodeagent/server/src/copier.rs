@@ -1,4 +1,5 @@
-//! Connects a copier on this node to `keelson backup` or `keelson restore` on a server, or to the node from which a volume comes.
+//! Connects a copier on this node to `keelson backup` or `keelson restore` on a server, or to the
+//! node from which a volume comes.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -48,16 +49,36 @@ pub struct PeerService {
 impl Moves for PeerService {
     type ReceiveStream = Pieces;
 
-    async fn receive(&self, request: Request<Streaming<Piece>>) -> Result<Response<Pieces>, Status> {
-        let [name, id] = moves::METADATA.map(|key| request.metadata().get(key)?.to_str().ok().map(str::to_owned));
-        let (name, id) = name.zip(id).ok_or_else(|| Status::invalid_argument("the call names no move"))?;
+    async fn receive(
+        &self,
+        request: Request<Streaming<Piece>>,
+    ) -> Result<Response<Pieces>, Status> {
+        let [name, id] = moves::METADATA.map(|key| {
+            request
+                .metadata()
+                .get(key)?
+                .to_str()
+                .ok()
+                .map(str::to_owned)
+        });
+        let (name, id) = name
+            .zip(id)
+            .ok_or_else(|| Status::invalid_argument("the call names no move"))?;
         let over = self.context.process.shutdown.token().child_token();
         if let Some(id) = id.strip_prefix(standby::ID_PREFIX) {
             let members = standby::authorize(&self.context, &self.caller, &name, id).await?;
-            return connect(request, standby::start_receiver(&self.context, members, over.clone()).await, over);
+            return connect(
+                request,
+                standby::start_receiver(&self.context, members, over.clone()).await,
+                over,
+            );
         }
         let volume = moves::authorize(&self.context, &self.caller, &name, &id).await?;
-        connect(request, moves::start_receiver(&self.context, &volume, over.clone()).await, over)
+        connect(
+            request,
+            moves::start_receiver(&self.context, &volume, over.clone()).await,
+            over,
+        )
     }
 }
 
@@ -67,8 +88,9 @@ fn connect(
     copier: std::io::Result<UnixStream>,
     over: CancellationToken,
 ) -> Result<Response<Pieces>, Status> {
-    let (output, mut input) =
-        copier.map_err(|error| Status::internal(format!("cannot start a copier: {error}")))?.into_split();
+    let (output, mut input) = copier
+        .map_err(|error| Status::internal(format!("cannot start a copier: {error}")))?
+        .into_split();
     let (mut pieces, ending) = (request.into_inner(), over.clone());
     keelson_process::spawn(over.clone().run_until_cancelled_owned(async move {
         while let Ok(Some(piece)) = pieces.message().await
@@ -80,5 +102,10 @@ fn connect(
         let _when_dropped = over.drop_guard_ref();
         over.cancelled().await
     });
-    Ok(Response::new(output.map_ok(|data| Piece { data }).map_err(Status::from).boxed()))
+    Ok(Response::new(
+        output
+            .map_ok(|data| Piece { data })
+            .map_err(Status::from)
+            .boxed(),
+    ))
 }

@@ -1,6 +1,8 @@
-//! The streams of an exec or attach: the caller's input to the process, its output and exit code to the caller.
+//! The streams of an exec or attach: the caller's input to the process, its output and exit code to
+//! the caller.
 //!
-//! A command outlives its caller, as upstream: it may be a migration or a restore. What it writes from then on is discarded.
+//! A command outlives its caller, as upstream: it may be a migration or a restore. What it writes
+//! from then on is discarded.
 
 use std::future::pending;
 use std::time::Duration;
@@ -28,8 +30,8 @@ pub struct Command {
     pub has_terminal: bool,
 }
 
-/// Runs until the process has ended and all it said was handed over, until the caller has gone, or, where the session ends
-/// with its input, until the caller has ended that.
+/// Runs until the process has ended and all it said was handed over, until the caller has gone, or,
+/// where the session ends with its input, until the caller has ended that.
 pub fn stream(
     session: Session,
     inputs: Streaming<ExecInput>,
@@ -40,7 +42,12 @@ pub fn stream(
     ReceiverStream::new(outputs)
 }
 
-async fn serve(mut session: Session, inputs: Streaming<ExecInput>, command: Option<Command>, sink: Sink) {
+async fn serve(
+    mut session: Session,
+    inputs: Streaming<ExecInput>,
+    command: Option<Command>,
+    sink: Sink,
+) {
     let (mut stdin, resizer) = (session.stdin.take(), session.resizer());
     let (closed, closing) = oneshot::channel();
     // To close the input of a terminal would hang it up.
@@ -57,9 +64,17 @@ async fn serve(mut session: Session, inputs: Streaming<ExecInput>, command: Opti
         () = sink.closed() => {}
     }
     stdin.take_if(|_| !has_terminal);
-    let Some(Command { namespace, quota, .. }) = command else { return };
+    let Some(Command {
+        namespace, quota, ..
+    }) = command
+    else {
+        return;
+    };
     let Ok(_permit) = quota.take(&namespace, Kind::Detached) else {
-        return tracing::warn!(namespace, "too many commands have outlived their clients, so one is killed");
+        return tracing::warn!(
+            namespace,
+            "too many commands have outlived their clients, so one is killed"
+        );
     };
     while session.output.recv().await.is_some() {}
     // Nobody is left to tell how it ended.
@@ -81,15 +96,26 @@ async fn relay(session: &mut Session, closing: oneshot::Receiver<()>, sink: &Sin
                 Output::Stdout(data) => exec_output::Output::Stdout(data),
                 Output::Stderr(data) => exec_output::Output::Stderr(data),
             };
-            let _ = sink.send(Ok(ExecOutput { output: Some(output) })).await;
+            let _ = sink
+                .send(Ok(ExecOutput {
+                    output: Some(output),
+                }))
+                .await;
         }
-        session.wait().await.map_err(|error| Status::internal(error.to_string()))
+        session
+            .wait()
+            .await
+            .map_err(|error| Status::internal(error.to_string()))
     };
     let code = tokio::select! {
         code = running => code,
         () = over => Ok(0),
     };
-    let _ = sink.send(code.map(|code| ExecOutput { output: Some(exec_output::Output::ExitCode(code)) })).await;
+    let _ = sink
+        .send(code.map(|code| ExecOutput {
+            output: Some(exec_output::Output::ExitCode(code)),
+        }))
+        .await;
 }
 
 /// Forwards input and resizes in the caller's order, so that what is typed after a resize meets the
@@ -116,7 +142,10 @@ async fn feed(
             }
             Some(exec_input::Input::Resize(size)) => {
                 let edge = |length: u32| u16::try_from(length).unwrap_or(u16::MAX);
-                let size = TerminalSize { width: edge(size.width), height: edge(size.height) };
+                let size = TerminalSize {
+                    width: edge(size.width),
+                    height: edge(size.height),
+                };
                 if let Err(error) = resizer.resize(size).await {
                     tracing::debug!(%error, "cannot resize the terminal");
                 }

@@ -1,7 +1,8 @@
-//! Bounds the connections that are not known to be an API server's: those in their handshake, and those of other clients.
+//! Bounds the connections that are not known to be an API server's: those in their handshake, and
+//! those of other clients.
 //!
-//! Every pod can connect to the agent. If a full table refused new connections, one pod could lock the API server out. So the
-//! address that has the most connections loses its oldest.
+//! Every pod can connect to the agent. If a full table refused new connections, one pod could lock
+//! the API server out. So the address that has the most connections loses its oldest.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -49,8 +50,19 @@ impl Guests {
         let mut table = self.0.lock();
         let (number, closing) = (table.next, CancellationToken::new());
         table.next += 1;
-        table.open.insert(number, Entry { address, since: Instant::now(), closing: closing.clone() });
-        Guest { table: self.0.clone(), number, closing }
+        table.open.insert(
+            number,
+            Entry {
+                address,
+                since: Instant::now(),
+                closing: closing.clone(),
+            },
+        );
+        Guest {
+            table: self.0.clone(),
+            number,
+            closing,
+        }
     }
 }
 
@@ -63,8 +75,15 @@ impl Table {
         for entry in self.open.values() {
             *counts.entry(entry.address).or_default() += 1;
         }
-        let victim = self.open.iter().rev().max_by_key(|(_, entry)| counts[&entry.address]);
-        let Some((&number, entry)) = victim.filter(|(_, entry)| entry.since.elapsed() >= GRACE) else { return false };
+        let victim = self
+            .open
+            .iter()
+            .rev()
+            .max_by_key(|(_, entry)| counts[&entry.address]);
+        let Some((&number, entry)) = victim.filter(|(_, entry)| entry.since.elapsed() >= GRACE)
+        else {
+            return false;
+        };
         entry.closing.cancel();
         self.open.remove(&number);
         true
@@ -90,7 +109,9 @@ mod tests {
             open.push(guests.admit(greedy).await);
         }
         open.push(guests.admit(quiet).await);
-        let closed: Vec<usize> = (0..open.len()).filter(|index| open[*index].closing.is_cancelled()).collect();
+        let closed: Vec<usize> = (0..open.len())
+            .filter(|index| open[*index].closing.is_cancelled())
+            .collect();
         assert_eq!(closed, [1]);
     }
 }

@@ -1,5 +1,5 @@
-//! The agent's listener: logs, exec, attach, port-forward and usage for the API server by gRPC (keelson.node.v1), and by HTTP what
-//! the node tells of itself, to whom the API server lets.
+//! The agent's listener: logs, exec, attach, port-forward and usage for the API server by gRPC
+//! (keelson.node.v1), and by HTTP what the node tells of itself, to whom the API server lets.
 
 #![forbid(unsafe_code)]
 
@@ -36,12 +36,16 @@ use crate::usage::Meter;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot listen at {address}: {source}")]
-    Listen { address: SocketAddr, source: std::io::Error },
+    Listen {
+        address: SocketAddr,
+        source: std::io::Error,
+    },
     #[error(transparent)]
     Identity(#[from] identity::Error),
 }
 
-/// Opens the port; the future serves until the process stops. `traces` is the directory of the agent's spans.
+/// Opens the port; the future serves until the process stops. `traces` is the directory of the
+/// agent's spans.
 pub async fn open(
     context: Context,
     directory: Directory,
@@ -52,10 +56,17 @@ pub async fn open(
 ) -> Result<BoxFuture<'static, Result<(), BoxError>>, Error> {
     let mut configuration = files.server_config(ClientAuth::Optional)?;
     configuration.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+    let listener = TcpListener::bind(address)
+        .await
+        .map_err(|source| Error::Listen { address, source })?;
     let shutdown = context.process.shutdown.clone();
     let connections = tls::accept(listener, configuration, shutdown.clone());
     let pages = pages::Pages::new(context.clone(), directory.clone(), meter.clone(), traces);
-    let service = service::NodeService { context, directory, meter, quota: quota::Quota::default() };
+    let service = service::NodeService {
+        context,
+        directory,
+        meter,
+        quota: quota::Quota::default(),
+    };
     Ok(Box::pin(serve::run(connections, service, pages, shutdown)))
 }

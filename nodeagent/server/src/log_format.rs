@@ -1,6 +1,7 @@
 //! The CRI log format, line by line, and what of it a reader asked for.
 //!
-//! A line is `<RFC 3339 time> <stdout|stderr> <P|F> <text>`; `P` marks a part of a longer line that goes on.
+//! A line is `<RFC 3339 time> <stdout|stderr> <P|F> <text>`; `P` marks a part of a longer line that
+//! goes on.
 
 use jiff::Timestamp;
 
@@ -19,10 +20,17 @@ impl<'a> Line<'a> {
     pub fn parse(line: &'a [u8]) -> Option<Line<'a>> {
         let mut fields = line.splitn(4, |byte| *byte == b' ');
         let time = std::str::from_utf8(fields.next()?).ok()?;
-        let stream = std::str::from_utf8(fields.next()?).ok().filter(|name| ["stdout", "stderr"].contains(name))?;
+        let stream = std::str::from_utf8(fields.next()?)
+            .ok()
+            .filter(|name| ["stdout", "stderr"].contains(name))?;
         let tags = fields.next()?;
         let partial = tags.split(|byte| *byte == b':').next() == Some(b"P");
-        Some(Line { time, stream, partial, text: fields.next().unwrap_or_default() })
+        Some(Line {
+            time,
+            stream,
+            partial,
+            text: fields.next().unwrap_or_default(),
+        })
     }
 }
 
@@ -47,7 +55,11 @@ pub struct Renderer {
 
 impl Renderer {
     pub fn new(filter: Filter, limit: Option<u64>) -> Renderer {
-        Renderer { filter, left: limit, continues: false }
+        Renderer {
+            filter,
+            left: limit,
+            continues: false,
+        }
     }
 
     /// Nothing more can be written.
@@ -57,7 +69,9 @@ impl Renderer {
 
     /// Appends to `output` what of `line` (without its newline) the reader asked for.
     pub fn render(&mut self, line: &[u8], output: &mut Vec<u8>) {
-        let Some(line) = Line::parse(line) else { return };
+        let Some(line) = Line::parse(line) else {
+            return;
+        };
         if !self.wants(&line) {
             return;
         }
@@ -81,12 +95,19 @@ impl Renderer {
     }
 
     fn wants(&self, line: &Line<'_>) -> bool {
-        let stream_fits = self.filter.stream.as_deref().is_none_or(|wanted| wanted == line.stream);
-        let time_fits = self.filter.since.is_none_or(|since| match line.time.parse::<Timestamp>() {
-            Ok(time) => time >= since,
-            // A line without a readable time cannot be shown to be older.
-            Err(_) => true,
-        });
+        let stream_fits = self
+            .filter
+            .stream
+            .as_deref()
+            .is_none_or(|wanted| wanted == line.stream);
+        let time_fits =
+            self.filter
+                .since
+                .is_none_or(|since| match line.time.parse::<Timestamp>() {
+                    Ok(time) => time >= since,
+                    // A line without a readable time cannot be shown to be older.
+                    Err(_) => true,
+                });
         stream_fits && time_fits
     }
 }
@@ -117,11 +138,41 @@ mod tests {
         let all = Filter::default();
         assert_eq!(rendered(all.clone(), None), "one\ntwo\nthree\n\n");
         assert_eq!(rendered(all.clone(), Some(6)), "one\ntw");
-        assert_eq!(rendered(Filter { stream: Some("stderr".to_owned()), ..all.clone() }, None), "two\n");
+        assert_eq!(
+            rendered(
+                Filter {
+                    stream: Some("stderr".to_owned()),
+                    ..all.clone()
+                },
+                None
+            ),
+            "two\n"
+        );
         let since = "2026-01-01T00:00:02Z".parse().expect("a time");
-        assert_eq!(rendered(Filter { since: Some(since), ..all.clone() }, None), "three\n\n");
-        let stamped = rendered(Filter { timestamps: true, ..all }, None);
-        assert!(stamped.starts_with("2026-01-01T00:00:00.1Z one\n2026-01-01T00:00:01.2Z two\n"), "{stamped}");
-        assert!(stamped.contains("2026-01-01T00:00:02.3Z three\n"), "{stamped}");
+        assert_eq!(
+            rendered(
+                Filter {
+                    since: Some(since),
+                    ..all.clone()
+                },
+                None
+            ),
+            "three\n\n"
+        );
+        let stamped = rendered(
+            Filter {
+                timestamps: true,
+                ..all
+            },
+            None,
+        );
+        assert!(
+            stamped.starts_with("2026-01-01T00:00:00.1Z one\n2026-01-01T00:00:01.2Z two\n"),
+            "{stamped}"
+        );
+        assert!(
+            stamped.contains("2026-01-01T00:00:02.3Z three\n"),
+            "{stamped}"
+        );
     }
 }

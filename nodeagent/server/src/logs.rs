@@ -1,4 +1,5 @@
-//! Reads a container's log files: the current one, the rotated ones before it, and what is still being written.
+//! Reads a container's log files: the current one, the rotated ones before it, and what is still
+//! being written.
 
 use std::io;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::sync::mpsc;
 
 use super::log_format::Renderer;
 
-/// No notification tells of a directory that was deleted and is made anew. The kubelet polls as often.
+/// No notification tells of a directory that was deleted and is made anew. The kubelet polls as
+/// often.
 const POLL: Duration = Duration::from_secs(1);
 
 /// What to read.
@@ -24,10 +26,15 @@ pub struct Reading {
     pub follow: bool,
 }
 
-/// Reads to the end, or with `follow` until the container has ended and all it said was read. The channel's other end
-/// is the reader; when it is gone, so is this.
+/// Reads to the end, or with `follow` until the container has ended and all it said was read. The
+/// channel's other end is the reader; when it is gone, so is this.
 pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>) -> io::Result<()> {
-    let Reading { container, mut renderer, tail, follow } = reading;
+    let Reading {
+        container,
+        mut renderer,
+        tail,
+        follow,
+    } = reading;
     let path = container.log_path.clone();
     let directory = path.with_file_name("");
     let mut events = context.runtime.events();
@@ -35,15 +42,22 @@ pub async fn read(context: Context, reading: Reading, sink: mpsc::Sender<Bytes>)
     let mut watch;
     loop {
         // The watch begins before the read, so that no change falls between.
-        watch = follow.then(|| DirectoryWatch::new(&directory).ok()).flatten();
+        watch = follow
+            .then(|| DirectoryWatch::new(&directory).ok())
+            .flatten();
         let is_last = !follow || !is_running(&context, &container.id).await;
         loop {
             let lines;
-            (lines, cursor) = keelson_process::spawn_blocking(move || (cursor.read(), cursor)).await?;
+            (lines, cursor) =
+                keelson_process::spawn_blocking(move || (cursor.read(), cursor)).await?;
             let lines = lines?;
-            let Some(lines) = lines.strip_suffix(b"\n") else { break };
+            let Some(lines) = lines.strip_suffix(b"\n") else {
+                break;
+            };
             let mut output = Vec::with_capacity(lines.len());
-            lines.split(|byte| *byte == b'\n').for_each(|line| renderer.render(line, &mut output));
+            lines
+                .split(|byte| *byte == b'\n')
+                .for_each(|line| renderer.render(line, &mut output));
             if !output.is_empty() {
                 // A reader that is gone is noticed below.
                 let _ = sink.send(Bytes::from(output)).await;

@@ -1,4 +1,5 @@
-//! How many streams each namespace may have open on this node, so that one tenant cannot take them all.
+//! How many streams each namespace may have open on this node, so that one tenant cannot take them
+//! all.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ const BUSY: usize = 1536;
 const FEW: usize = 8;
 const PER_NODE: usize = 2048;
 
-/// Each kind is counted apart: a namespace whose followers are at the limit can still read a log or run a command.
+/// Each kind is counted apart: a namespace whose followers are at the limit can still read a log or
+/// run a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     Log,
@@ -56,7 +58,10 @@ impl Quota {
     pub fn take(&self, namespace: &str, kind: Kind) -> Result<Permit, Status> {
         let key = (namespace.to_owned(), kind);
         let mut open = self.0.lock();
-        let (own, all) = (open.get(&key).copied().unwrap_or(0), open.values().sum::<usize>());
+        let (own, all) = (
+            open.get(&key).copied().unwrap_or(0),
+            open.values().sum::<usize>(),
+        );
         if own >= PER_NAMESPACE {
             return Err(Status::resource_exhausted(format!(
                 "namespace {namespace:?} has {own} {} open on this node, which is the limit: close some and try again",
@@ -69,7 +74,10 @@ impl Quota {
             )));
         }
         open.insert(key.clone(), own + 1);
-        Ok(Permit { quota: self.clone(), key })
+        Ok(Permit {
+            quota: self.clone(),
+            key,
+        })
     }
 }
 
@@ -106,7 +114,10 @@ mod tests {
         let mut held = take_all(&quota, "a", Kind::FollowedLog);
         assert_eq!(held.len(), PER_NAMESPACE);
         assert!(quota.take("a", Kind::Log).is_ok() && quota.take("b", Kind::FollowedLog).is_ok());
-        let stream = held.pop().expect("a permit").attach(futures::stream::empty::<()>());
+        let stream = held
+            .pop()
+            .expect("a permit")
+            .attach(futures::stream::empty::<()>());
         assert!(quota.take("a", Kind::FollowedLog).is_err());
         drop(stream);
         assert!(quota.take("a", Kind::FollowedLog).is_ok());
@@ -117,7 +128,9 @@ mod tests {
     #[test]
     fn a_busy_node_keeps_some_streams_for_those_who_have_few() {
         let quota = Quota::default();
-        let held: Vec<_> = (0..20).map(|number| take_all(&quota, &number.to_string(), Kind::Session)).collect();
+        let held: Vec<_> = (0..20)
+            .map(|number| take_all(&quota, &number.to_string(), Kind::Session))
+            .collect();
         assert_eq!(held.last().map(Vec::len), Some(FEW));
         assert!(quota.take("quiet", Kind::Session).is_ok());
     }

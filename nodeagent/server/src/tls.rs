@@ -40,7 +40,10 @@ impl Connection {
 
     /// Cancelled when the connection has to make room for another.
     pub fn closing(&self) -> CancellationToken {
-        self.guest.as_ref().map(|guest| guest.closing.clone()).unwrap_or_default()
+        self.guest
+            .as_ref()
+            .map(|guest| guest.closing.clone())
+            .unwrap_or_default()
     }
 }
 
@@ -66,7 +69,11 @@ pub fn accept(
     let guests = Guests::default();
     let (ready, connections) = mpsc::channel(16);
     keelson_process::spawn(async move {
-        keelson_process::supervised!("listener", shake_hands(&listener, &acceptor, &guests, &ready, &shutdown)).await
+        keelson_process::supervised!(
+            "listener",
+            shake_hands(&listener, &acceptor, &guests, &ready, &shutdown)
+        )
+        .await
     });
     tokio_stream::wrappers::ReceiverStream::new(connections)
 }
@@ -97,14 +104,23 @@ async fn shake_hands(
             // Small messages are keystrokes: they do not wait for company.
             let _ = stream.set_nodelay(true);
             let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));
-            let Some(shaken) = guest.closing.run_until_cancelled(handshake).await else { return };
+            let Some(shaken) = guest.closing.run_until_cancelled(handshake).await else {
+                return;
+            };
             match shaken {
                 Ok(Ok(stream)) => {
                     let certificates = stream.get_ref().1.peer_certificates();
-                    let peer = certificates.and_then(|chain| Identity::of_certificate(chain.first()?));
+                    let peer =
+                        certificates.and_then(|chain| Identity::of_certificate(chain.first()?));
                     let guest = only_api_servers(peer.as_ref()).is_err().then_some(guest);
                     // The server is gone: so is the connection.
-                    let _ = ready.send(Ok(Connection { stream, peer, guest })).await;
+                    let _ = ready
+                        .send(Ok(Connection {
+                            stream,
+                            peer,
+                            guest,
+                        }))
+                        .await;
                 }
                 Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
                 Err(_) => tracing::debug!("a TLS handshake timed out"),
@@ -124,7 +140,11 @@ impl AsyncRead for Connection {
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 

@@ -1,7 +1,7 @@
 //! What the node and its containers use, for `kubectl top` and for autoscalers.
 //!
-//! The kernel counts CPU time. A rate needs two samples of the count, so the agent takes one now and then, and remembers
-//! the last two: who asks gets the average since one of them.
+//! The kernel counts CPU time. A rate needs two samples of the count, so the agent takes one now
+//! and then, and remembers the last two: who asks gets the average since one of them.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -61,7 +61,9 @@ impl Meter {
         });
         let measured = |(container, memory_bytes): (Container, u64)| {
             let total = *now.containers.get(&container.id)?;
-            let known = before.and_then(|before| Some((before.containers.get(&container.id)?, now.at - before.at)));
+            let known = before.and_then(|before| {
+                Some((before.containers.get(&container.id)?, now.at - before.at))
+            });
             let usage = match known {
                 Some((counted, window)) => usage(total.saturating_sub(*counted), window),
                 None => usage(total, age(&container)?),
@@ -71,17 +73,31 @@ impl Meter {
                 pod: container.pod.name,
                 pod_uid: container.pod.uid,
                 name: container.name,
-                usage: Some(Usage { memory_bytes, ..usage }),
+                usage: Some(Usage {
+                    memory_bytes,
+                    ..usage
+                }),
             })
         };
-        Ok(Measurement { node, containers: containers.into_iter().filter_map(measured).collect() })
+        Ok(Measurement {
+            node,
+            containers: containers.into_iter().filter_map(measured).collect(),
+        })
     }
 }
 
 /// The newest sample that is old enough, or else the oldest.
-fn base<'l>(samples: impl DoubleEndedIterator<Item = &'l Sample> + Clone, now: Instant) -> Option<&'l Sample> {
+fn base<'l>(
+    samples: impl DoubleEndedIterator<Item = &'l Sample> + Clone,
+    now: Instant,
+) -> Option<&'l Sample> {
     let long_ago = |sample: &&Sample| now.duration_since(sample.at) >= MIN_WINDOW;
-    samples.clone().rev().find(long_ago).or_else(|| samples.clone().next()).filter(|sample| sample.at < now)
+    samples
+        .clone()
+        .rev()
+        .find(long_ago)
+        .or_else(|| samples.clone().next())
+        .filter(|sample| sample.at < now)
 }
 
 fn usage(nanoseconds: u64, window: Duration) -> Usage {
@@ -95,18 +111,32 @@ fn usage(nanoseconds: u64, window: Duration) -> Usage {
 
 /// Since when the container runs; nothing if that was only now.
 fn age(container: &Container) -> Option<Duration> {
-    let ContainerState::Running { started_at } = &container.state else { return None };
-    SystemTime::now().duration_since(*started_at).ok().filter(|age| *age >= Duration::from_secs(1))
+    let ContainerState::Running { started_at } = &container.state else {
+        return None;
+    };
+    SystemTime::now()
+        .duration_since(*started_at)
+        .ok()
+        .filter(|age| *age >= Duration::from_secs(1))
 }
 
 /// What is counted now, and the running containers with their memory.
 async fn sample(context: &Context) -> Result<(Sample, Vec<(Container, u64)>), BoxError> {
-    let containers = context.runtime.containers(&ContainerFilter::default()).await?;
-    let mut sample = Sample { at: Instant::now(), node: nanoseconds(busy()?), containers: HashMap::new() };
+    let containers = context
+        .runtime
+        .containers(&ContainerFilter::default())
+        .await?;
+    let mut sample = Sample {
+        at: Instant::now(),
+        node: nanoseconds(busy()?),
+        containers: HashMap::new(),
+    };
     let mut running = Vec::new();
     for container in containers.into_iter().filter(Container::is_running) {
         if let Some(usage) = context.runtime.usage(&container.id) {
-            sample.containers.insert(container.id.clone(), usage.cpu_nanoseconds);
+            sample
+                .containers
+                .insert(container.id.clone(), usage.cpu_nanoseconds);
             running.push((container, usage.memory_working_set_bytes));
         }
     }
@@ -136,11 +166,18 @@ mod tests {
         };
         let samples = [sample(0), sample(10)];
         let since = |second: u64| {
-            base(samples.iter(), begin + Duration::from_secs(second)).map(|sample| (sample.at - begin).as_secs())
+            base(samples.iter(), begin + Duration::from_secs(second))
+                .map(|sample| (sample.at - begin).as_secs())
         };
-        assert_eq!([since(0), since(12), since(15), since(19)], [None, Some(0), Some(10), Some(10)]);
+        assert_eq!(
+            [since(0), since(12), since(15), since(19)],
+            [None, Some(0), Some(10), Some(10)]
+        );
         assert_eq!(base([].iter(), begin).map(|sample| sample.node), None);
         let half = usage(5_000_000_000, Duration::from_secs(10));
-        assert_eq!((half.cpu_nanocores, half.window_milliseconds), (500_000_000, 10_000));
+        assert_eq!(
+            (half.cpu_nanocores, half.window_milliseconds),
+            (500_000_000, 10_000)
+        );
     }
 }

@@ -27,7 +27,8 @@ use super::{GRACE, PERIOD};
 const OVER_LIMIT: &str = "ephemeralpodfs.limit";
 
 impl Pods {
-    /// Checks one pod after the other, for ever. The others do not wait for one whose volume is large or hangs.
+    /// Checks one pod after the other, for ever. The others do not wait for one whose volume is
+    /// large or hangs.
     pub async fn hold_to_limits(&self) {
         let (turn, mut ticks) = (Semaphore::new(1), tokio::time::interval(PERIOD));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -50,11 +51,18 @@ impl Pods {
         match self.broken_limit(&pod).await {
             Ok(Some(message)) => self.evict(&pod, OVER_LIMIT, message, GRACE).await,
             Ok(None) => {}
-            Err(error) if error.downcast_ref().is_some_and(nodeagent_host::untrusted::is_too_deep) => {
-                let message = format!("Usage of local ephemeral storage cannot be measured: {error}. ");
+            Err(error)
+                if error
+                    .downcast_ref()
+                    .is_some_and(nodeagent_host::untrusted::is_too_deep) =>
+            {
+                let message =
+                    format!("Usage of local ephemeral storage cannot be measured: {error}. ");
                 self.evict(&pod, OVER_LIMIT, message, GRACE).await;
             }
-            Err(error) => tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure what a pod wrote"),
+            Err(error) => {
+                tracing::warn!(pod = spec::long_name(&pod), %error, "cannot measure what a pod wrote")
+            }
         }
         pod
     }
@@ -63,8 +71,13 @@ impl Pods {
     async fn broken_limit(&self, pod: &Arc<Pod>) -> Result<Option<String>, BoxError> {
         let directory = state_file::directory(&self.context.node.root_dir, spec::uid(pod));
         for volume in spec::spec(pod).volumes.iter().flatten() {
-            let limit = volume.empty_dir.as_ref().and_then(|source| source.size_limit.as_ref());
-            let Some((limit, path)) = limit.zip(volumes::path(&directory, volume)) else { continue };
+            let limit = volume
+                .empty_dir
+                .as_ref()
+                .and_then(|source| source.size_limit.as_ref());
+            let Some((limit, path)) = limit.zip(volumes::path(&directory, volume)) else {
+                continue;
+            };
             if exceeds(Space::measure(path).await?.bytes, quantity_value(limit)) {
                 return Ok(Some(format!(
                     "Usage of EmptyDir volume {:?} exceeds the limit {:?}. ",
@@ -83,7 +96,12 @@ impl Pods {
         if total == 0 {
             return Ok(None);
         }
-        let Some(measured) = self.measure(pod.clone(), Resource::Disk, Files::ALL).await? else { return Ok(None) };
+        let Some(measured) = self
+            .measure(pod.clone(), Resource::Disk, Files::ALL)
+            .await?
+        else {
+            return Ok(None);
+        };
         if exceeds(measured.usage, total) {
             let total = quantity::Quantity::units(total, Format::BinarySi);
             return Ok(Some(format!(
@@ -91,15 +109,23 @@ impl Pods {
             )));
         }
         Ok(measured.containers.iter().find_map(|(name, usage)| {
-            let limit =
-                limit(spec::find_container(pod, name)?.0).filter(|limit| exceeds(*usage, quantity_value(limit)))?;
-            Some(format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", limit.0))
+            let limit = limit(spec::find_container(pod, name)?.0)
+                .filter(|limit| exceeds(*usage, quantity_value(limit)))?;
+            Some(format!(
+                "Container {name} exceeded its local ephemeral storage limit {:?}. ",
+                limit.0
+            ))
         }))
     }
 }
 
 fn limit(container: &Container) -> Option<&Quantity> {
-    container.resources.as_ref()?.limits.as_ref()?.get(Resource::Disk.name())
+    container
+        .resources
+        .as_ref()?
+        .limits
+        .as_ref()?
+        .get(Resource::Disk.name())
 }
 
 /// A limit of nothing is none.

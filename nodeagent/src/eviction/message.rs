@@ -24,8 +24,13 @@ pub fn of_eviction(candidate: &Candidate, shortage: &Shortage) -> String {
         return message;
     }
     for (container, usage) in &candidate.containers {
-        let Some((spec, _)) = spec::find_container(&candidate.pod, container) else { continue };
-        let requests = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+        let Some((spec, _)) = spec::find_container(&candidate.pod, container) else {
+            continue;
+        };
+        let requests = spec
+            .resources
+            .as_ref()
+            .and_then(|resources| resources.requests.as_ref());
         let request = requests.and_then(|requests| requests.get(name));
         if u64::try_from(request.map_or(0, quantity_value)).is_ok_and(|request| *usage > request) {
             let request = request.map_or("0", |request| request.0.as_str());
@@ -51,15 +56,32 @@ mod tests {
         let candidate = Candidate {
             pod: serde_json::from_value(pod).expect("a pod"),
             usage: 0,
-            containers: vec![("hog".to_owned(), 900 << 20), ("fair".to_owned(), 900 << 20)],
+            containers: vec![
+                ("hog".to_owned(), 900 << 20),
+                ("fair".to_owned(), 900 << 20),
+            ],
         };
-        let shortage = |resource| Shortage { resource, threshold: 100 << 20, available: 43_268 << 10 };
+        let shortage = |resource| Shortage {
+            resource,
+            threshold: 100 << 20,
+            available: 43_268 << 10,
+        };
         assert_eq!(
             of_eviction(&candidate, &shortage(Resource::Memory)),
             "The node was low on resource: memory. Threshold quantity: 100Mi, available: 43268Ki. \
              Container hog was using 900Mi, request is 0, has larger consumption of memory. "
         );
-        let pids = of_eviction(&candidate, &Shortage { resource: Resource::Pids, threshold: 3276, available: 12 });
-        assert_eq!(pids, "The node was low on resource: pids. Threshold quantity: 3276, available: 12. ");
+        let pids = of_eviction(
+            &candidate,
+            &Shortage {
+                resource: Resource::Pids,
+                threshold: 3276,
+                available: 12,
+            },
+        );
+        assert_eq!(
+            pids,
+            "The node was low on resource: pids. Threshold quantity: 3276, available: 12. "
+        );
     }
 }

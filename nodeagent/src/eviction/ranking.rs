@@ -17,17 +17,26 @@ pub struct Candidate {
     pub containers: Vec<(String, u64)>,
 }
 
-/// Pods that use more than they asked for come first, then those of low priority, then those that are furthest above their
-/// requests. Nobody asks for process ids: there priority counts, then their number.
+/// Pods that use more than they asked for come first, then those of low priority, then those that
+/// are furthest above their requests. Nobody asks for process ids: there priority counts, then
+/// their number.
 pub fn rank(resource: Resource, candidates: &mut [Candidate]) {
     candidates.sort_by_key(|candidate| {
         let request = match resource {
-            Resource::Memory | Resource::Disk => admission::requested(&candidate.pod, resource.name()),
+            Resource::Memory | Resource::Disk => {
+                admission::requested(&candidate.pod, resource.name())
+            }
             Resource::Inodes | Resource::Pids => 0,
         };
-        let above = i64::try_from(candidate.usage).unwrap_or(i64::MAX).saturating_sub(request);
+        let above = i64::try_from(candidate.usage)
+            .unwrap_or(i64::MAX)
+            .saturating_sub(request);
         let exceeds = resource != Resource::Pids && above > 0;
-        (Reverse(exceeds), spec::spec(&candidate.pod).priority.unwrap_or(0), Reverse(above))
+        (
+            Reverse(exceeds),
+            spec::spec(&candidate.pod).priority.unwrap_or(0),
+            Reverse(above),
+        )
     });
 }
 
@@ -42,7 +51,11 @@ mod tests {
         let candidate = |name: &str, priority: i32, request: &str, usage: u64| {
             let container = json!({"name": "a", "resources": {"requests": {"memory": request}}});
             let pod = json!({"metadata": {"name": name}, "spec": {"priority": priority, "containers": [container]}});
-            Candidate { pod: serde_json::from_value(pod).expect("a pod"), usage, containers: Vec::new() }
+            Candidate {
+                pod: serde_json::from_value(pod).expect("a pod"),
+                usage,
+                containers: Vec::new(),
+            }
         };
         let all = [
             candidate("modest", 0, "100", 90),
@@ -53,9 +66,17 @@ mod tests {
         let order = |resource| {
             let mut all = all.to_vec();
             rank(resource, &mut all);
-            all.iter().map(|candidate| spec::name(&candidate.pod).to_owned()).collect::<Vec<_>>()
+            all.iter()
+                .map(|candidate| spec::name(&candidate.pod).to_owned())
+                .collect::<Vec<_>>()
         };
-        assert_eq!(order(Resource::Memory), ["greedy", "above", "important", "modest"]);
-        assert_eq!(order(Resource::Pids), ["above", "greedy", "modest", "important"]);
+        assert_eq!(
+            order(Resource::Memory),
+            ["greedy", "above", "important", "modest"]
+        );
+        assert_eq!(
+            order(Resource::Pids),
+            ["above", "greedy", "modest", "important"]
+        );
     }
 }

@@ -18,12 +18,23 @@ impl Soft {
     pub fn parse(thresholds: &[String], periods: &[String]) -> Result<Vec<Soft>, String> {
         let one = |text: &String| {
             let signal = text.split('<').next().unwrap_or_default();
-            let period = periods.iter().find_map(|period| period.strip_prefix(signal)?.strip_prefix('='));
-            let period = period.ok_or_else(|| format!("--eviction-soft-grace-period has no time for {signal}"))?;
+            let period = periods
+                .iter()
+                .find_map(|period| period.strip_prefix(signal)?.strip_prefix('='));
+            let period = period
+                .ok_or_else(|| format!("--eviction-soft-grace-period has no time for {signal}"))?;
             let threshold = Thresholds::parse(std::slice::from_ref(text))?;
-            Ok(Soft { threshold, timeout: durations::parse(period)?, since: None })
+            Ok(Soft {
+                threshold,
+                timeout: durations::parse(period)?,
+                since: None,
+            })
         };
-        thresholds.iter().filter(|text| !text.is_empty()).map(one).collect()
+        thresholds
+            .iter()
+            .filter(|text| !text.is_empty())
+            .map(one)
+            .collect()
     }
 
     /// Returns what is short, and whether it has been for long enough.
@@ -37,7 +48,8 @@ impl Soft {
 
     fn is_due(&mut self, is_short: bool, now: Instant) -> bool {
         self.since = is_short.then(|| self.since.unwrap_or(now));
-        self.since.is_some_and(|since| now.duration_since(since) >= self.timeout)
+        self.since
+            .is_some_and(|since| now.duration_since(since) >= self.timeout)
     }
 }
 
@@ -47,10 +59,23 @@ mod tests {
 
     #[test]
     fn the_time_begins_anew_after_a_relief() {
-        let mut all = Soft::parse(&["memory.available<50%".into()], &["memory.available=1m".into()]).expect("read");
+        let mut all = Soft::parse(
+            &["memory.available<50%".into()],
+            &["memory.available=1m".into()],
+        )
+        .expect("read");
         let begun = Instant::now();
-        for (second, is_short, is_due) in [(0, true, false), (30, false, false), (70, true, false), (130, true, true)] {
-            assert_eq!(all[0].is_due(is_short, begun + Duration::from_secs(second)), is_due, "at {second} s");
+        for (second, is_short, is_due) in [
+            (0, true, false),
+            (30, false, false),
+            (70, true, false),
+            (130, true, true),
+        ] {
+            assert_eq!(
+                all[0].is_due(is_short, begun + Duration::from_secs(second)),
+                is_due,
+                "at {second} s"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Writes the condition that says whether a pod has fast failover. Each write fails if the pod has changed meanwhile.
+//! Writes the condition that says whether a pod has fast failover. Each write fails if the pod has
+//! changed meanwhile.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -20,12 +21,14 @@ pub async fn bind(context: &Context, pod: &Pod, id: LeaseId) -> Result<(), Error
 pub async fn unbind(context: &Context, pod: &Pod) -> Result<(), Error> {
     let (reason, cause) = match spec::annotation(pod, REQUEST) {
         None | Some("false") => return write(context, pod, "False", "NotRequested", "").await,
-        Some("true") if context.autonomy.is_some() => {
-            ("AutonomousNode", "the node is autonomous, and keeps its pods while it is cut off")
-        }
-        Some("true") => {
-            ("TooFewVoters", "the store needs three voters on different machines; join servers or a witness")
-        }
+        Some("true") if context.autonomy.is_some() => (
+            "AutonomousNode",
+            "the node is autonomous, and keeps its pods while it is cut off",
+        ),
+        Some("true") => (
+            "TooFewVoters",
+            "the store needs three voters on different machines; join servers or a witness",
+        ),
         Some(_) => ("InvalidRequest", "its value must be \"true\" or \"false\""),
     };
     let message = format!("{REQUEST} has no effect: {cause}");
@@ -34,11 +37,18 @@ pub async fn unbind(context: &Context, pod: &Pod) -> Result<(), Error> {
     write(context, pod, "False", reason, &message).await
 }
 
-async fn write(context: &Context, pod: &Pod, status: &str, reason: &str, message: &str) -> Result<(), Error> {
+async fn write(
+    context: &Context,
+    pod: &Pod,
+    status: &str,
+    reason: &str,
+    message: &str,
+) -> Result<(), Error> {
     let now = Time(Timestamp::now());
-    let condition =
-        json!({"type": CONDITION, "status": status, "reason": reason, "message": message, "lastTransitionTime": now});
+    let condition = json!({"type": CONDITION, "status": status, "reason": reason, "message": message, "lastTransitionTime": now});
     let patch = json!({"metadata": {"resourceVersion": spec::version(pod)}, "status": {"conditions": [condition]}});
     let pods = context.client.namespaced::<Pod>(spec::namespace(pod));
-    pods.patch_status(spec::name(pod), &Patch::Strategic(patch)).await.map(drop)
+    pods.patch_status(spec::name(pod), &Patch::Strategic(patch))
+        .await
+        .map(drop)
 }

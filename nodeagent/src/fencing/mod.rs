@@ -1,4 +1,5 @@
-//! The agent's part of fast failover: it binds pods to the node's lease, supervises the guard, and refuses the traffic of fenced pods.
+//! The agent's part of fast failover: it binds pods to the node's lease, supervises the guard, and
+//! refuses the traffic of fenced pods.
 
 mod bindings;
 mod conditions;
@@ -21,14 +22,30 @@ pub async fn run(
     nodes: &Informer<Node>,
 ) -> Result<(), BoxError> {
     let guard = Supervisor::new(context.clone(), options)?;
-    let binder = Binder { context, pods, nodes, guard: &guard };
+    let binder = Binder {
+        context,
+        pods,
+        nodes,
+        guard: &guard,
+    };
     let traffic = async {
         // Another CNI plugin may give a fenced pod's address to a pod on another node.
         if !options.cni_bridge.is_empty() {
             supervised!("fenced-traffic", traffic::run(nodes)).await;
         }
     };
-    let all = async { tokio::join!(supervised!("guard", guard.run()), supervised!("fencing", binder.run()), traffic) };
-    context.process.shutdown.token().run_until_cancelled(all).await;
+    let all = async {
+        tokio::join!(
+            supervised!("guard", guard.run()),
+            supervised!("fencing", binder.run()),
+            traffic
+        )
+    };
+    context
+        .process
+        .shutdown
+        .token()
+        .run_until_cancelled(all)
+        .await;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Keeps a guard process running while there are orders for one, and kills pods in its place if it fails. Nothing here waits for
-//! the API.
+//! Keeps a guard process running while there are orders for one, and kills pods in its place if it
+//! fails. Nothing here waits for the API.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -45,15 +45,29 @@ impl Supervisor {
     /// Creates the supervisor, with the orders that an earlier agent has left.
     pub fn new(context: Context, options: &Options) -> Result<Supervisor, BoxError> {
         let exchange = Exchange::of_this_boot(&options.runtime_dir)?;
-        let cgroup = format!("{}/{}", context.node.cgroup_root.trim_end_matches('/'), guard::ARGUMENT);
+        let cgroup = format!(
+            "{}/{}",
+            context.node.cgroup_root.trim_end_matches('/'),
+            guard::ARGUMENT
+        );
         let settings = Settings {
             kubeconfig: options.kubeconfig.clone(),
-            cgroup: context.runtime.cgroup_directory(&cgroup).unwrap_or_default(),
+            cgroup: context
+                .runtime
+                .cgroup_directory(&cgroup)
+                .unwrap_or_default(),
             watchdog: options.fencing_watchdog.clone(),
         };
-        // Orders that cannot be read are made again from the pods, and a guard keeps its last ones meanwhile.
-        let orders =
-            exchange.read::<Orders>().ok().flatten().map(|orders| Orders { settings: settings.clone(), ..orders });
+        // Orders that cannot be read are made again from the pods, and a guard keeps its last ones
+        // meanwhile.
+        let orders = exchange
+            .read::<Orders>()
+            .ok()
+            .flatten()
+            .map(|orders| Orders {
+                settings: settings.clone(),
+                ..orders
+            });
         Ok(Supervisor {
             context,
             exchange,
@@ -74,7 +88,10 @@ impl Supervisor {
             };
             let error = outcome.err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| error != progress.error) {
-                self.warn("FencingGuardFailed", format!("Cannot run the guard of pods with fast failover: {error}"));
+                self.warn(
+                    "FencingGuardFailed",
+                    format!("Cannot run the guard of pods with fast failover: {error}"),
+                );
             }
             progress.error = error;
             if orders.is_none() && progress.error.is_none() {
@@ -96,16 +113,25 @@ impl Supervisor {
         orders.kill_uncovered(report.lease, now);
         let has_lease = report.lease.held(now).is_some();
         if std::mem::replace(&mut progress.had_lease, has_lease) && !has_lease {
-            self.warn("LeaseLost", format!("Stopped the pods with fast failover. {}", why_no_lease(&report)));
+            self.warn(
+                "LeaseLost",
+                format!(
+                    "Stopped the pods with fast failover. {}",
+                    why_no_lease(&report)
+                ),
+            );
         }
         Volatile.create_directory(&self.exchange.directory, 0o700)?;
         self.exchange.write(orders)?;
         let is_silent = report.at + MAX_SILENCE < now;
         let is_due = match progress.started {
             Some(started) => is_silent && started.elapsed() > START_TIMEOUT,
-            // An earlier agent's guard stays, unless it is of another release and has nothing left to disarm.
+            // An earlier agent's guard stays, unless it is of another release and has nothing left
+            // to disarm.
             None => {
-                is_silent || (self.is_outdated() && (orders.wants_watchdog() || report.watchdog == Watchdog::Disarmed))
+                is_silent
+                    || (self.is_outdated()
+                        && (orders.wants_watchdog() || report.watchdog == Watchdog::Disarmed))
             }
         };
         if is_due {
@@ -116,30 +142,49 @@ impl Supervisor {
     }
 
     fn is_outdated(&self) -> bool {
-        let binary = |process: &str| std::fs::read_link(PathBuf::from_iter(["/proc", process, "exe"])).ok();
+        let binary =
+            |process: &str| std::fs::read_link(PathBuf::from_iter(["/proc", process, "exe"])).ok();
         let pids = nodeagent_runtime::pids_below(&self.settings.cgroup).unwrap_or_default();
-        !pids.iter().any(|pid| binary(&pid.to_string()) == binary("self"))
+        !pids
+            .iter()
+            .any(|pid| binary(&pid.to_string()) == binary("self"))
     }
 
     async fn start(&self) -> Result<(), BoxError> {
-        // The wait is bounded, because a guard that does not die must not keep this loop from killing pods.
-        let ended = tokio::time::timeout(4 * PERIOD, self.context.runtime.empty_cgroup(&self.cgroup)).await;
+        // The wait is bounded, because a guard that does not die must not keep this loop from
+        // killing pods.
+        let ended =
+            tokio::time::timeout(4 * PERIOD, self.context.runtime.empty_cgroup(&self.cgroup)).await;
         ended.map_err(|_| "the last one does not end")??;
         Volatile.create_directory(&self.settings.cgroup, PARENTS)?;
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("nodeagent").arg(guard::ARGUMENT).arg(&self.exchange.directory);
+        command
+            .arg0("nodeagent")
+            .arg(guard::ARGUMENT)
+            .arg(&self.exchange.directory);
         let child = command.stdin(Stdio::null()).process_group(0).spawn()?;
-        tracing::info!(pid = child.id(), "started the guard of pods with fast failover");
+        tracing::info!(
+            pid = child.id(),
+            "started the guard of pods with fast failover"
+        );
         Ok(())
     }
 
     fn warn(&self, reason: &str, message: String) {
         tracing::warn!(reason, "{message}");
-        self.context.recorder.warning(&events::of_node(&self.context.node.name), reason, message);
+        self.context
+            .recorder
+            .warning(&events::of_node(&self.context.node.name), reason, message);
     }
 }
 
 pub fn why_no_lease(report: &Report) -> String {
-    let errors: String = report.errors.iter().map(|(what, error)| format!("; {what}: {error}")).collect();
-    format!("The node needs promises from a majority of the store's voters, and must reach their peer ports{errors}")
+    let errors: String = report
+        .errors
+        .iter()
+        .map(|(what, error)| format!("; {what}: {error}"))
+        .collect();
+    format!(
+        "The node needs promises from a majority of the store's voters, and must reach their peer ports{errors}"
+    )
 }

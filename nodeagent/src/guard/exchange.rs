@@ -1,4 +1,5 @@
-//! What the agent and the guard tell each other. Each writes one file in the runtime directory, so either can restart at any time.
+//! What the agent and the guard tell each other. Each writes one file in the runtime directory, so
+//! either can restart at any time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -52,9 +53,14 @@ impl Orders {
         self.settings.watchdog.is_some() && self.voters.are_enough()
     }
 
-    /// A container that comes into the cgroup later does not start, because the agent then checks the lease again.
+    /// A container that comes into the cgroup later does not start, because the agent then checks
+    /// the lease again.
     pub fn kill_uncovered(&self, lease: Lease, now: Duration) {
-        for pod in self.pods.values().filter(|pod| !lease.covers(pod.lease, now)) {
+        for pod in self
+            .pods
+            .values()
+            .filter(|pod| !lease.covers(pod.lease, now))
+        {
             pod.signal(libc::SIGKILL);
         }
     }
@@ -63,7 +69,12 @@ impl Orders {
 impl GuardedPod {
     /// Returns true if any process got the signal.
     pub fn signal(&self, signal: i32) -> bool {
-        pids_below(&self.cgroup).into_iter().flatten().filter(|pid| signal_process(*pid, signal)).count() > 0
+        pids_below(&self.cgroup)
+            .into_iter()
+            .flatten()
+            .filter(|pid| signal_process(*pid, signal))
+            .count()
+            > 0
     }
 
     pub fn has_processes(&self) -> bool {
@@ -89,13 +100,18 @@ pub struct Exchange {
 
 impl Exchange {
     pub fn new(directory: &Path) -> Exchange {
-        Exchange { directory: directory.to_owned() }
+        Exchange {
+            directory: directory.to_owned(),
+        }
     }
 
-    /// The directory has the boot's ID in its name: a container's /run outlives a reboot, and the times in it do not.
+    /// The directory has the boot's ID in its name: a container's /run outlives a reboot, and the
+    /// times in it do not.
     pub fn of_this_boot(runtime_dir: &Path) -> io::Result<Exchange> {
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        Ok(Exchange::new(&runtime_dir.join("fencing").join(boot.trim())))
+        Ok(Exchange::new(
+            &runtime_dir.join("fencing").join(boot.trim()),
+        ))
     }
 
     pub fn read<M: Message>(&self) -> io::Result<Option<M>> {
@@ -106,7 +122,11 @@ impl Exchange {
     }
 
     pub fn write<M: Message>(&self, message: &M) -> io::Result<()> {
-        Volatile.write(&self.directory.join(M::FILE), &serde_json::to_vec(message)?, 0o600)
+        Volatile.write(
+            &self.directory.join(M::FILE),
+            &serde_json::to_vec(message)?,
+            0o600,
+        )
     }
 
     pub fn remove<M: Message>(&self) -> io::Result<()> {

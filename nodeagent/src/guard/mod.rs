@@ -1,7 +1,8 @@
 //! The guard: a process that renews the node's lease, and kills the fenced pods while it has none.
 //!
-//! It is a process of its own so that pods outlive a restart of the agent, and not a hang. It runs only while there are [`Orders`].
-//! Killing, renewing and reading files each have a thread, and it logs nothing: a disk that hangs must delay neither of the first two.
+//! It is a process of its own so that pods outlive a restart of the agent, and not a hang. It runs
+//! only while there are [`Orders`]. Killing, renewing and reading files each have a thread, and it
+//! logs nothing: a disk that hangs must delay neither of the first two.
 
 pub mod exchange;
 mod renewal;
@@ -21,13 +22,17 @@ use parking_lot::Mutex;
 use renewal::State;
 use watchdog::Device;
 
-/// The first argument with which the agent's binary is the guard. The second is the directory of the [`Exchange`].
+/// The first argument with which the agent's binary is the guard. The second is the directory of
+/// the [`Exchange`].
 pub const ARGUMENT: &str = "fencing-guard";
 const PERIOD: Duration = Duration::from_millis(200);
 
 pub fn if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    let directory = arguments.next().filter(|first| first == ARGUMENT).and(arguments.next())?;
+    let directory = arguments
+        .next()
+        .filter(|first| first == ARGUMENT)
+        .and(arguments.next())?;
     Some(match run(Path::new(&directory)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -39,14 +44,18 @@ pub fn if_asked() -> Option<ExitCode> {
 
 fn run(directory: &Path) -> Result<(), BoxError> {
     let exchange = Exchange::new(directory);
-    let Some(orders) = exchange.read::<Orders>()? else { return Ok(()) };
-    // Until its handler is installed, SIGTERM would end the guard with the watchdog armed. `keelson down` repeats the signal.
+    let Some(orders) = exchange.read::<Orders>()? else {
+        return Ok(());
+    };
+    // Until its handler is installed, SIGTERM would end the guard with the watchdog armed.
+    // `keelson down` repeats the signal.
     // SAFETY: the call takes two integers, and installs no handler.
     unsafe { libc::signal(libc::SIGTERM, libc::SIG_IGN) };
     keelson_files::overwrite(orders.settings.cgroup.join("cgroup.procs"), "0")?;
     let lock = File::open(directory)?;
     lock.try_lock().map_err(|_| "another guard runs")?;
-    // A page that has been used must not have to come from a disk again. Without CAP_IPC_LOCK this fails, and the guard does without.
+    // A page that has been used must not have to come from a disk again. Without CAP_IPC_LOCK this
+    // fails, and the guard does without.
     // SAFETY: the call takes an integer.
     unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) };
     let report = exchange.read::<Report>().ok().flatten().unwrap_or_default();
@@ -59,7 +68,8 @@ fn run(directory: &Path) -> Result<(), BoxError> {
     loop {
         std::thread::sleep(PERIOD);
         let (has_ended, report) = (enforcer.is_finished(), report.lock().clone());
-        // If the files fail, the agent sees no lease and stops the pods. Until it does, they need the guard.
+        // If the files fail, the agent sees no lease and stops the pods. Until it does, they need
+        // the guard.
         let _ = exchange.write(&report);
         match exchange.read::<Orders>() {
             Ok(Some(orders)) => state.lock().orders = orders,
@@ -85,13 +95,19 @@ fn enforce(state: &Mutex<State>, report: &Mutex<Report>) {
         let now = boot_time();
         let (orders, mut lease, mut errors, is_ending) = {
             let state = state.lock();
-            (state.orders.clone(), state.holder.lease, state.errors.clone(), state.is_ending)
+            (
+                state.orders.clone(),
+                state.holder.lease,
+                state.errors.clone(),
+                state.is_ending,
+            )
         };
         let is_done = is_ending && !orders.pods.values().any(|pod| pod.has_processes());
         watchdog = watchdog.next(orders.wants_watchdog() && !is_done, lease.held(now));
         let outcome = device.apply(watchdog, orders.settings.watchdog.as_deref());
         if let Err(error) = outcome {
-            // The cluster would detach these pods' disks early, and nothing would reset the machine.
+            // The cluster would detach these pods' disks early, and nothing would reset the
+            // machine.
             lease.until = Duration::ZERO;
             errors.insert("the watchdog".to_owned(), error.to_string());
             if watchdog != Watchdog::Starved {
@@ -101,8 +117,18 @@ fn enforce(state: &Mutex<State>, report: &Mutex<Report>) {
         orders.kill_uncovered(lease, now);
         // Signal 0 does nothing, but brings the code that kills into memory.
         has_rehearsed = has_rehearsed || orders.pods.values().any(|pod| pod.signal(0));
-        let guarded = orders.pods.into_iter().map(|(uid, pod)| (uid, pod.lease)).collect();
-        *report.lock() = Report { at: now, lease, watchdog, guarded, errors };
+        let guarded = orders
+            .pods
+            .into_iter()
+            .map(|(uid, pod)| (uid, pod.lease))
+            .collect();
+        *report.lock() = Report {
+            at: now,
+            lease,
+            watchdog,
+            guarded,
+            errors,
+        };
         if is_done {
             return;
         }

@@ -32,39 +32,53 @@ pub struct State {
 impl State {
     pub fn new(orders: Orders, holder: Holder) -> State {
         let identity = Err("the node's kubeconfig has not been read yet".to_owned());
-        State { orders, holder, errors: BTreeMap::new(), is_ending: false, identity }
+        State {
+            orders,
+            holder,
+            errors: BTreeMap::new(),
+            is_ending: false,
+            identity,
+        }
     }
 }
 
 /// Returns only with an error.
 pub fn run(state: &Mutex<State>) -> Result<(), BoxError> {
     keelson_tls::provider();
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut termination = signal(SignalKind::terminate())?;
-        let await_termination = async {
-            termination.recv().await;
-            state.lock().is_ending = true;
-        };
-        read_identity(state).await;
-        let follow_identity = async {
-            loop {
-                tokio::time::sleep(IDENTITY_PERIOD).await;
-                read_identity(state).await;
-            }
-        };
-        let renewer = Renewer(state);
-        let ((), (), ()) = tokio::join!(await_termination, follow_identity, polling::poll(&renewer));
-        Ok(())
-    })
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let mut termination = signal(SignalKind::terminate())?;
+            let await_termination = async {
+                termination.recv().await;
+                state.lock().is_ending = true;
+            };
+            read_identity(state).await;
+            let follow_identity = async {
+                loop {
+                    tokio::time::sleep(IDENTITY_PERIOD).await;
+                    read_identity(state).await;
+                }
+            };
+            let renewer = Renewer(state);
+            let ((), (), ()) =
+                tokio::join!(await_termination, follow_identity, polling::poll(&renewer));
+            Ok(())
+        })
 }
 
 /// Keeps the last identity if the files cannot be read.
 async fn read_identity(state: &Mutex<State>) {
     let path = state.lock().orders.settings.kubeconfig.clone();
-    let Ok(read) = keelson_process::spawn_blocking(|| Kubeconfig::read(path)).await else { return };
+    let Ok(read) = keelson_process::spawn_blocking(|| Kubeconfig::read(path)).await else {
+        return;
+    };
     let identity = &mut state.lock().identity;
     if read.is_ok() || identity.is_err() {
-        *identity = read.map(|kubeconfig| kubeconfig.into_options("nodeagent")).map_err(|error| error.to_string());
+        *identity = read
+            .map(|kubeconfig| kubeconfig.into_options("nodeagent"))
+            .map_err(|error| error.to_string());
     }
 }
 
@@ -72,9 +86,16 @@ struct Renewer<'a>(&'a Mutex<State>);
 
 impl Asker for Renewer<'_> {
     fn urls(&self) -> BTreeSet<String> {
-        let State { orders, holder, errors, .. } = &mut *self.0.lock();
+        let State {
+            orders,
+            holder,
+            errors,
+            ..
+        } = &mut *self.0.lock();
         holder.follow(orders.voters.cluster);
-        let urls: BTreeSet<String> = membership::urls(&holder.membership).chain(orders.voters.urls.clone()).collect();
+        let urls: BTreeSet<String> = membership::urls(&holder.membership)
+            .chain(orders.voters.urls.clone())
+            .collect();
         errors.retain(|url, _| urls.contains(url));
         urls
     }

@@ -1,4 +1,5 @@
-//! The machine's watchdog device, as the kernel's Documentation/watchdog/watchdog-api.rst describes it.
+//! The machine's watchdog device, as the kernel's Documentation/watchdog/watchdog-api.rst describes
+//! it.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -9,7 +10,8 @@ use std::path::Path;
 use keelson_fencing::WATCHDOG_TIMEOUT;
 use keelson_fencing::holder::Watchdog;
 
-/// A device that is closed after this byte stops. Closed otherwise, as when the guard is killed, it keeps counting.
+/// A device that is closed after this byte stops. Closed otherwise, as when the guard is killed, it
+/// keeps counting.
 const MAGIC_CLOSE: &[u8] = b"V";
 
 nix::ioctl_readwrite!(set_timeout, b'W', 6, libc::c_int);
@@ -24,7 +26,10 @@ pub struct Device {
 impl Device {
     /// Takes over the device in the state that an earlier guard has reported.
     pub(super) fn left_in(state: Watchdog) -> Device {
-        Device { file: None, is_abandoned: matches!(state, Watchdog::Armed(_)) }
+        Device {
+            file: None,
+            is_abandoned: matches!(state, Watchdog::Armed(_)),
+        }
     }
 
     /// Feeds, stops or starves the device. Fails unless pods may count on it.
@@ -32,14 +37,23 @@ impl Device {
         match (state, &mut self.file, path) {
             (Watchdog::Starved, ..) => Err(io::Error::other("it is about to reset the machine")),
             (Watchdog::Armed(_), Some(file), _) => file.write_all(b"."),
-            (Watchdog::Armed(_), None, Some(path)) => {
-                open(path).map(|file| *self = Device { file: Some(file), is_abandoned: false })
-            }
+            (Watchdog::Armed(_), None, Some(path)) => open(path).map(|file| {
+                *self = Device {
+                    file: Some(file),
+                    is_abandoned: false,
+                }
+            }),
             (Watchdog::Disarmed, None, Some(path)) if self.is_abandoned => {
                 self.is_abandoned = false;
-                File::options().write(true).open(path)?.write_all(MAGIC_CLOSE)
+                File::options()
+                    .write(true)
+                    .open(path)?
+                    .write_all(MAGIC_CLOSE)
             }
-            _ => self.file.take().map_or(Ok(()), |mut file| file.write_all(MAGIC_CLOSE)),
+            _ => self
+                .file
+                .take()
+                .map_or(Ok(()), |mut file| file.write_all(MAGIC_CLOSE)),
         }
     }
 }
@@ -47,8 +61,13 @@ impl Device {
 /// Checks a path without opening it, which would arm the device.
 pub fn check(path: &Path) -> io::Result<()> {
     let metadata = path.metadata()?;
-    let number = format!("/sys/dev/char/{}:{}", libc::major(metadata.rdev()), libc::minor(metadata.rdev()));
-    let is_watchdog = std::fs::read_link(number).is_ok_and(|device| device.iter().any(|part| part == "watchdog"));
+    let number = format!(
+        "/sys/dev/char/{}:{}",
+        libc::major(metadata.rdev()),
+        libc::minor(metadata.rdev())
+    );
+    let is_watchdog =
+        std::fs::read_link(number).is_ok_and(|device| device.iter().any(|part| part == "watchdog"));
     match metadata.file_type().is_char_device() && is_watchdog {
         true => Ok(()),
         false => Err(io::Error::other("it is no watchdog device")),
@@ -65,7 +84,10 @@ fn open(path: &Path) -> io::Result<File> {
         return Ok(file);
     }
     file.write_all(MAGIC_CLOSE)?;
-    Err(io::Error::other(format!("{} does not take a timeout of {wanted} seconds", path.display())))
+    Err(io::Error::other(format!(
+        "{} does not take a timeout of {wanted} seconds",
+        path.display()
+    )))
 }
 
 #[cfg(test)]
@@ -82,7 +104,11 @@ mod tests {
         ] {
             let file = tempfile::NamedTempFile::new()?;
             let _ = Device::left_in(left).apply(next, Some(file.path()));
-            assert_eq!(std::fs::read_to_string(file.path())?, written, "{left:?} to {next:?}");
+            assert_eq!(
+                std::fs::read_to_string(file.path())?,
+                written,
+                "{left:?} to {next:?}"
+            );
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Removes images that nobody uses when the disk fills up: those that have not been used for longest first, until enough is
-//! free again.
+//! Removes images that nobody uses when the disk fills up: those that have not been used for
+//! longest first, until enough is free again.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -73,7 +73,9 @@ pub(crate) async fn keep(
             warn(&context, "ImageGCFailed", &error.to_string());
         }
         // The caller may have gone.
-        let _ = request.take().map(|request: CollectRequest| request.send(()));
+        let _ = request
+            .take()
+            .map(|request: CollectRequest| request.send(()));
         tokio::select! {
             () = tokio::time::sleep(PERIOD) => {}
             Some(heard) = requests.recv() => request = Some(heard),
@@ -83,7 +85,12 @@ pub(crate) async fn keep(
 }
 
 fn warn(context: &Context, reason: &str, message: &str) {
-    context.recorder.event(&events::of_node(&context.node.name), EventType::Warning, reason, message);
+    context.recorder.event(
+        &events::of_node(&context.node.name),
+        EventType::Warning,
+        reason,
+        message,
+    );
 }
 
 async fn collect(
@@ -97,17 +104,32 @@ async fn collect(
     let now = Timestamp::now();
     remember(known, &images, &containers, now);
     if everything {
-        // The minimum age protects an image between its pull and its container. One that has had its container is past that.
-        let all = context.runtime.containers(&ContainerFilter::default()).await?;
+        // The minimum age protects an image between its pull and its container. One that has had
+        // its container is past that.
+        let all = context
+            .runtime
+            .containers(&ContainerFilter::default())
+            .await?;
         for image in images.iter().filter(|image| is_used(image, &all)) {
-            known.entry(image.config_digest.clone()).and_modify(|record| record.since = Timestamp::UNIX_EPOCH);
+            known
+                .entry(image.config_digest.clone())
+                .and_modify(|record| record.since = Timestamp::UNIX_EPOCH);
         }
     }
     let directory = context.runtime.image_directory().await?;
     let path = directory.to_owned();
-    let disk = blocking_within("the disk of the images", FILE_SYSTEM_TIMEOUT, move || Disk::read(&path)).await;
-    let disk = disk.flatten().map_err(Error::io("reading the size of", directory))?;
-    let wanted = if everything { Some(u64::MAX) } else { excess(disk, policy) };
+    let disk = blocking_within("the disk of the images", FILE_SYSTEM_TIMEOUT, move || {
+        Disk::read(&path)
+    })
+    .await;
+    let disk = disk
+        .flatten()
+        .map_err(Error::io("reading the size of", directory))?;
+    let wanted = if everything {
+        Some(u64::MAX)
+    } else {
+        excess(disk, policy)
+    };
     let Some(wanted) = wanted else { return Ok(()) };
 
     let mut freed = 0;
@@ -138,17 +160,29 @@ async fn collect(
 fn excess(disk: Disk, policy: Policy) -> Option<u64> {
     let used = 100 - (disk.available * 100).checked_div(disk.capacity)?.min(100);
     let to_be_free = disk.capacity / 100 * u64::from(100 - policy.low.min(100));
-    (used >= u64::from(policy.high)).then(|| to_be_free.saturating_sub(disk.available)).filter(|bytes| *bytes > 0)
+    (used >= u64::from(policy.high))
+        .then(|| to_be_free.saturating_sub(disk.available))
+        .filter(|bytes| *bytes > 0)
 }
 
 fn is_used(image: &Image, containers: &[Container]) -> bool {
-    containers.iter().any(|container| image.names.contains(&container.image_id))
+    containers
+        .iter()
+        .any(|container| image.names.contains(&container.image_id))
 }
 
-fn remember(known: &mut HashMap<String, Record>, images: &[Image], containers: &[Container], now: Timestamp) {
+fn remember(
+    known: &mut HashMap<String, Record>,
+    images: &[Image],
+    containers: &[Container],
+    now: Timestamp,
+) {
     known.retain(|id, _| images.iter().any(|image| image.config_digest == *id));
     for image in images {
-        let record = known.entry(image.config_digest.clone()).or_insert(Record { since: now, last_used: None });
+        let record = known.entry(image.config_digest.clone()).or_insert(Record {
+            since: now,
+            last_used: None,
+        });
         if is_used(image, containers) {
             record.last_used = Some(now);
         }
@@ -166,7 +200,9 @@ fn removable<'a>(
         .iter()
         .filter(|image| !image.is_pinned)
         .filter_map(|image| Some((*known.get(&image.config_digest)?, image)))
-        .filter(|(record, _)| record.last_used != Some(now) && now.duration_since(record.since) >= policy.minimum_age)
+        .filter(|(record, _)| {
+            record.last_used != Some(now) && now.duration_since(record.since) >= policy.minimum_age
+        })
         .collect();
     found.sort_by_key(|(record, _)| (record.last_used, record.since));
     found.into_iter().map(|(_, image)| image).collect()
@@ -177,14 +213,37 @@ mod tests {
     use super::*;
     use crate::fixtures::at;
 
-    const POLICY: Policy = Policy { high: 85, low: 80, minimum_age: SignedDuration::from_secs(120) };
+    const POLICY: Policy = Policy {
+        high: 85,
+        low: 80,
+        minimum_age: SignedDuration::from_secs(120),
+    };
 
     #[test]
     fn removal_begins_at_the_high_mark_and_ends_at_the_low_one() {
         for (available, bytes) in [(500, None), (160, None), (159, Some(41)), (0, Some(200))] {
-            assert_eq!(excess(Disk { capacity: 1000, available }, POLICY), bytes, "{available}");
+            assert_eq!(
+                excess(
+                    Disk {
+                        capacity: 1000,
+                        available
+                    },
+                    POLICY
+                ),
+                bytes,
+                "{available}"
+            );
         }
-        assert_eq!(excess(Disk { capacity: 0, available: 0 }, POLICY), None);
+        assert_eq!(
+            excess(
+                Disk {
+                    capacity: 0,
+                    available: 0
+                },
+                POLICY
+            ),
+            None
+        );
     }
 
     #[test]
@@ -199,7 +258,10 @@ mod tests {
             size: 1,
         };
         let images = ["used", "old", "older", "never", "young"].map(image);
-        let record = |since, last_used: Option<i64>| Record { since: at(since), last_used: last_used.map(at) };
+        let record = |since, last_used: Option<i64>| Record {
+            since: at(since),
+            last_used: last_used.map(at),
+        };
         let known = HashMap::from([
             ("used".to_owned(), record(0, Some(1000))),
             ("old".to_owned(), record(0, Some(500))),
@@ -208,6 +270,12 @@ mod tests {
             ("young".to_owned(), record(900, None)),
         ]);
         let order = removable(&images, &known, POLICY, at(1000));
-        assert_eq!(order.iter().map(|image| image.reference.as_str()).collect::<Vec<_>>(), ["never", "older", "old"]);
+        assert_eq!(
+            order
+                .iter()
+                .map(|image| image.reference.as_str())
+                .collect::<Vec<_>>(),
+            ["never", "older", "old"]
+        );
     }
 }

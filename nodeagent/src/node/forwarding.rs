@@ -1,5 +1,6 @@
-//! Looks after what pods need of the node's nftables: that other firewalls forward for them, and that the rules of their
-//! plugins are there. Whoever reloads a firewall may flush both, or bring back old ones.
+//! Looks after what pods need of the node's nftables: that other firewalls forward for them, and
+//! that the rules of their plugins are there. Whoever reloads a firewall may flush both, or bring
+//! back old ones.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub(crate) async fn run(context: Context, pods: &[IpNet]) -> Result<(), BoxError
         let now = dump::generation().ok();
         if now.is_none() || now != seen {
             let passages: Vec<Passage> = pods.iter().copied().map(Passage::Network).collect();
-            let opened = keelson_process::spawn_blocking(move || barriers::let_through(NAME, &passages));
+            let opened =
+                keelson_process::spawn_blocking(move || barriers::let_through(NAME, &passages));
             if let Err(error) = opened.await? {
                 tracing::warn!(%error, "a firewall of this machine may keep pods from each other and the world");
             }
@@ -38,9 +40,13 @@ pub(crate) async fn run(context: Context, pods: &[IpNet]) -> Result<(), BoxError
         let subnets = context.runtime.pod_cidrs();
         if pruned_for.as_ref() != Some(&subnets) {
             let (runtime, own) = (context.runtime.clone(), subnets.clone());
-            match keelson_process::spawn_blocking(move || runtime.prune_network_tables(&own)).await? {
+            match keelson_process::spawn_blocking(move || runtime.prune_network_tables(&own))
+                .await?
+            {
                 Ok(()) => pruned_for = Some(subnets),
-                Err(error) => tracing::warn!(%error, "cannot remove the rules of pods that are gone, trying again"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot remove the rules of pods that are gone, trying again")
+                }
             }
         }
         tokio::select! {

@@ -59,7 +59,9 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// Runs until the process stops. It can be called again after a panic.
     pub(crate) async fn keep(&self) -> Result<(), BoxError> {
-        let Some(node) = self.register().await else { return Ok(()) };
+        let Some(node) = self.register().await else {
+            return Ok(());
+        };
         self.registered.set_ok();
         self.announce("Starting", "Starting kubelet.");
         let mut known = Known::from(node);
@@ -77,17 +79,24 @@ impl Heartbeat {
             let gone = self.is_gone(&mut known, beat);
             if gone {
                 // It comes back at once, as the kubelet's would after a restart.
-                let Some(node) = self.register().await else { return Ok(()) };
+                let Some(node) = self.register().await else {
+                    return Ok(());
+                };
                 known = Known::from(node);
                 reported_at = None;
             }
             if (beat || gone)
-                && let Err(error) = lease::renew(&self.context.client, &self.description.name, &known.uid).await
+                && let Err(error) =
+                    lease::renew(&self.context.client, &self.description.name, &known.uid).await
             {
                 tracing::warn!(%error, "cannot renew the node's lease");
             }
             for (reason, message) in self.context.runtime.damage().take_events() {
-                self.context.recorder.warning(&events::of_node(&self.description.name), reason, message);
+                self.context.recorder.warning(
+                    &events::of_node(&self.description.name),
+                    reason,
+                    message,
+                );
             }
             self.heed_others(&mut known);
             match self.report(&mut known, reported_at).await {
@@ -107,7 +116,11 @@ impl Heartbeat {
         let mut retry = RETRY;
         loop {
             let status = self.status(&[]).await;
-            match self.description.register(&self.context.cloud, &self.context.client, status).await {
+            match self
+                .description
+                .register(&self.context.cloud, &self.context.client, status)
+                .await
+            {
                 Ok(node) => {
                     tracing::info!(node = self.description.name, "registered");
                     return Some(node);
@@ -131,30 +144,57 @@ impl Heartbeat {
                 known.was_shown = true;
                 false
             }
-            Some(node) => {
-                keelson_client::is_later(node.metadata.resource_version.as_deref().unwrap_or_default(), &known.version)
-            }
+            Some(node) => keelson_client::is_later(
+                node.metadata
+                    .resource_version
+                    .as_deref()
+                    .unwrap_or_default(),
+                &known.version,
+            ),
             // The watch may not have come to a node that was registered a moment ago.
             None => known.was_shown || beat,
         }
     }
 
-    /// Others may have written over the node's status: the node controller does when it has not heard of the node for long.
+    /// Others may have written over the node's status: the node controller does when it has not
+    /// heard of the node for long.
     fn heed_others(&self, known: &mut Known) {
-        let Some(node) = self.nodes.get("", &self.description.name) else { return };
-        let version = node.metadata.resource_version.as_deref().unwrap_or_default();
+        let Some(node) = self.nodes.get("", &self.description.name) else {
+            return;
+        };
+        let version = node
+            .metadata
+            .resource_version
+            .as_deref()
+            .unwrap_or_default();
         if keelson_client::is_later(version, &known.version) {
-            let NodeStatus { conditions, capacity, allocatable, .. } = node.status.clone().unwrap_or_default();
-            known.status = NodeStatus { conditions, capacity, allocatable, ..std::mem::take(&mut known.status) };
+            let NodeStatus {
+                conditions,
+                capacity,
+                allocatable,
+                ..
+            } = node.status.clone().unwrap_or_default();
+            known.status = NodeStatus {
+                conditions,
+                capacity,
+                allocatable,
+                ..std::mem::take(&mut known.status)
+            };
             known.version = version.to_owned();
         }
     }
 
     /// Reports what changed, or everything that ages if it is time. True if something was sent.
-    async fn report(&self, known: &mut Known, reported_at: Option<Instant>) -> Result<bool, keelson_client::Error> {
+    async fn report(
+        &self,
+        known: &mut Known,
+        reported_at: Option<Instant>,
+    ) -> Result<bool, keelson_client::Error> {
         let before = known.status.conditions.clone().unwrap_or_default();
         let mut wanted = self.status(&before).await;
-        self.context.devices.show_capacity(&known.status, &mut wanted);
+        self.context
+            .devices
+            .show_capacity(&known.status, &mut wanted);
         self.context.cloud.set_addresses(&known.status, &mut wanted);
         keep_others_resources(&known.status, &mut wanted);
         let now = wanted.conditions.clone().unwrap_or_default();
@@ -163,10 +203,20 @@ impl Heartbeat {
             // Nothing but the time would change.
             wanted.conditions.clone_from(&known.status.conditions);
         }
-        let Some(patch) = status_patch(&known.status, &wanted) else { return Ok(false) };
-        let node = self.context.client.all::<Node>().patch_status(&self.description.name, &patch).await?;
+        let Some(patch) = status_patch(&known.status, &wanted) else {
+            return Ok(false);
+        };
+        let node = self
+            .context
+            .client
+            .all::<Node>()
+            .patch_status(&self.description.name, &patch)
+            .await?;
         for reason in conditions::news(&before, &now) {
-            self.announce(reason, &format!("Node {} status is now: {reason}", self.description.name));
+            self.announce(
+                reason,
+                &format!("Node {} status is now: {reason}", self.description.name),
+            );
         }
         *known = Known::from(node);
         Ok(true)
@@ -178,32 +228,50 @@ impl Heartbeat {
         let findings = Findings {
             is_shutting_down: self.context.is_shutting_down(),
             pressure: *self.context.pressure.borrow(),
-            runtime: runtime.damage().check_disk().await.and(images.as_ref().map(drop).map_err(ToString::to_string)),
+            runtime: runtime
+                .damage()
+                .check_disk()
+                .await
+                .and(images.as_ref().map(drop).map_err(ToString::to_string)),
             network: runtime.network_ready().await,
         };
         let mut conditions = conditions::conditions(&findings, previous, Timestamp::now());
-        if self.context.lacks_inodes.load(std::sync::atomic::Ordering::Relaxed) {
+        if self
+            .context
+            .lacks_inodes
+            .load(std::sync::atomic::Ordering::Relaxed)
+        {
             conditions::name_inodes(&mut conditions);
         }
         conditions.extend(runtime.damage().conditions(previous, Timestamp::now()));
         NodeStatus {
             conditions: Some(conditions),
             images: Some(list_images(images.unwrap_or_default())),
-            runtime_handlers: Some(super::object::handlers(runtime.handler_names(), &self.context.default_runtime)),
+            runtime_handlers: Some(super::object::handlers(
+                runtime.handler_names(),
+                &self.context.default_runtime,
+            )),
             ..self.description.status()
         }
     }
 
     fn announce(&self, reason: &str, message: &str) {
-        self.context.recorder.normal(&events::of_node(&self.description.name), reason, message);
+        self.context
+            .recorder
+            .normal(&events::of_node(&self.description.name), reason, message);
     }
 }
 
 /// The conditions that this agent writes.
 fn owned(all: &[NodeCondition]) -> Vec<NodeCondition> {
     let kinds = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
-    let kinds = kinds.into_iter().chain(damage::CONDITIONS.map(|(kind, _)| kind));
-    kinds.filter_map(|kind| all.iter().find(|condition| condition.type_ == kind)).cloned().collect()
+    let kinds = kinds
+        .into_iter()
+        .chain(damage::CONDITIONS.map(|(kind, _)| kind));
+    kinds
+        .filter_map(|kind| all.iter().find(|condition| condition.type_ == kind))
+        .cloned()
+        .collect()
 }
 
 /// The largest images first, as upstream lists them.
@@ -213,6 +281,9 @@ fn list_images(mut images: Vec<nodeagent_runtime::Image>) -> Vec<ContainerImage>
     let listed = images
         .into_iter()
         .take(MAX_IMAGES)
-        .map(|image| ContainerImage { names: Some(image.names), size_bytes: i64::try_from(image.size).ok() });
+        .map(|image| ContainerImage {
+            names: Some(image.names),
+            size_bytes: i64::try_from(image.size).ok(),
+        });
     listed.collect()
 }

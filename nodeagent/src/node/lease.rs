@@ -1,4 +1,5 @@
-//! The node's Lease in kube-node-lease: the heartbeat that the node lifecycle controller listens to.
+//! The node's Lease in kube-node-lease: the heartbeat that the node lifecycle controller listens
+//! to.
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -9,7 +10,8 @@ use serde_json::json;
 const NAMESPACE: &str = "kube-node-lease";
 const DURATION_SECONDS: i32 = 40;
 
-/// Renews the Lease, or makes it; it goes with the Node whose uid is given, also where it was that of an earlier one.
+/// Renews the Lease, or makes it; it goes with the Node whose uid is given, also where it was that
+/// of an earlier one.
 pub async fn renew(client: &Client, node: &str, node_uid: &str) -> Result<(), Error> {
     let leases = client.namespaced::<Lease>(NAMESPACE);
     let now = MicroTime(Timestamp::now());

@@ -1,4 +1,5 @@
-//! The node as the cluster sees it: its object, its Lease, its conditions, its part of the pod network.
+//! The node as the cluster sees it: its object, its Lease, its conditions, its part of the pod
+//! network.
 
 pub mod addresses;
 pub mod capacity;

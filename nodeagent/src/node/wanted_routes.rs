@@ -1,4 +1,5 @@
-//! The routes that this node needs, kept node by node: a change of one node costs the same in a cluster of any size. Pure.
+//! The routes that this node needs, kept node by node: a change of one node costs the same in a
+//! cluster of any size. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,11 +20,14 @@ pub(super) struct WantedRoutes {
 }
 
 impl WantedRoutes {
-    /// Replaces the ways to a node. Returns the routes that have changed by that, with `None` for one that has to go.
+    /// Replaces the ways to a node. Returns the routes that have changed by that, with `None` for
+    /// one that has to go.
     pub fn set(&mut self, node: &Arc<str>, ways: &Ways) -> Vec<(IpNet, Option<Way>)> {
         let mut subnets = match ways.is_empty() {
             true => self.subnets.remove(node),
-            false => self.subnets.insert(node.clone(), ways.keys().copied().collect()),
+            false => self
+                .subnets
+                .insert(node.clone(), ways.keys().copied().collect()),
         }
         .unwrap_or_default();
         subnets.retain(|subnet| !ways.contains_key(subnet));
@@ -47,7 +51,10 @@ impl WantedRoutes {
     }
 
     pub fn all(&self) -> Ways {
-        self.claims.iter().filter_map(|(subnet, claims)| Some((*subnet, in_force(claims)?))).collect()
+        self.claims
+            .iter()
+            .filter_map(|(subnet, claims)| Some((*subnet, in_force(claims)?)))
+            .collect()
     }
 
     pub fn has_tunnel(&self) -> bool {
@@ -56,7 +63,10 @@ impl WantedRoutes {
 }
 
 fn in_force(claims: &[(Arc<str>, Way)]) -> Option<Way> {
-    claims.iter().max_by_key(|(node, _)| node).map(|(_, way)| *way)
+    claims
+        .iter()
+        .max_by_key(|(node, _)| node)
+        .map(|(_, way)| *way)
 }
 
 #[cfg(test)]
@@ -74,17 +84,40 @@ mod tests {
         let address = |number| IpAddr::from([192, 0, 2, number]);
         let mut wanted = WantedRoutes::default();
         let mut set = |node: &str, ways: &[(u8, Way)]| {
-            let changed = wanted.set(&node.into(), &ways.iter().map(|(number, way)| (subnet(*number), *way)).collect());
+            let changed = wanted.set(
+                &node.into(),
+                &ways
+                    .iter()
+                    .map(|(number, way)| (subnet(*number), *way))
+                    .collect(),
+            );
             (changed, wanted.all().len(), wanted.has_tunnel())
         };
         for number in 0..200 {
-            set(&format!("node-{number}"), &[(number, Way::Link(address(number)))]);
+            set(
+                &format!("node-{number}"),
+                &[(number, Way::Link(address(number)))],
+            );
         }
         let (near, far) = (Way::Link(address(7)), Way::Tunnel(address(201)));
-        assert_eq!(set("node-7", &[(7, near)]), (vec![], 200, false), "a heartbeat");
-        assert_eq!(set("rival", &[(7, far)]), (vec![(subnet(7), Some(far))], 200, true));
-        assert_eq!(set("node-7", &[(7, near)]), (vec![], 200, true), "the later name keeps the subnet");
-        assert_eq!(set("rival", &[]), (vec![(subnet(7), Some(near))], 200, false));
+        assert_eq!(
+            set("node-7", &[(7, near)]),
+            (vec![], 200, false),
+            "a heartbeat"
+        );
+        assert_eq!(
+            set("rival", &[(7, far)]),
+            (vec![(subnet(7), Some(far))], 200, true)
+        );
+        assert_eq!(
+            set("node-7", &[(7, near)]),
+            (vec![], 200, true),
+            "the later name keeps the subnet"
+        );
+        assert_eq!(
+            set("rival", &[]),
+            (vec![(subnet(7), Some(near))], 200, false)
+        );
         let moved = vec![(subnet(7), None), (subnet(222), Some(near))];
         assert_eq!(set("node-7", &[(222, near)]), (moved, 200, false));
         assert_eq!(set("node-7", &[]), (vec![(subnet(222), None)], 199, false));

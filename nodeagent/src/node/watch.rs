@@ -1,4 +1,5 @@
-//! Keeps the node's part of the pod network: its own subnet, and the ways to the pods of other nodes.
+//! Keeps the node's part of the pod network: its own subnet, and the ways to the pods of other
+//! nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,8 +24,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// How long to wait after a change to a link or route, since more changes usually follow.
 const SETTLE: Duration = Duration::from_millis(100);
 
-/// Runs until the process stops. `pods` has the cluster's range of each family. `changed` is notified when the node's network has
-/// become ready or otherwise, and when its object is another.
+/// Runs until the process stops. `pods` has the cluster's range of each family. `changed` is
+/// notified when the node's network has become ready or otherwise, and when its object is another.
 pub(crate) async fn run(
     context: Context,
     nodes: Informer<Node>,
@@ -97,7 +98,8 @@ struct Follower {
     kernel: Kernel,
     /// The cluster's range of each family.
     pods: Vec<IpNet>,
-    /// The interfaces that have the node's addresses, in their order; none while the first address is missing.
+    /// The interfaces that have the node's addresses, in their order; none while the first address
+    /// is missing.
     uplinks: Vec<Uplink>,
     /// The UID of the Node object.
     uid: Option<String>,
@@ -107,7 +109,8 @@ struct Follower {
 }
 
 impl Follower {
-    /// A change of another node concerns only the routes to that one, unless it is the first to need the tunnel or the last.
+    /// A change of another node concerns only the routes to that one, unless it is the first to
+    /// need the tunnel or the last.
     async fn follow(&mut self, events: &[Event<Node>]) -> Result<(), routes::Error> {
         let (had_tunnel, mut routes) = (self.wanted.has_tunnel(), Vec::new());
         for event in events {
@@ -118,7 +121,10 @@ impl Follower {
             if *key.name == *self.context.node.name {
                 return self.sync(false).await;
             }
-            let node = self.nodes.get_key(&key).filter(|_| !self.network.bridge.is_empty());
+            let node = self
+                .nodes
+                .get_key(&key)
+                .filter(|_| !self.network.bridge.is_empty());
             let ways = node.map(|node| self.ways_to(&node)).unwrap_or_default();
             routes.extend(self.wanted.set(&key.name, &ways));
             if self.wanted.has_tunnel() != had_tunnel {
@@ -128,9 +134,13 @@ impl Follower {
         self.kernel.change(routes).await
     }
 
-    /// A second family waits until the node has been told its range: the proxy, which enforces policies, is told with it.
+    /// A second family waits until the node has been told its range: the proxy, which enforces
+    /// policies, is told with it.
     fn is_in_use(&self, subnet: &IpNet) -> bool {
-        self.first_subnet.iter().chain(&self.pods).any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4())
+        self.first_subnet
+            .iter()
+            .chain(&self.pods)
+            .any(|it| it.addr().is_ipv4() == subnet.addr().is_ipv4())
     }
 
     fn ways_to(&self, node: &Node) -> Ways {
@@ -149,7 +159,9 @@ impl Follower {
             self.kernel.read().await?;
             self.uplinks.clear();
             for ip in &facts.ips {
-                let Some(uplink) = self.kernel.uplink(*ip).await? else { break };
+                let Some(uplink) = self.kernel.uplink(*ip).await? else {
+                    break;
+                };
                 self.uplinks.push(uplink);
             }
         }
@@ -161,7 +173,9 @@ impl Follower {
             self.changed.notify_one();
         }
         self.origin = Origin::new(own.as_deref(), &facts.ips, &self.uplinks);
-        let mut subnets = own.map(|node| keelson_client::nodes::pod_subnets(&node)).unwrap_or_default();
+        let mut subnets = own
+            .map(|node| keelson_client::nodes::pod_subnets(&node))
+            .unwrap_or_default();
         self.first_subnet = subnets.first().copied();
         subnets.retain(|subnet| self.is_in_use(subnet));
         self.context.runtime.set_pod_cidrs(&subnets);
@@ -170,30 +184,53 @@ impl Follower {
             return self.kernel.apply(&Ways::new(), None, &[]).await;
         }
         self.wanted = WantedRoutes::default();
-        for (key, node) in self.nodes.store().iter().filter(|(key, _)| *key.name != *facts.name) {
+        for (key, node) in self
+            .nodes
+            .store()
+            .iter()
+            .filter(|(key, _)| *key.name != *facts.name)
+        {
             self.wanted.set(&key.name, &self.ways_to(node));
         }
         let wanted = self.wanted.all();
-        let floor = if subnets.iter().any(|subnet| subnet.addr().is_ipv6()) { MIN_IPV6_MTU } else { 0 };
+        let floor = if subnets.iter().any(|subnet| subnet.addr().is_ipv6()) {
+            MIN_IPV6_MTU
+        } else {
+            0
+        };
         let link_mtu = routes::pod_mtu_by(&self.uplinks, &wanted);
-        let encrypted_mtu = self.context.wireguard.as_ref().map(|_| wireguard::pod_mtu(link_mtu).max(floor));
+        let encrypted_mtu = self
+            .context
+            .wireguard
+            .as_ref()
+            .map(|_| wireguard::pod_mtu(link_mtu).max(floor));
         let limit = self.context.max_pod_mtu.map(|limit| limit.max(floor));
         if !subnets.is_empty() {
-            self.configure(&subnets, [link_mtu, encrypted_mtu, limit].into_iter().flatten().min());
+            self.configure(
+                &subnets,
+                [link_mtu, encrypted_mtu, limit].into_iter().flatten().min(),
+            );
         }
         if let Some(mtu) = encrypted_mtu.filter(|_| disturbed) {
-            wireguard::lower_mtu_of_running_pods(&self.context.runtime, &self.network.bridge, mtu).await;
+            wireguard::lower_mtu_of_running_pods(&self.context.runtime, &self.network.bridge, mtu)
+                .await;
         }
         // Running pods keep their MTU, but learn the tunnel's by ICMP.
-        let uplink = self.uplinks.first().map(|uplink| uplink.narrowed(limit.unwrap_or(u32::MAX)));
+        let uplink = self
+            .uplinks
+            .first()
+            .map(|uplink| uplink.narrowed(limit.unwrap_or(u32::MAX)));
         self.kernel.apply(&wanted, uplink.as_ref(), &subnets).await
     }
 
-    /// Gives the node's pods their addresses in its subnets, also when those are others than before.
+    /// Gives the node's pods their addresses in its subnets, also when those are others than
+    /// before.
     fn configure(&self, subnets: &[IpNet], mtu: Option<u32>) {
         let outcome = cni_config::keep(&self.network, &self.pods, subnets, mtu);
         let own_mtu = mtu.filter(|_| !matches!(outcome, Ok(Outcome::Foreign)));
-        self.context.pod_mtu.store(own_mtu.unwrap_or(0), Ordering::Relaxed);
+        self.context
+            .pod_mtu
+            .store(own_mtu.unwrap_or(0), Ordering::Relaxed);
         match outcome {
             Ok(Outcome::Foreign) => return,
             Ok(Outcome::Kept) => {}

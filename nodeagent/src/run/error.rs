@@ -16,5 +16,8 @@ pub enum Error {
     #[error("cannot start the agent's listener: {0}")]
     Server(#[from] nodeagent_server::Error),
     #[error("{part} failed: {source}")]
-    Part { part: &'static str, source: BoxError },
+    Part {
+        part: &'static str,
+        source: BoxError,
+    },
 }

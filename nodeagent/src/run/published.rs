@@ -1,4 +1,5 @@
-//! The settings that the agent shows in an annotation of its Node, so that `keelson why` can tell when one of them has changed.
+//! The settings that the agent shows in an annotation of its Node, so that `keelson why` can tell
+//! when one of them has changed.
 
 use std::fmt::Display;
 
@@ -7,11 +8,18 @@ use crate::options::Options;
 /// Every node caches every Node, so a long value is cut off.
 const MAX_VALUE_CHARS: usize = 120;
 
-/// Returns the value of the annotation. It has the settings that decide whether pods run and reach each other, where they are set.
+/// Returns the value of the annotation. It has the settings that decide whether pods run and reach
+/// each other, where they are set.
 pub fn settings(options: &Options) -> String {
     let all = [
-        ("allowed-unsafe-sysctls", joined(&options.allowed_unsafe_sysctls)),
-        ("autonomous", joined(options.offline_cache_dir.is_some().then_some(true))),
+        (
+            "allowed-unsafe-sysctls",
+            joined(&options.allowed_unsafe_sysctls),
+        ),
+        (
+            "autonomous",
+            joined(options.offline_cache_dir.is_some().then_some(true)),
+        ),
         ("cluster-dns", joined(&options.cluster_dns)),
         ("eviction-hard", joined(&options.eviction_hard)),
         ("eviction-soft", joined(&options.eviction_soft)),
@@ -22,7 +30,10 @@ pub fn settings(options: &Options) -> String {
         ("pod-mtu", joined(options.pod_mtu)),
         ("registry-mirror", joined(&options.registry_mirror)),
         ("resolv-conf", options.resolv_conf.display().to_string()),
-        ("seccomp-default", joined(options.seccomp_default.then_some(true))),
+        (
+            "seccomp-default",
+            joined(options.seccomp_default.then_some(true)),
+        ),
         ("snapshotter", options.snapshotter.clone()),
         ("system-reserved", joined(&options.system_reserved)),
         ("wireguard", joined(options.wireguard.then_some(true))),
@@ -39,7 +50,11 @@ fn joined(values: impl IntoIterator<Item = impl Display>) -> String {
 fn shown(value: &str) -> String {
     match value.contains(['@', '?']) {
         true => "(hidden)".to_owned(),
-        false => value.chars().filter(|sign| !sign.is_whitespace()).take(MAX_VALUE_CHARS).collect(),
+        false => value
+            .chars()
+            .filter(|sign| !sign.is_whitespace())
+            .take(MAX_VALUE_CHARS)
+            .collect(),
     }
 }
 
@@ -47,7 +62,13 @@ fn shown(value: &str) -> String {
 mod tests {
     #[test]
     fn a_value_has_no_credentials_and_no_spaces() {
-        assert_eq!(super::shown("docker.io=https://ann:secret@mirror.test"), "(hidden)");
-        assert_eq!(super::shown("memory.available < 200Mi"), "memory.available<200Mi");
+        assert_eq!(
+            super::shown("docker.io=https://ann:secret@mirror.test"),
+            "(hidden)"
+        );
+        assert_eq!(
+            super::shown("memory.available < 200Mi"),
+            "memory.available<200Mi"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A machine that is switched off waits for its pods: the ordinary ones end first, then the critical ones (KEP-2000).
+//! A machine that is switched off waits for its pods: the ordinary ones end first, then the
+//! critical ones (KEP-2000).
 
 mod logind;
 
@@ -59,7 +60,10 @@ impl Warden {
                 "pods get less than --shutdown-grace-period: raise InhibitDelayMaxSec in logind.conf"
             );
         }
-        let critical = self.critical_grace.min(self.grace).mul_f64(grace.div_duration_f64(self.grace));
+        let critical = self
+            .critical_grace
+            .min(self.grace)
+            .mul_f64(grace.div_duration_f64(self.grace));
         let delay = logind::delay()?;
         signals.until(true).await?;
         self.announce(true, "Shutdown manager detected shutdown event");
@@ -70,8 +74,17 @@ impl Warden {
     }
 
     fn announce(&self, is_under_way: bool, message: &str) {
-        if self.context.shutting_down.swap(is_under_way, Ordering::AcqRel) != is_under_way {
-            self.context.recorder.normal(&events::of_node(&self.context.node.name), "Shutdown", message);
+        if self
+            .context
+            .shutting_down
+            .swap(is_under_way, Ordering::AcqRel)
+            != is_under_way
+        {
+            self.context.recorder.normal(
+                &events::of_node(&self.context.node.name),
+                "Shutdown",
+                message,
+            );
             self.changed.notify_one();
         }
     }
@@ -91,7 +104,9 @@ impl Warden {
             refused: false,
         };
         for pod in left() {
-            self.directory.send(spec::uid(&pod), Message::Condemned(verdict.clone())).await;
+            self.directory
+                .send(spec::uid(&pod), Message::Condemned(verdict.clone()))
+                .await;
         }
         while begun.elapsed() < grace && !left().is_empty() {
             tokio::time::sleep(Duration::from_millis(100)).await;

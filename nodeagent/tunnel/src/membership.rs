@@ -1,8 +1,8 @@
 //! Follows the cluster's Nodes and ServiceCIDRs, and publishes this node's key and endpoints.
 //!
-//! The resulting [`View`] is also kept in the runtime directory, so that a restarted process needs no API server. A reboot forgets
-//! it, and so no private key reaches a disk, a backup or a cloned machine. Only an autonomous node has a second copy, in its
-//! offline cache.
+//! The resulting [`View`] is also kept in the runtime directory, so that a restarted process needs
+//! no API server. A reboot forgets it, and so no private key reaches a disk, a backup or a cloned
+//! machine. Only an autonomous node has a second copy, in its offline cache.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
@@ -26,8 +26,8 @@ use crate::members::{Member, Members, announcement_of, without_conflicts};
 use crate::options::Options;
 use crate::probe::any_address;
 
-/// How often the clock, the machine's address and the ServiceCIDRs are checked. It is also the minimum time between two patches of
-/// the Node.
+/// How often the clock, the machine's address and the ServiceCIDRs are checked. It is also the
+/// minimum time between two patches of the Node.
 const PERIOD: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,13 +59,25 @@ impl<'a> Membership<'a> {
         shutdown: &Shutdown,
         publisher: watch::Sender<Option<View>>,
     ) -> Self {
-        let saved: Option<View> =
-            view_files(options).find_map(|(_, file)| serde_json::from_slice(&keelson_files::read(&file).ok()?).ok());
+        let saved: Option<View> = view_files(options)
+            .find_map(|(_, file)| serde_json::from_slice(&keelson_files::read(&file).ok()?).ok());
         publisher.send_replace(saved.clone());
-        let nodes = Informer::start(&client, InformerOptions::default().transform(trim), shutdown);
+        let nodes = Informer::start(
+            &client,
+            InformerOptions::default().transform(trim),
+            shutdown,
+        );
         let ranges = Informer::start(&client, InformerOptions::default(), shutdown);
         let view = saved.unwrap_or_default();
-        Membership { options, client, nodes, ranges, claimed: Members::new(), view, publisher }
+        Membership {
+            options,
+            client,
+            nodes,
+            ranges,
+            claimed: Members::new(),
+            view,
+            publisher,
+        }
     }
 
     pub async fn follow(&mut self) -> Result<(), BoxError> {
@@ -101,33 +113,57 @@ impl<'a> Membership<'a> {
     }
 
     fn changes_a_member(&self, event: &Event<Node>) -> bool {
-        let Event::Applied { new, .. } = event else { return true };
-        let known = new.metadata.name.as_ref().and_then(|name| self.claimed.get(name));
+        let Event::Applied { new, .. } = event else {
+            return true;
+        };
+        let known = new
+            .metadata
+            .name
+            .as_ref()
+            .and_then(|name| self.claimed.get(name));
         known != Some(&Member::of(new, &self.options.cluster_cidr))
     }
 
     fn read_members(&mut self) {
         let (nodes, pods) = (self.nodes.store(), &self.options.cluster_cidr);
-        self.claimed = nodes.iter().map(|(key, node)| (key.name.to_string(), Member::of(node, pods))).collect();
+        self.claimed = nodes
+            .iter()
+            .map(|(key, node)| (key.name.to_string(), Member::of(node, pods)))
+            .collect();
         let mut members = without_conflicts(self.claimed.clone());
-        for (node, _) in members.iter().filter(|(name, member)| self.claimed[*name] != **member) {
-            tracing::warn!(node, "the node claims the key or the addresses of another one, and does not get them");
+        for (node, _) in members
+            .iter()
+            .filter(|(name, member)| self.claimed[*name] != **member)
+        {
+            tracing::warn!(
+                node,
+                "the node claims the key or the addresses of another one, and does not get them"
+            );
         }
-        self.view.own = members.remove(&self.options.hostname_override).unwrap_or_default();
+        self.view.own = members
+            .remove(&self.options.hostname_override)
+            .unwrap_or_default();
         for member in members.values_mut() {
             // An outdated Node may still list an address that this machine has now.
-            member.addresses.retain(|address| !self.options.node_ip.contains(address));
+            member
+                .addresses
+                .retain(|address| !self.options.node_ip.contains(address));
         }
         self.view.others = members;
     }
 
-    /// Updates the ranges of cluster IPs, and returns true if they have changed. The saved ranges hold until the API server has
-    /// listed the ServiceCIDRs.
+    /// Updates the ranges of cluster IPs, and returns true if they have changed. The saved ranges
+    /// hold until the API server has listed the ServiceCIDRs.
     fn read_ranges(&mut self) -> bool {
-        let mut ranges =
-            Vec::from_iter(self.ranges.store().values().flat_map(|range| keelson_host_claims::ranges::in_use(range)));
+        let mut ranges = Vec::from_iter(
+            self.ranges
+                .store()
+                .values()
+                .flat_map(|range| keelson_host_claims::ranges::in_use(range)),
+        );
         ranges.sort();
-        self.ranges.has_synced() && std::mem::replace(&mut self.view.services, ranges) != self.view.services
+        self.ranges.has_synced()
+            && std::mem::replace(&mut self.view.services, ranges) != self.view.services
     }
 
     fn share_view(&self) -> Result<(), BoxError> {
@@ -142,40 +178,71 @@ impl<'a> Membership<'a> {
         Ok(())
     }
 
-    /// Advances the key rotation, and returns the announcement that the Node should have, unless it has that already.
+    /// Advances the key rotation, and returns the announcement that the Node should have, unless it
+    /// has that already.
     fn pending_announcement(&mut self) -> Option<Announcement> {
         let published = announcement_of(&*self.nodes.get("", &self.options.hostname_override)?);
-        let key = self.view.keys.reconcile(published.as_ref().map(|it| it.key), Clocks::now());
-        let endpoints = self.options.advertise_address.into_iter().chain(self.site_address()).collect();
+        let key = self
+            .view
+            .keys
+            .reconcile(published.as_ref().map(|it| it.key), Clocks::now());
+        let endpoints = self
+            .options
+            .advertise_address
+            .into_iter()
+            .chain(self.site_address())
+            .collect();
         Some(Announcement { key, endpoints }).filter(|wanted| Some(wanted) != published.as_ref())
     }
 
-    /// Returns the private address of a node behind NAT, at which the nodes of its own site reach it. Connecting a UDP socket finds
-    /// the address without sending anything.
+    /// Returns the private address of a node behind NAT, at which the nodes of its own site reach
+    /// it. Connecting a UDP socket finds the address without sending anything.
     fn site_address(&self) -> Option<IpAddr> {
         if !self.options.is_behind_nat() {
             return None;
         }
-        let server =
-            *self.view.others.values().filter(|member| member.is_server).find_map(|it| it.endpoints.first())?;
+        let server = *self
+            .view
+            .others
+            .values()
+            .filter(|member| member.is_server)
+            .find_map(|it| it.endpoints.first())?;
         let socket = UdpSocket::bind((any_address(server), 0)).ok()?;
-        socket.connect((server, PORT)).and_then(|()| socket.local_addr()).ok().map(|source| source.ip())
+        socket
+            .connect((server, PORT))
+            .and_then(|()| socket.local_addr())
+            .ok()
+            .map(|source| source.ip())
     }
 
     async fn publish(&self, announcement: &Announcement) -> Result<(), BoxError> {
         let patch = json!({ "metadata": { "annotations": { ANNOTATION: serde_json::to_string(announcement)? } } });
         let nodes = self.client.all::<Node>();
-        timeout(TIMEOUT, nodes.patch(&self.options.hostname_override, &Patch::Merge(patch))).await??;
+        timeout(
+            TIMEOUT,
+            nodes.patch(&self.options.hostname_override, &Patch::Merge(patch)),
+        )
+        .await??;
         Ok(())
     }
 }
 
 fn view_files(options: &Options) -> impl Iterator<Item = (Durability, PathBuf)> {
-    let directories =
-        [(Volatile, Some(keelson_mesh::directory(&options.runtime_dir))), (Durable, options.offline_cache_dir.clone())];
-    directories.into_iter().filter_map(|(durability, directory)| Some((durability, directory?.join("view.json"))))
+    let directories = [
+        (
+            Volatile,
+            Some(keelson_mesh::directory(&options.runtime_dir)),
+        ),
+        (Durable, options.offline_cache_dir.clone()),
+    ];
+    directories
+        .into_iter()
+        .filter_map(|(durability, directory)| Some((durability, directory?.join("view.json"))))
 }
 
 fn trim(node: &mut Node) {
-    node.status = node.status.take().map(|status| NodeStatus { addresses: status.addresses, ..NodeStatus::default() });
+    node.status = node.status.take().map(|status| NodeStatus {
+        addresses: status.addresses,
+        ..NodeStatus::default()
+    });
 }

@@ -1,7 +1,9 @@
-//! Keeps machines that are no nodes away from pods, cluster IPs and VXLAN while the network is not encrypted. The agent runs this.
+//! Keeps machines that are no nodes away from pods, cluster IPs and VXLAN while the network is not
+//! encrypted. The agent runs this.
 //!
-//! Without encryption a node can know its peers only by their addresses. So each node also sends from the address that its Node has,
-//! whichever one the kernel would choose. The rules stay in force while no agent runs.
+//! Without encryption a node can know its peers only by their addresses. So each node also sends
+//! from the address that its Node has, whichever one the kernel would choose. The rules stay in
+//! force while no agent runs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +16,9 @@ use keelson_client::informer::{Event, Informer};
 use keelson_mesh::PORT;
 use keelson_nftables::dump::{self, Fingerprint};
 use keelson_nftables::fields::{meta, th};
-use keelson_nftables::{Batch, Chain, Element, Error, Hook, IpVersion, Rule, Set, Table, Verdict, priority};
+use keelson_nftables::{
+    Batch, Chain, Element, Error, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
+};
 use keelson_process::{BoxError, next_poll};
 use tokio::time::timeout;
 
@@ -24,7 +28,8 @@ use crate::members::{Member, without_conflicts};
 const TABLE: &str = "keelson-strangers";
 /// How often the ServiceCIDRs and the kernel's tables are checked.
 const PERIOD: Duration = Duration::from_secs(2);
-/// How long the first rules wait for the list of nodes, so that they do not cut off the pods that run already.
+/// How long the first rules wait for the list of nodes, so that they do not cut off the pods that
+/// run already.
 const FIRST_WAIT: Duration = Duration::from_millis(500);
 /// The node proxy masquerades the packets that have this firewall mark.
 const MASQUERADE: u32 = 0x4000;
@@ -47,8 +52,8 @@ struct Content {
 }
 
 impl Guard<'_> {
-    /// Keeps the rules current until the informers end. While `has_foreign_plugin` holds, any pod address may come from any link,
-    /// since that plugin has links and subnets of its own.
+    /// Keeps the rules current until the informers end. While `has_foreign_plugin` holds, any pod
+    /// address may come from any link, since that plugin has links and subnets of its own.
     pub async fn keep(
         &self,
         nodes: &Informer<Node>,
@@ -66,15 +71,20 @@ impl Guard<'_> {
                 peers = self.peers(nodes);
             }
             let mut content = peers.clone();
-            content
-                .services
-                .extend(ranges.store().values().flat_map(|range| keelson_host_claims::ranges::in_use(range)));
+            content.services.extend(
+                ranges
+                    .store()
+                    .values()
+                    .flat_map(|range| keelson_host_claims::ranges::in_use(range)),
+            );
             if has_foreign_plugin() {
                 content.subnets = self.pods.iter().copied().collect();
             }
             let is_unchanged = generation.replace(dump::generation()?) == generation;
-            let is_intact = !fingerprints.contains(&None) && (is_unchanged || self.fingerprints()? == fingerprints);
-            // Until the cluster is known, an earlier agent's rules are left alone. After a boot, nobody is admitted that long.
+            let is_intact = !fingerprints.contains(&None)
+                && (is_unchanged || self.fingerprints()? == fingerprints);
+            // Until the cluster is known, an earlier agent's rules are left alone. After a boot,
+            // nobody is admitted that long.
             if !is_intact || is_known && written.as_ref() != Some(&content) {
                 self.write(&content)?;
                 (written, fingerprints) = (Some(content), self.fingerprints()?);
@@ -91,37 +101,59 @@ impl Guard<'_> {
     }
 
     fn changes_a_peer(&self, event: &Event<Node>) -> bool {
-        let Event::Applied { old: Some(old), new } = event else { return true };
+        let Event::Applied {
+            old: Some(old),
+            new,
+        } = event
+        else {
+            return true;
+        };
         Member::of(old, self.pods) != Member::of(new, self.pods)
     }
 
     fn peers(&self, nodes: &Informer<Node>) -> Content {
         let store = nodes.store();
-        let all = store.iter().map(|(key, node)| (key.name.to_string(), Member::of(node, self.pods)));
+        let all = store
+            .iter()
+            .map(|(key, node)| (key.name.to_string(), Member::of(node, self.pods)));
         let mut others = without_conflicts(all.collect());
         others.remove(self.node);
         Content {
-            addresses: others.values().flat_map(|member| &member.addresses).copied().collect(),
-            subnets: others.values().flat_map(|member| &member.subnets).copied().collect(),
+            addresses: others
+                .values()
+                .flat_map(|member| &member.addresses)
+                .copied()
+                .collect(),
+            subnets: others
+                .values()
+                .flat_map(|member| &member.subnets)
+                .copied()
+                .collect(),
             services: BTreeSet::new(),
         }
     }
 
     fn fingerprints(&self) -> Result<Vec<Option<Fingerprint>>, Error> {
-        self.pods.iter().map(|range| dump::fingerprint(&table(IpVersion::of(range.addr())), None)).collect()
+        self.pods
+            .iter()
+            .map(|range| dump::fingerprint(&table(IpVersion::of(range.addr())), None))
+            .collect()
     }
 
     fn write(&self, content: &Content) -> Result<(), Error> {
         let mut batch = Batch::default();
-        self.pods.iter().for_each(|pods| self.add_table(&mut batch, *pods, content));
+        self.pods
+            .iter()
+            .for_each(|pods| self.add_table(&mut batch, *pods, content));
         batch.commit()
     }
 
-    /// Replaces the rules and the sets' elements. The table and its chains stay, because packets pass unfiltered while the kernel
-    /// replaces those.
+    /// Replaces the rules and the sets' elements. The table and its chains stay, because packets
+    /// pass unfiltered while the kernel replaces those.
     fn add_table(&self, batch: &mut Batch, pods: IpNet, content: &Content) {
         let version = IpVersion::of(pods.addr());
-        let (table, source, destination) = (table(version), version.source(), version.destination());
+        let (table, source, destination) =
+            (table(version), version.source(), version.destination());
         let nodes = Set::new("nodes", &[version.address_type()]);
         let subnets = Set::new("subnets", &[version.address_type()]).intervals();
         batch.add_table(&table);
@@ -129,16 +161,35 @@ impl Guard<'_> {
             batch.add_set(&table, set);
             batch.flush_set(&table, &set.name);
         }
-        let addresses = content.addresses.iter().copied().filter(|address| version.has(*address));
+        let addresses = content
+            .addresses
+            .iter()
+            .copied()
+            .filter(|address| version.has(*address));
         batch.add_elements(&table, &nodes, addresses.map(Element::new));
-        let networks = content.subnets.iter().copied().filter(|subnet| version.has(subnet.addr()));
+        let networks = content
+            .subnets
+            .iter()
+            .copied()
+            .filter(|subnet| version.has(subnet.addr()));
         batch.add_elements(&table, &subnets, networks.map(Element::network));
 
         let strangers = on_ethernet(Side::Arrival, self.bridge).not_among(&[source], &nodes);
-        let services = content.services.iter().filter(|range| version.has(range.addr()));
-        let routed = drop_routed(&strangers.not_among(&[source], &subnets), services.chain([&pods]));
-        let vxlan = Rule::new().is(meta::L4PROTO, libc::IPPROTO_UDP as u8).is(th::DPORT, PORT);
-        let tunneled = vxlan.clone().not_among(&[source], &nodes).verdict(Verdict::Drop);
+        let services = content
+            .services
+            .iter()
+            .filter(|range| version.has(range.addr()));
+        let routed = drop_routed(
+            &strangers.not_among(&[source], &subnets),
+            services.chain([&pods]),
+        );
+        let vxlan = Rule::new()
+            .is(meta::L4PROTO, libc::IPPROTO_UDP as u8)
+            .is(th::DPORT, PORT);
+        let tunneled = vxlan
+            .clone()
+            .not_among(&[source], &nodes)
+            .verdict(Verdict::Drop);
         let to_pods = on_ethernet(Side::Departure, self.bridge).within(destination, pods);
         let to_peers = [
             to_pods.clone().outside(source, pods),
@@ -146,18 +197,35 @@ impl Guard<'_> {
             vxlan.clone().among(&[destination], &nodes),
         ];
         let own = self.addresses.iter().find(|address| version.has(**address));
-        let from_own_address = own.into_iter().flat_map(|own| to_peers.clone().map(|rule| rule.snat(*own))).collect();
+        let from_own_address = own
+            .into_iter()
+            .flat_map(|own| to_peers.clone().map(|rule| rule.snat(*own)))
+            .collect();
         // What a pod sends to that port is masqueraded, and would pass for this node's VXLAN.
         let forwarded = vxlan.among(&[destination], &nodes).verdict(Verdict::Drop);
         for (chain, rules) in [
-            (Chain::filter("neighbors", Hook::Prerouting, priority::MANGLE), routed),
-            (Chain::filter("vxlan", Hook::Input, priority::FILTER), vec![tunneled]),
-            (Chain::filter("forged-vxlan", Hook::Forward, priority::FILTER), vec![forwarded]),
-            (Chain::nat("source-nat", Hook::Postrouting, priority::SOURCE_NAT - 10), from_own_address),
+            (
+                Chain::filter("neighbors", Hook::Prerouting, priority::MANGLE),
+                routed,
+            ),
+            (
+                Chain::filter("vxlan", Hook::Input, priority::FILTER),
+                vec![tunneled],
+            ),
+            (
+                Chain::filter("forged-vxlan", Hook::Forward, priority::FILTER),
+                vec![forwarded],
+            ),
+            (
+                Chain::nat("source-nat", Hook::Postrouting, priority::SOURCE_NAT - 10),
+                from_own_address,
+            ),
         ] {
             batch.add_chain(&table, &chain);
             batch.flush_chain(&table, &chain.name);
-            rules.iter().for_each(|rule| batch.add_rule(&table, &chain.name, rule));
+            rules
+                .iter()
+                .for_each(|rule| batch.add_rule(&table, &chain.name, rule));
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Sends and receives what WireGuard does not send directly itself: probes, and the messages of relayed peers.
+//! Sends and receives what WireGuard does not send directly itself: probes, and the messages of
+//! relayed peers.
 //!
-//! WireGuard knows only UDP endpoints, so each peer has a [`Proxy`] on loopback, which is its endpoint while it is relayed. Once a
-//! direct path works, the proxy sends by that path. Both ends then roam to it without a loss, and no late relayed packet pulls them
-//! back.
+//! WireGuard knows only UDP endpoints, so each peer has a [`Proxy`] on loopback, which is its
+//! endpoint while it is relayed. Once a direct path works, the proxy sends by that path. Both ends
+//! then roam to it without a loss, and no late relayed packet pulls them back.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,13 +22,15 @@ use tokio_util::sync::CancellationToken;
 use crate::probe::{self, Probe};
 use crate::relay::{Arrival, MAX_BYTES, Switch};
 
-/// The length of the queue of probe replies. Further replies are dropped, which is the same as a loss on the way.
+/// The length of the queue of probe replies. Further replies are dropped, which is the same as a
+/// loss on the way.
 const QUEUED_REPLIES: usize = 4096;
 
 pub struct Transport {
     pub switch: Arc<Switch>,
     pub own_uid: RwLock<String>,
-    /// The probe sockets, one for each of the cluster's address families, each with the address to which it is bound.
+    /// The probe sockets, one for each of the cluster's address families, each with the address to
+    /// which it is bound.
     sockets: Vec<(SocketAddr, UdpSocket)>,
     proxies: RwLock<HashMap<String, Arc<Proxy>>>,
     replies: mpsc::Sender<Probe>,
@@ -42,17 +45,31 @@ pub struct Proxy {
 
 impl Transport {
     /// Opens the probe sockets. Also returns the channel on which the replies to probes arrive.
-    pub async fn open(own_name: &str, pods: &[IpNet]) -> io::Result<(Arc<Transport>, mpsc::Receiver<Probe>)> {
+    pub async fn open(
+        own_name: &str,
+        pods: &[IpNet],
+    ) -> io::Result<(Arc<Transport>, mpsc::Receiver<Probe>)> {
         let mut sockets = Vec::new();
         for range in pods {
             let socket = probe::open_socket(range.addr()).await?;
             sockets.push((socket.local_addr()?, socket));
         }
-        let ((switch, arrivals), (replies, receiver)) = (Switch::new(own_name), mpsc::channel(QUEUED_REPLIES));
+        let ((switch, arrivals), (replies, receiver)) =
+            (Switch::new(own_name), mpsc::channel(QUEUED_REPLIES));
         let (own_uid, proxies) = Default::default();
-        let transport = Arc::new(Transport { switch: Arc::new(switch), own_uid, sockets, proxies, replies });
-        vital::spawn("relayed-packets", transport.clone().receive_relayed(arrivals));
-        (0..pods.len()).for_each(|index| vital::spawn("probes", transport.clone().receive_probes(index)));
+        let transport = Arc::new(Transport {
+            switch: Arc::new(switch),
+            own_uid,
+            sockets,
+            proxies,
+            replies,
+        });
+        vital::spawn(
+            "relayed-packets",
+            transport.clone().receive_relayed(arrivals),
+        );
+        (0..pods.len())
+            .for_each(|index| vital::spawn("probes", transport.clone().receive_probes(index)));
         Ok((transport, receiver))
     }
 
@@ -61,12 +78,19 @@ impl Transport {
         self.sockets.iter().map(|(bound, _)| bound.port())
     }
 
-    /// Sends a payload to a peer by this path. A payload that cannot be sent at once is lost, like any datagram.
+    /// Sends a payload to a peer by this path. A payload that cannot be sent at once is lost, like
+    /// any datagram.
     pub fn send(&self, via: &Via, peer: &str, payload: &[u8]) {
         match via {
-            Via::Relay(relay) => self.switch.send(relay, peer, Bytes::copy_from_slice(payload)),
+            Via::Relay(relay) => self
+                .switch
+                .send(relay, peer, Bytes::copy_from_slice(payload)),
             Via::Direct(endpoint) => {
-                for (_, socket) in self.sockets.iter().filter(|(bound, _)| bound.is_ipv4() == endpoint.is_ipv4()) {
+                for (_, socket) in self
+                    .sockets
+                    .iter()
+                    .filter(|(bound, _)| bound.is_ipv4() == endpoint.is_ipv4())
+                {
                     let _ = socket.try_send_to(payload, *endpoint);
                 }
             }
@@ -84,16 +108,23 @@ impl Transport {
             closed: CancellationToken::new(),
         });
         self.proxies.write().insert(peer.to_owned(), proxy.clone());
-        vital::spawn("relayed-packets", self.clone().forward(peer.to_owned(), proxy.clone()));
+        vital::spawn(
+            "relayed-packets",
+            self.clone().forward(peer.to_owned(), proxy.clone()),
+        );
         Ok(proxy)
     }
 
     pub fn close_proxy(&self, peer: &str) {
-        self.proxies.write().remove(peer).inspect(|proxy| proxy.closed.cancel());
+        self.proxies
+            .write()
+            .remove(peer)
+            .inspect(|proxy| proxy.closed.cancel());
     }
 
-    /// Forwards WireGuard's messages from a peer's proxy. While the peer has no path, the last message is held back: it is usually
-    /// a handshake, which WireGuard repeats only after five seconds.
+    /// Forwards WireGuard's messages from a peer's proxy. While the peer has no path, the last
+    /// message is held back: it is usually a handshake, which WireGuard repeats only after five
+    /// seconds.
     async fn forward(self: Arc<Self>, peer: String, proxy: Arc<Proxy>) {
         let (mut buffer, mut unsent, mut via) = ([0; MAX_BYTES], None, proxy.via.subscribe());
         loop {
@@ -111,12 +142,18 @@ impl Transport {
     }
 
     async fn receive_relayed(self: Arc<Self>, mut arrivals: mpsc::Receiver<Arrival>) {
-        while let Some(Arrival { sender, relay, payload }) = arrivals.recv().await {
+        while let Some(Arrival {
+            sender,
+            relay,
+            payload,
+        }) = arrivals.recv().await
+        {
             if let Some(probe) = Probe::decode(&payload) {
                 self.handle(probe, &Via::Relay(relay), &sender);
             } else if let Some(proxy) = self.proxies.read().get(&sender) {
-                // Use this relay for now, so that the response to a handshake need not wait for this node's own probes. Nobody is
-                // notified, because the response replaces what the proxy holds back.
+                // Use this relay for now, so that the response to a handshake need not wait for
+                // this node's own probes. Nobody is notified, because the response replaces what
+                // the proxy holds back.
                 proxy.via.send_if_modified(|via| {
                     via.get_or_insert(Via::Relay(relay));
                     false
@@ -141,7 +178,15 @@ impl Transport {
         if probe.is_reply {
             let _ = self.replies.try_send(probe);
         } else if probe.target == *self.own_uid.read() {
-            self.send(via, sender, &Probe { is_reply: true, ..probe }.encode());
+            self.send(
+                via,
+                sender,
+                &Probe {
+                    is_reply: true,
+                    ..probe
+                }
+                .encode(),
+            );
         }
     }
 }

@@ -17,7 +17,8 @@ use nodeagent_volumes::sized::Pool;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 
-/// A copier's output is passed on in pieces of this size. The allocator would map larger buffers anew each time.
+/// A copier's output is passed on in pieces of this size. The allocator would map larger buffers
+/// anew each time.
 pub const PIECE_BYTES: usize = 48 << 10;
 /// A copier that gets nowhere for this long hangs, most likely on a disk.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -41,15 +42,28 @@ impl Copier {
     pub fn start_in(argument: &str, pool: &Pool) -> io::Result<Copier> {
         let ((peer, output), (control, input)) = (socket_pair()?, socket_pair()?);
         let mut command = Command::new("/proc/self/exe");
-        command.arg0("nodeagent").arg(argument).arg(&pool.folder).arg(serde_json::to_string(&pool.reserve)?);
+        command
+            .arg0("nodeagent")
+            .arg(argument)
+            .arg(&pool.folder)
+            .arg(serde_json::to_string(&pool.reserve)?);
         command.stdin(input).stdout(output).kill_on_drop(true);
-        // The library writes times in the local zone, and a change of that would make each directory differ from its last backup.
-        Ok(Copier { process: command.env("TZ", "UTC0").spawn()?, peer, control })
+        // The library writes times in the local zone, and a change of that would make each
+        // directory differ from its last backup.
+        Ok(Copier {
+            process: command.env("TZ", "UTC0").spawn()?,
+            peer,
+            control,
+        })
     }
 }
 
-/// Waits until the copier of a move or a conversion has done what it was told. `progress` gets the bytes sent, and their total.
-pub async fn await_done(control: &mut UnixStream, mut progress: impl FnMut(u64, u64)) -> Result<(), BoxError> {
+/// Waits until the copier of a move or a conversion has done what it was told. `progress` gets the
+/// bytes sent, and their total.
+pub async fn await_done(
+    control: &mut UnixStream,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<(), BoxError> {
     loop {
         let notice = tokio::time::timeout(STALL_TIMEOUT, frame::receive(&mut *control))
             .await
@@ -62,7 +76,8 @@ pub async fn await_done(control: &mut UnixStream, mut progress: impl FnMut(u64, 
     }
 }
 
-/// Has all pods with claims try their mounts again. After a long copy, a pod's next attempt could be two minutes away.
+/// Has all pods with claims try their mounts again. After a long copy, a pod's next attempt could
+/// be two minutes away.
 pub async fn retry_mounts(context: &Context, pods: &Directory) {
     context.provision.missed.notify_one();
     for pod in pods.all() {

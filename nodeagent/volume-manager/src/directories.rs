@@ -1,5 +1,6 @@
-//! Follows the volumes that are directories of this node: creates those of new ones, reports those that are gone, and removes those
-//! of deleted ones. A directory that no volume names is left alone: the cluster may have been restored from an older backup.
+//! Follows the volumes that are directories of this node: creates those of new ones, reports those
+//! that are gone, and removes those of deleted ones. A directory that no volume names is left
+//! alone: the cluster may have been restored from an older backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -58,9 +59,17 @@ pub async fn run(
                 Ok(false) => is_done = false,
                 Err(why) => {
                     is_done = false;
-                    tracing::warn!(volume = name, error = why, "cannot remove a volume's directory, trying again");
+                    tracing::warn!(
+                        volume = name,
+                        error = why,
+                        "cannot remove a volume's directory, trying again"
+                    );
                     if told.insert(name) {
-                        context.recorder.warning(&reference(volume.as_ref()), "VolumeFailedDelete", why);
+                        context.recorder.warning(
+                            &reference(volume.as_ref()),
+                            "VolumeFailedDelete",
+                            why,
+                        );
                     }
                 }
             }
@@ -91,11 +100,16 @@ async fn watch_room(
     thresholds: &Thresholds,
     released: &[&PersistentVolume],
 ) -> ! {
-    let Some(oldest) = room::next_to_go(released, jiff::Timestamp::now()) else { std::future::pending::<!>().await };
+    let Some(oldest) = room::next_to_go(released, jiff::Timestamp::now()) else {
+        std::future::pending::<!>().await
+    };
     loop {
         let folder = directories.folder();
-        let disk =
-            blocking_within("the disk of the volumes", AGAIN, move || Readings::of_disk(&folder)).await.flatten();
+        let disk = blocking_within("the disk of the volumes", AGAIN, move || {
+            Readings::of_disk(&folder)
+        })
+        .await
+        .flatten();
         if disk.is_ok_and(|disk| room::is_short(disk, thresholds)) {
             // Retired copies go first, since a deleted claim is more likely to be missed.
             if crate::retired::give_way(context).await.unwrap_or(false) {
@@ -109,17 +123,28 @@ async fn watch_room(
 
 /// The event comes first, because the change of the volume ends this future.
 pub async fn end_period(context: &Context, volume: &PersistentVolume) {
-    let message = "The data of the deleted claim is erased early, because its disk is short of room";
-    context.recorder.warning(&reference(volume), "ErasedForRoom", message);
+    let message =
+        "The data of the deleted claim is erased early, because its disk is short of room";
+    context
+        .recorder
+        .warning(&reference(volume), "ErasedForRoom", message);
     let metadata = json!({"resourceVersion": volume.metadata.resource_version, "annotations": {KEEP_DELETED: "0"}});
-    let (name, patch) =
-        (volume.metadata.name.as_deref().unwrap_or_default(), Patch::Merge(json!({"metadata": metadata})));
-    if let Err(error) = context.client.all::<PersistentVolume>().patch(name, &patch).await {
+    let (name, patch) = (
+        volume.metadata.name.as_deref().unwrap_or_default(),
+        Patch::Merge(json!({"metadata": metadata})),
+    );
+    if let Err(error) = context
+        .client
+        .all::<PersistentVolume>()
+        .patch(name, &patch)
+        .await
+    {
         tracing::warn!(volume = name, %error, "cannot end the period of a kept volume, trying again");
     }
 }
 
-/// Returns whether all directories are there. `lost` has those that are not, with the time of their last event.
+/// Returns whether all directories are there. `lost` has those that are not, with the time of their
+/// last event.
 async fn check(
     context: &Context,
     directories: &Directories,
@@ -128,14 +153,29 @@ async fn check(
 ) -> bool {
     context.provision.listed(volumes.iter().map(AsRef::as_ref));
     let (before, mut is_done) = (std::mem::take(lost), true);
-    for volume in volumes.iter().filter(|volume| directories.was_provisioned_here(volume) && is_wanted(volume)) {
+    for volume in volumes
+        .iter()
+        .filter(|volume| directories.was_provisioned_here(volume) && is_wanted(volume))
+    {
         let name = volume.metadata.name.clone().unwrap_or_default();
         let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.clone());
-        let objects = || [reference(volume.as_ref())].into_iter().chain(claim.clone());
+        let objects = || {
+            [reference(volume.as_ref())]
+                .into_iter()
+                .chain(claim.clone())
+        };
         let reported = before.get(&name).copied();
-        let ensured = context.provision.ensure(&context.client, directories, volume).await;
-        if matches!(ensured, Ok(()) | Err(provision::Error::Lost { .. } | provision::Error::Busy(State::Behind)))
-            && let Err(error) = context.provision.remember(&context.client, directories, volume).await
+        let ensured = context
+            .provision
+            .ensure(&context.client, directories, volume)
+            .await;
+        if matches!(
+            ensured,
+            Ok(()) | Err(provision::Error::Lost { .. } | provision::Error::Busy(State::Behind))
+        ) && let Err(error) = context
+            .provision
+            .remember(&context.client, directories, volume)
+            .await
         {
             is_done = false;
             tracing::info!(volume = name, %error, "cannot note the lineage of a volume, trying again");
@@ -143,42 +183,65 @@ async fn check(
         match ensured {
             Ok(()) if reported.is_some() => {
                 let message = format!("The volume has its directory on node {}", context.node.name);
-                objects().for_each(|object| context.recorder.normal(&object, DATA_PRESENT, message.clone()));
+                objects().for_each(|object| {
+                    context
+                        .recorder
+                        .normal(&object, DATA_PRESENT, message.clone())
+                });
             }
             Ok(()) => {}
             Err(provision::Error::Restoring(_) | provision::Error::Busy(_)) => {
                 lost.extend(reported.map(|at| (name, at)))
             }
             Err(error @ provision::Error::Lost { .. }) => {
-                let reported = reported.filter(|at| at.elapsed() < REPEAT_EVENT).unwrap_or_else(|| {
-                    tracing::error!(volume = name, %error, "a volume is lost");
-                    objects().for_each(|object| context.recorder.warning(&object, DATA_LOST, error.to_string()));
-                    Instant::now()
-                });
+                let reported = reported
+                    .filter(|at| at.elapsed() < REPEAT_EVENT)
+                    .unwrap_or_else(|| {
+                        tracing::error!(volume = name, %error, "a volume is lost");
+                        objects().for_each(|object| {
+                            context
+                                .recorder
+                                .warning(&object, DATA_LOST, error.to_string())
+                        });
+                        Instant::now()
+                    });
                 lost.insert(name, reported);
             }
             Err(error) => {
                 is_done = false;
                 tracing::warn!(volume = name, %error, "cannot provide a volume's directory, trying again");
                 if image_mode(volume).is_some() {
-                    context.recorder.warning(&subject(volume), "VolumeUnavailable", error.to_string());
+                    context.recorder.warning(
+                        &subject(volume),
+                        "VolumeUnavailable",
+                        error.to_string(),
+                    );
                 }
                 lost.extend(reported.map(|at| (name, at)));
             }
         }
     }
-    context.runtime.damage().set_lost_volumes(lost.keys().cloned().collect());
+    context
+        .runtime
+        .damage()
+        .set_lost_volumes(lost.keys().cloned().collect());
     is_done && lost.is_empty()
 }
 
 /// Returns what an event about the volume refers to: its claim, which its users can see.
 pub fn subject(volume: &PersistentVolume) -> ObjectReference {
-    claim_of(volume).cloned().unwrap_or_else(|| reference(volume))
+    claim_of(volume)
+        .cloned()
+        .unwrap_or_else(|| reference(volume))
 }
 
 /// The data of one that no claim has any more may go.
 pub fn is_wanted(volume: &PersistentVolume) -> bool {
-    match volume.status.as_ref().and_then(|status| status.phase.as_deref()) {
+    match volume
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+    {
         Some("Bound") => true,
         Some("Released" | "Failed" | "Available") => false,
         _ => volume.metadata.deletion_timestamp.is_none(),
@@ -186,23 +249,39 @@ pub fn is_wanted(volume: &PersistentVolume) -> bool {
 }
 
 /// False while a pod still has the directory, or its removal takes long.
-async fn remove(context: &Context, directories: &Directories, volume: &PersistentVolume) -> Result<bool, String> {
+async fn remove(
+    context: &Context,
+    directories: &Directories,
+    volume: &PersistentVolume,
+) -> Result<bool, String> {
     let (removing, doomed) = (directories.clone(), volume.clone());
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    let removed =
-        match blocking_within(&format!("the removal of {name}"), AGAIN, move || removing.remove(&doomed)).await {
-            // The removal goes on, and the other volumes do not wait for it.
-            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => return Ok(false),
-            outcome => outcome.map_err(|error| error.to_string())?,
-        };
+    let removed = match blocking_within(&format!("the removal of {name}"), AGAIN, move || {
+        removing.remove(&doomed)
+    })
+    .await
+    {
+        // The removal goes on, and the other volumes do not wait for it.
+        Err(error) if error.kind() == std::io::ErrorKind::TimedOut => return Ok(false),
+        outcome => outcome.map_err(|error| error.to_string())?,
+    };
     if !removed.map_err(|failure| failure.to_string())? {
         return Ok(false);
     }
-    let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != FINALIZER);
-    let metadata =
-        json!({"resourceVersion": volume.metadata.resource_version, "finalizers": others.collect::<Vec<_>>()});
+    let others = volume
+        .metadata
+        .finalizers
+        .iter()
+        .flatten()
+        .filter(|finalizer| *finalizer != FINALIZER);
+    let metadata = json!({"resourceVersion": volume.metadata.resource_version, "finalizers": others.collect::<Vec<_>>()});
     let patch = Patch::Merge(json!({"metadata": metadata}));
-    match context.client.all::<PersistentVolume>().patch(name, &patch).await {
+    match context
+        .client
+        .all::<PersistentVolume>()
+        .patch(name, &patch)
+        .await
+    {
         Err(error) if error.is_not_found() => Ok(true),
         // A newer version is on its way here.
         Err(error) if error.is_conflict() => Ok(false),

@@ -1,4 +1,5 @@
-//! Tells users when a volume of this node turns out to be outdated, and has pods try again when a volume no longer holds them back.
+//! Tells users when a volume of this node turns out to be outdated, and has pods try again when a
+//! volume no longer holds them back.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,14 @@ pub async fn run(context: &Context, pods: &Directory, volumes: &Informer<Persist
             let volume = state_of(&object);
             let Some(hold) = volume.hold() else { continue };
             // A volume that has left follows its data by itself.
-            if hold == State::Outdated && before.get(&volume.name) != Some(&hold) && volume.moves.left_for().is_none() {
+            if hold == State::Outdated
+                && before.get(&volume.name) != Some(&hold)
+                && volume.moves.left_for().is_none()
+            {
                 let message = format!("No new pod gets the volume, which is {hold}");
-                context.recorder.warning(&subject(&object), "VolumeOutdated", message);
+                context
+                    .recorder
+                    .warning(&subject(&object), "VolumeOutdated", message);
             }
             held.insert(volume.name, hold);
         }

@@ -1,4 +1,5 @@
-//! The agent's loops for local volumes. [`keelson_volumes`] takes their decisions, and [`nodeagent_volumes`] works on the disk.
+//! The agent's loops for local volumes. [`keelson_volumes`] takes their decisions, and
+//! [`nodeagent_volumes`] works on the disk.
 
 #![forbid(unsafe_code)]
 

@@ -17,11 +17,12 @@ use crate::untrusted::Handle;
 
 /// An upper bound of the tick of the kernel's clock for files.
 pub(crate) const TICK: SignedDuration = SignedDuration::from_millis(50);
-/// The attribute with the SELinux label. It is not copied, because the label belongs to the machine and another machine may reject
-/// it.
+/// The attribute with the SELinux label. It is not copied, because the label belongs to the machine
+/// and another machine may reject it.
 const SELINUX: &str = "security.selinux";
 
-/// A file's path and metadata. It is a protobuf message, so that a million entries can be written quickly while pods are paused.
+/// A file's path and metadata. It is a protobuf message, so that a million entries can be written
+/// quickly while pods are paused.
 #[derive(Clone, PartialEq, Hash, prost::Message)]
 pub struct Entry {
     /// The path in the snapshot.
@@ -53,7 +54,9 @@ pub struct Entry {
 }
 
 fn nanoseconds(seconds: i64, fraction: i64) -> i64 {
-    seconds.saturating_mul(1_000_000_000).saturating_add(fraction)
+    seconds
+        .saturating_mul(1_000_000_000)
+        .saturating_add(fraction)
 }
 
 fn timestamp(nanoseconds: i64) -> Timestamp {
@@ -74,19 +77,31 @@ impl Entry {
             device: found.rdev(),
             mtime: nanoseconds(found.mtime(), found.mtime_nsec()),
             ctime: nanoseconds(found.ctime(), found.ctime_nsec()),
-            target: if found.is_symlink() { handle.target()?.into_os_string().into_vec() } else { Vec::new() },
+            target: if found.is_symlink() {
+                handle.target()?.into_os_string().into_vec()
+            } else {
+                Vec::new()
+            },
             attributes: Default::default(),
         };
-        // Dereferencing the handle's path leads to the file itself, and no further if that file is a symlink.
+        // Dereferencing the handle's path leads to the file itself, and no further if that file is
+        // a symlink.
         let names = match xattr::list_deref(&own) {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => return Ok(entry),
             names => names?,
         };
-        let left_out = [SELINUX, crate::retired::owner::ATTRIBUTE, crate::record::PERIOD];
+        let left_out = [
+            SELINUX,
+            crate::retired::owner::ATTRIBUTE,
+            crate::record::PERIOD,
+        ];
         for name in names.filter(|name| !left_out.iter().any(|other| name == other)) {
-            let name =
-                name.into_string().map_err(|_| io::Error::other("the name of an extended attribute is not UTF-8"))?;
-            entry.attributes.extend(xattr::get_deref(&own, &name)?.map(|value| (name, value)));
+            let name = name
+                .into_string()
+                .map_err(|_| io::Error::other("the name of an extended attribute is not UTF-8"))?;
+            entry
+                .attributes
+                .extend(xattr::get_deref(&own, &name)?.map(|value| (name, value)));
         }
         Ok(entry)
     }
@@ -99,37 +114,55 @@ impl Entry {
         timestamp(self.ctime)
     }
 
-    /// Returns true if any change after `now` gives the file another ctime. The kernel's clock for files moves in ticks, and some file
-    /// systems keep whole seconds.
+    /// Returns true if any change after `now` gives the file another ctime. The kernel's clock for
+    /// files moves in ticks, and some file systems keep whole seconds.
     pub fn is_settled(&self, now: Timestamp) -> bool {
-        let tick = if self.changed().subsec_nanosecond() == 0 { SignedDuration::from_secs(2) } else { TICK };
+        let tick = if self.changed().subsec_nanosecond() == 0 {
+            SignedDuration::from_secs(2)
+        } else {
+            TICK
+        };
         now.duration_since(self.changed()).abs() > tick
     }
 
-    /// Converts the entry into a node of restic's tree. A file that is not settled gets a ctime that it never had, so that the next
-    /// pass reads it again.
+    /// Converts the entry into a node of restic's tree. A file that is not settled gets a ctime
+    /// that it never had, so that the next pass reads it again.
     pub fn node(&self, is_settled: bool) -> Node {
         let kind = match self.mode & libc::S_IFMT {
             libc::S_IFDIR => NodeType::Dir,
             libc::S_IFLNK => NodeType::from_link(OsStr::from_bytes(&self.target).as_ref()),
-            libc::S_IFBLK => NodeType::Dev { device: self.device },
-            libc::S_IFCHR => NodeType::Chardev { device: self.device },
+            libc::S_IFBLK => NodeType::Dev {
+                device: self.device,
+            },
+            libc::S_IFCHR => NodeType::Chardev {
+                device: self.device,
+            },
             libc::S_IFIFO => NodeType::Fifo,
             _ => NodeType::File,
         };
         // `rustic_core` does not export the type of an attribute, so it is built through JSON.
-        let attribute = |(name, value)| serde_json::from_value(json!({"name": name, "value": STANDARD.encode(value)}));
+        let attribute = |(name, value)| {
+            serde_json::from_value(json!({"name": name, "value": STANDARD.encode(value)}))
+        };
         let metadata = Metadata {
             mode: Some(modes::to_go(self.mode)),
             mtime: Some(timestamp(self.mtime)),
             atime: Some(timestamp(self.mtime)),
-            ctime: Some(if is_settled { self.changed() } else { Timestamp::now() }),
+            ctime: Some(if is_settled {
+                self.changed()
+            } else {
+                Timestamp::now()
+            }),
             uid: Some(self.uid),
             gid: Some(self.gid),
             inode: self.inode,
             size: self.size,
             links: self.links,
-            extended_attributes: self.attributes.iter().map(|it| attribute(it).expect("restic's format")).collect(),
+            extended_attributes: self
+                .attributes
+                .iter()
+                .map(|it| attribute(it).expect("restic's format"))
+                .collect(),
             ..Metadata::default()
         };
         Node::new_node(self.path().file_name().unwrap_or_default(), kind, metadata)

@@ -14,8 +14,8 @@ pub fn descriptor_path(file: &impl std::os::fd::AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// Returns the file name of an image of this mode. The name tells the mode, so that bytes which a pod has written to a block device
-/// are never mounted.
+/// Returns the file name of an image of this mode. The name tells the mode, so that bytes which a
+/// pod has written to a block device are never mounted.
 pub fn file_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Filesystem => "filesystem",
@@ -23,10 +23,14 @@ pub fn file_name(mode: Mode) -> &'static str {
     }
 }
 
-/// Opens a regular file for reading and writing. Another node may have sent something else under an image's name.
+/// Opens a regular file for reading and writing. Another node may have sent something else under an
+/// image's name.
 pub fn open(path: &Path) -> io::Result<File> {
     if !path.symlink_metadata()?.is_file() {
-        return Err(io::Error::other(format!("{} is not a regular file", path.display())));
+        return Err(io::Error::other(format!(
+            "{} is not a regular file",
+            path.display()
+        )));
     }
     File::options().read(true).write(true).open(path)
 }
@@ -43,14 +47,26 @@ pub fn image_in(directory: &Path) -> io::Result<Option<(File, Mode)>> {
 
 /// Creates a file without a name on the file system of a directory.
 pub fn draft(directory: &Path) -> io::Result<File> {
-    File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
+    File::options()
+        .read(true)
+        .write(true)
+        .mode(0o600)
+        .custom_flags(libc::O_TMPFILE)
+        .open(directory)
 }
 
 /// Gives a draft a name that does not exist yet, durably.
 pub fn link(draft: &File, path: &Path) -> io::Result<()> {
     draft.sync_all()?;
-    nix::unistd::linkat(AT_FDCWD, &descriptor_path(draft), AT_FDCWD, path, AtFlags::AT_SYMLINK_FOLLOW)?;
-    // Sync the file again, because ext4 without a journal writes the new link count only with the file.
+    nix::unistd::linkat(
+        AT_FDCWD,
+        &descriptor_path(draft),
+        AT_FDCWD,
+        path,
+        AtFlags::AT_SYMLINK_FOLLOW,
+    )?;
+    // Sync the file again, because ext4 without a journal writes the new link count only with the
+    // file.
     draft.sync_all()?;
     keelson_files::sync(path.parent().unwrap_or(path))
 }
@@ -70,7 +86,13 @@ pub fn lock(directory: &Path) -> io::Result<File> {
 pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
-        names.extend(entry?.file_name().into_string().ok().filter(|name| !name.starts_with('.')));
+        names.extend(
+            entry?
+                .file_name()
+                .into_string()
+                .ok()
+                .filter(|name| !name.starts_with('.')),
+        );
     }
     Ok(names)
 }

@@ -1,8 +1,8 @@
 //! The data of local volumes: how it is walked, backed up, restored, moved and kept in images.
 //!
-//! The work runs in a copier (see [`keelson_volumes::copier`]), a process that exists for one job. The library `rustic_core` reads and writes
-//! restic's format. Files are read and created here, since the library goes by paths, which a pod can redirect, and only warns when
-//! a file fails.
+//! The work runs in a copier (see [`keelson_volumes::copier`]), a process that exists for one job.
+//! The library `rustic_core` reads and writes restic's format. Files are read and created here,
+//! since the library goes by paths, which a pod can redirect, and only warns when a file fails.
 
 pub mod agent;
 mod backup;

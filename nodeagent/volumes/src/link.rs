@@ -18,7 +18,8 @@ pub struct Link {
     sending: Mutex<()>,
     /// A lock that is held from a request until its response.
     calling: Mutex<()>,
-    /// Why the connection has ended. All threads check this, or `rustic_core` would go on to read the rest of the volume.
+    /// Why the connection has ended. All threads check this, or `rustic_core` would go on to read
+    /// the rest of the volume.
     failure: OnceLock<String>,
     bytes: AtomicU64,
     has_advanced: AtomicBool,
@@ -33,19 +34,44 @@ pub struct Reply {
 impl Link {
     pub fn new(socket: UnixStream) -> Link {
         let (sending, calling, failure, bytes, has_advanced, is_waiting) = Default::default();
-        Link { socket, sending, calling, failure, bytes, has_advanced, is_waiting }
+        Link {
+            socket,
+            sending,
+            calling,
+            failure,
+            bytes,
+            has_advanced,
+            is_waiting,
+        }
     }
 
     pub fn send(&self, message: &Message, payload: &[&[u8]]) -> io::Result<()> {
         let _sending = self.sending.lock();
-        frame::write(BufWriter::with_capacity(BUFFER_BYTES, &self.socket), message, payload)
+        frame::write(
+            BufWriter::with_capacity(BUFFER_BYTES, &self.socket),
+            message,
+            payload,
+        )
     }
 
-    pub fn call(&self, repository: usize, request: Request, payload: &[&[u8]]) -> io::Result<Reply> {
+    pub fn call(
+        &self,
+        repository: usize,
+        request: Request,
+        payload: &[&[u8]],
+    ) -> io::Result<Reply> {
         let _calling = self.calling.lock();
         self.check()?;
-        let sent = self.send(&Message::Request { repository, request }, payload);
-        let reply = sent.and_then(|()| frame::read(&self.socket)).map(|(files, content)| Reply { files, content });
+        let sent = self.send(
+            &Message::Request {
+                repository,
+                request,
+            },
+            payload,
+        );
+        let reply = sent
+            .and_then(|()| frame::read(&self.socket))
+            .map(|(files, content)| Reply { files, content });
         reply.inspect_err(|error| self.fail(error))
     }
 
@@ -55,7 +81,9 @@ impl Link {
 
     /// Fails once the connection to `keelson` has ended.
     pub fn check(&self) -> io::Result<()> {
-        self.failure.get().map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
+        self.failure
+            .get()
+            .map_or(Ok(()), |failure| Err(io::Error::other(failure.clone())))
     }
 
     /// Records progress of this many bytes. Fails once the connection has ended.
@@ -81,9 +109,14 @@ impl Link {
         std::thread::scope(|scope| {
             let (_working, finished) = mpsc::channel::<()>();
             scope.spawn(move || {
-                while finished.recv_timeout(PROGRESS_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
-                    let is_alive = self.has_advanced.swap(false, Relaxed) || self.is_waiting.load(Relaxed);
-                    if is_alive && let Err(error) = self.send(&Message::Progress(self.moved_bytes()), &[]) {
+                while finished.recv_timeout(PROGRESS_INTERVAL)
+                    == Err(mpsc::RecvTimeoutError::Timeout)
+                {
+                    let is_alive =
+                        self.has_advanced.swap(false, Relaxed) || self.is_waiting.load(Relaxed);
+                    if is_alive
+                        && let Err(error) = self.send(&Message::Progress(self.moved_bytes()), &[])
+                    {
                         self.fail(&error);
                     }
                 }

@@ -1,4 +1,5 @@
-//! Questions to the API server's authorizer: `authorizer.group('apps').resource('deployments').check('create').allowed()`.
+//! Questions to the API server's authorizer:
+//! `authorizer.group('apps').resource('deployments').check('create').allowed()`.
 
 use std::fmt;
 
@@ -10,7 +11,8 @@ pub trait Authorizer: fmt::Debug + Send + Sync {
 /// May this be done?
 #[derive(Clone, Debug, PartialEq)]
 pub struct Question<'q> {
-    /// Namespace and name of the service account that would do it; none for the user whose request is looked at.
+    /// Namespace and name of the service account that would do it; none for the user whose request
+    /// is looked at.
     pub service_account: Option<(&'q str, &'q str)>,
     pub verb: &'q str,
     pub on: Subject<'q>,
@@ -61,12 +63,20 @@ pub(crate) enum Step {
 impl<'a> Check<'a> {
     /// The variable `authorizer`.
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
-        Self { authorizer, service_account: None, step: Step::Start }
+        Self {
+            authorizer,
+            service_account: None,
+            step: Step::Start,
+        }
     }
 
     /// The variable `authorizer.requestResource`: only the verb is still to be said.
     pub fn on(authorizer: &'a dyn Authorizer, resource: Resource) -> Self {
-        Self { authorizer, service_account: None, step: Step::Resource(resource) }
+        Self {
+            authorizer,
+            service_account: None,
+            step: Step::Resource(resource),
+        }
     }
 
     pub(crate) fn type_name(&self) -> &'static str {

@@ -1,5 +1,5 @@
-//! Selectors of devices in dynamic resource allocation (`k8s.io/dynamic-resource-allocation/cel`). The API server compiles them to
-//! validate them, and the scheduler runs them.
+//! Selectors of devices in dynamic resource allocation (`k8s.io/dynamic-resource-allocation/cel`).
+//! The API server compiles them to validate them, and the scheduler runs them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -15,7 +15,12 @@ static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
         ("attributes".into(), by_domain()),
         ("capacity".into(), by_domain()),
     ];
-    Environment::new().variable("device", Schema::object("kubernetes.DRADevice", fields).value_type()).with_bind()
+    Environment::new()
+        .variable(
+            "device",
+            Schema::object("kubernetes.DRADevice", fields).value_type(),
+        )
+        .with_bind()
 });
 
 /// The value of one attribute.
@@ -44,19 +49,26 @@ impl Device {
         capacities: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> Result<Device, Error> {
         let attributes = attributes.map(|(name, attribute)| {
-            let unreadable = |why| Error::new(format!("attribute {name}: parse semantic version: {why}"));
+            let unreadable =
+                |why| Error::new(format!("attribute {name}: parse semantic version: {why}"));
             let value = match attribute {
                 Attribute::Bool(value) => Value::Bool(value),
                 Attribute::Int(value) => Value::Int(value),
                 Attribute::String(text) => Value::text(text),
-                Attribute::Version(text) => Value::Semver(Arc::new(Semver::parse(text).map_err(unreadable)?)),
+                Attribute::Version(text) => {
+                    Value::Semver(Arc::new(Semver::parse(text).map_err(unreadable)?))
+                }
             };
             Ok((name, value))
         });
-        let capacities = capacities.map(|(name, text)| Ok((name, Value::Quantity(Quantity::parse(text)?))));
+        let capacities =
+            capacities.map(|(name, text)| Ok((name, Value::Quantity(Quantity::parse(text)?))));
         let mut fields = Entries::default();
         fields.insert(Value::text("driver"), Value::text(driver))?;
-        fields.insert(Value::text("allowMultipleAllocations"), Value::Bool(allows_multiple_allocations))?;
+        fields.insert(
+            Value::text("allowMultipleAllocations"),
+            Value::Bool(allows_multiple_allocations),
+        )?;
         fields.insert(Value::text("attributes"), by_domain(driver, attributes)?)?;
         fields.insert(Value::text("capacity"), by_domain(driver, capacities)?)?;
         Ok(Device(map(fields)))
@@ -71,7 +83,10 @@ fn by_domain<'a>(
     for entry in values {
         let (name, value) = entry?;
         let (domain, name) = name.split_once('/').unwrap_or((driver, name));
-        domains.entry(domain).or_default().insert(Value::text(name), value)?;
+        domains
+            .entry(domain)
+            .or_default()
+            .insert(Value::text(name), value)?;
     }
     let mut all = Entries::of_maps();
     for (domain, entries) in domains {
@@ -91,10 +106,14 @@ impl Selector {
     /// # Errors
     /// What is wrong with the expression, as upstream's validation says it.
     pub fn compile(expression: &str) -> Result<Selector, String> {
-        let program = ENVIRONMENT.compile(expression).map_err(|issues| format!("compilation failed: {issues}"))?;
+        let program = ENVIRONMENT
+            .compile(expression)
+            .map_err(|issues| format!("compilation failed: {issues}"))?;
         match program.result() {
             Type::Bool | Type::Dyn => Ok(Selector(program)),
-            other => Err(format!("must evaluate to bool or the unknown type, not {other}")),
+            other => Err(format!(
+                "must evaluate to bool or the unknown type, not {other}"
+            )),
         }
     }
 
@@ -104,7 +123,10 @@ impl Selector {
         let outcome = self.0.run(&scope);
         let selected = outcome.result.and_then(|value| match value {
             Value::Bool(selected) => Ok(selected),
-            other => Err(Error::new(format!("CEL result of type {} could not be converted to bool", other.type_of()))),
+            other => Err(Error::new(format!(
+                "CEL result of type {} could not be converted to bool",
+                other.type_of()
+            ))),
         });
         (selected, outcome.cost)
     }
@@ -120,8 +142,16 @@ mod tests {
             ("driverVersion", Attribute::Version("1.2.3")),
             ("other.io/cores", Attribute::Int(8)),
         ];
-        let device = Device::new("gpu.io", false, attributes.into_iter(), [("memory", "40Gi")].into_iter());
-        Selector::compile(expression)?.matches(&device.expect("a device")).0.map_err(|error| error.to_string())
+        let device = Device::new(
+            "gpu.io",
+            false,
+            attributes.into_iter(),
+            [("memory", "40Gi")].into_iter(),
+        );
+        Selector::compile(expression)?
+            .matches(&device.expect("a device"))
+            .0
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -145,9 +175,15 @@ mod tests {
         for (expression, expected) in [
             ("device.drivr == ''", "undefined field 'drivr'"),
             ("device.driver", "must evaluate to bool"),
-            ("cel.bind(1, 2, true)", "variable names must be simple identifiers"),
+            (
+                "cel.bind(1, 2, true)",
+                "variable names must be simple identifiers",
+            ),
             ("device.attributes['gpu.io'].size == 1", "no such key: size"),
-            ("device.attributes['gpu.io'].model", "could not be converted to bool"),
+            (
+                "device.attributes['gpu.io'].model",
+                "could not be converted to bool",
+            ),
         ] {
             assert!(
                 run(expression).is_err_and(|error| error.contains(expected)),

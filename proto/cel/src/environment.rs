@@ -31,17 +31,30 @@ impl Environment {
     #[must_use]
     pub fn json(self, name: &str, schema: Schema) -> Self {
         let found = schema.value_type();
-        self.add(name, Variable { found, schema: Some(schema) })
+        self.add(
+            name,
+            Variable {
+                found,
+                schema: Some(schema),
+            },
+        )
     }
 
-    /// A variable of any type: what another expression gives, or an authorizer. A name with points, `variables.replicas`,
-    /// is one name.
+    /// A variable of any type: what another expression gives, or an authorizer. A name with points,
+    /// `variables.replicas`, is one name.
     #[must_use]
     pub fn variable(self, name: &str, found: Type) -> Self {
-        self.add(name, Variable { found, schema: None })
+        self.add(
+            name,
+            Variable {
+                found,
+                schema: None,
+            },
+        )
     }
 
-    /// Expressions may make what patches are made of: `Object{spec: Object.spec{replicas: 2}}`, `JSONPatch{op: 'test'}`.
+    /// Expressions may make what patches are made of: `Object{spec: Object.spec{replicas: 2}}`,
+    /// `JSONPatch{op: 'test'}`.
     #[must_use]
     pub fn with_patches(mut self) -> Self {
         self.patches = true;
@@ -50,7 +63,10 @@ impl Environment {
 
     /// Expressions may use the macro `cel.bind(name, value, result)`.
     pub(crate) fn with_bind(self) -> Self {
-        Self { has_bind: true, ..self }
+        Self {
+            has_bind: true,
+            ..self
+        }
     }
 
     fn add(mut self, name: &str, variable: Variable) -> Self {

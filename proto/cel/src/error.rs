@@ -26,7 +26,11 @@ impl Error {
     }
 
     pub(crate) fn conversion(from: &Type, to: &Type) -> Self {
-        Self::new(format!("type conversion error from '{}' to '{}'", from.runtime_name(), to.runtime_name()))
+        Self::new(format!(
+            "type conversion error from '{}' to '{}'",
+            from.runtime_name(),
+            to.runtime_name()
+        ))
     }
 
     pub(crate) fn no_such_key(key: &impl std::fmt::Display) -> Self {

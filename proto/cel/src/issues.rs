@@ -13,7 +13,8 @@ pub struct Issue {
     pub message: String,
 }
 
-/// Why an expression does not compile. Shown, it is upstream's text: each issue with its line and a mark below it.
+/// Why an expression does not compile. Shown, it is upstream's text: each issue with its line and a
+/// mark below it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Issues {
     source: Box<str>,
@@ -25,14 +26,20 @@ impl std::error::Error for Issues {}
 
 impl Issues {
     pub(crate) fn new(source: &str) -> Self {
-        Self { source: source.into(), ..Self::default() }
+        Self {
+            source: source.into(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn add(&mut self, offset: Option<u32>, message: impl Into<String>) {
         if self.list.len() == MAX_ISSUES {
             self.more += 1;
         } else {
-            self.list.push(Issue { offset, message: message.into() });
+            self.list.push(Issue {
+                offset,
+                message: message.into(),
+            });
         }
     }
 
@@ -69,10 +76,15 @@ impl fmt::Display for Issues {
 }
 
 fn write(f: &mut fmt::Formatter<'_>, source: &str, issue: &Issue) -> fmt::Result {
-    let Some(offset) = issue.offset else { return write!(f, "ERROR: <input>:-1:0: {}", issue.message) };
+    let Some(offset) = issue.offset else {
+        return write!(f, "ERROR: <input>:-1:0: {}", issue.message);
+    };
     let before = &source[..(offset as usize).min(source.len())];
     let start = before.rfind('\n').map_or(0, |newline| newline + 1);
-    let (line, column) = (before.matches('\n').count() + 1, before[start..].chars().count());
+    let (line, column) = (
+        before.matches('\n').count() + 1,
+        before[start..].chars().count(),
+    );
     write!(f, "ERROR: <input>:{line}:{}: {}", column + 1, issue.message)?;
     let text = source[start..].split('\n').next().unwrap_or_default();
     if text.len() > 16384 {
@@ -81,7 +93,17 @@ fn write(f: &mut fmt::Formatter<'_>, source: &str, issue: &Issue) -> fmt::Result
     write!(f, "\n | {}\n | ", text.replace('\t', " "))?;
     let mut characters = text.chars();
     for character in characters.by_ref().take(column) {
-        f.write_str(if character.len_utf8() > 1 { "\u{ff0e}" } else { "." })?;
+        f.write_str(if character.len_utf8() > 1 {
+            "\u{ff0e}"
+        } else {
+            "."
+        })?;
     }
-    f.write_str(if characters.next().is_some_and(|next| next.len_utf8() > 1) { "\u{ff3e}" } else { "^" })
+    f.write_str(
+        if characters.next().is_some_and(|next| next.len_utf8() > 1) {
+            "\u{ff3e}"
+        } else {
+            "^"
+        },
+    )
 }

@@ -1,4 +1,5 @@
-//! Programs: expressions as they run. Names are slots, functions are pointers, and what is constant is computed.
+//! Programs: expressions as they run. Names are slots, functions are pointers, and what is constant
+//! is computed.
 
 mod cycle;
 mod lower;
@@ -38,9 +39,20 @@ impl Environment {
         let checked = check(self, text)?;
         let estimate = cost::estimate(self, &checked);
         let result = checked.of(&checked.root).clone();
-        let slot = |reference: &Reference| if let Reference::Variable(slot) = reference { Some(*slot) } else { None };
+        let slot = |reference: &Reference| {
+            if let Reference::Variable(slot) = reference {
+                Some(*slot)
+            } else {
+                None
+            }
+        };
         let variables = checked.references.values().filter_map(slot).collect();
-        Ok(Program { root: lower::lower(&checked, text)?, result, estimate, variables })
+        Ok(Program {
+            root: lower::lower(&checked, text)?,
+            result,
+            estimate,
+            variables,
+        })
     }
 }
 
@@ -63,7 +75,8 @@ impl Program {
 
 type Nodes = Box<[Node]>;
 
-/// One step. What it costs beyond its parts stands with it where the price is not the same for all of its kind.
+/// One step. What it costs beyond its parts stands with it where the price is not the same for all
+/// of its kind.
 #[derive(Debug)]
 enum Node {
     Constant(Value<'static>),

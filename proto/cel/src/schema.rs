@@ -1,5 +1,6 @@
-//! What is known of JSON that expressions read: how it becomes values, which types these have, and how large they can
-//! get. An API server makes one from a structural schema; where nothing is known, there is [`Schema::DYN`].
+//! What is known of JSON that expressions read: how it becomes values, which types these have, and
+//! how large they can get. An API server makes one from a structural schema; where nothing is
+//! known, there is [`Schema::DYN`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ pub struct Schema {
     pub shape: Shape,
     /// Whether null is a value here. Where it is not, a field that is null is absent.
     pub nullable: bool,
-    /// The most characters, elements or entries that it can have; nothing where it has none of these.
+    /// The most characters, elements or entries that it can have; nothing where it has none of
+    /// these.
     pub most: u64,
 }
 
@@ -58,10 +60,13 @@ pub struct Object {
 }
 
 impl Object {
-    /// Since Kubernetes 1.31, a field with a reserved name is also found without its escape: `request.namespace`.
+    /// Since Kubernetes 1.31, a field with a reserved name is also found without its escape:
+    /// `request.namespace`.
     pub(crate) fn field(&self, name: &str) -> Option<&Field> {
         let escaped = || RESERVED.contains(&name).then(|| format!("__{name}__"));
-        self.fields.get(name).or_else(|| self.fields.get(escaped()?.as_str()))
+        self.fields
+            .get(name)
+            .or_else(|| self.fields.get(escaped()?.as_str()))
     }
 }
 
@@ -73,31 +78,59 @@ pub struct Field {
 }
 
 impl Schema {
-    pub const DYN: Self = Self { shape: Shape::Dyn, nullable: true, most: u64::MAX };
+    pub const DYN: Self = Self {
+        shape: Shape::Dyn,
+        nullable: true,
+        most: u64::MAX,
+    };
 
     pub const fn new(shape: Shape) -> Self {
-        Self { shape, nullable: false, most: 0 }
+        Self {
+            shape,
+            nullable: false,
+            most: 0,
+        }
     }
 
     /// A string of any length.
     pub const fn string() -> Self {
-        Self { shape: Shape::String, nullable: false, most: u64::MAX }
+        Self {
+            shape: Shape::String,
+            nullable: false,
+            most: u64::MAX,
+        }
     }
 
     pub fn list(element: Schema) -> Self {
-        let list = List { element, kind: ListKind::Atomic };
-        Self { shape: Shape::List(Arc::new(list)), nullable: false, most: u64::MAX }
+        let list = List {
+            element,
+            kind: ListKind::Atomic,
+        };
+        Self {
+            shape: Shape::List(Arc::new(list)),
+            nullable: false,
+            most: u64::MAX,
+        }
     }
 
     pub fn map(value: Schema) -> Self {
-        Self { shape: Shape::Map(Arc::new(value)), nullable: false, most: u64::MAX }
+        Self {
+            shape: Shape::Map(Arc::new(value)),
+            nullable: false,
+            most: u64::MAX,
+        }
     }
 
-    /// An object of these fields, by their names in JSON. Names that no expression can write are left out.
+    /// An object of these fields, by their names in JSON. Names that no expression can write are
+    /// left out.
     pub fn object(name: &str, fields: impl IntoIterator<Item = (Box<str>, Schema)>) -> Self {
-        let field = |(key, schema): (Box<str>, Schema)| Some((escape(&key)?.into(), Field { key, schema }));
+        let field =
+            |(key, schema): (Box<str>, Schema)| Some((escape(&key)?.into(), Field { key, schema }));
         let fields = fields.into_iter().filter_map(field).collect();
-        Self::new(Shape::Object(Arc::new(Object { name: name.into(), fields })))
+        Self::new(Shape::Object(Arc::new(Object {
+            name: name.into(),
+            fields,
+        })))
     }
 }
 
@@ -129,11 +162,17 @@ pub(crate) const RESERVED: [&str; 21] = [
 /// Whether an expression can name something so.
 pub fn is_identifier(name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    name.bytes().all(is_word) && name.starts_with(|first: char| !first.is_ascii_digit()) && !RESERVED.contains(&name)
+    name.bytes().all(is_word)
+        && name.starts_with(|first: char| !first.is_ascii_digit())
+        && !RESERVED.contains(&name)
 }
 
-const SEQUENCES: [(&str, &str); 4] =
-    [("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__")];
+const SEQUENCES: [(&str, &str); 4] = [
+    ("__", "__underscores__"),
+    (".", "__dot__"),
+    ("-", "__dash__"),
+    ("/", "__slash__"),
+];
 
 /// The name by which expressions reach a field, by Kubernetes' rule; none where no name can.
 pub fn escape(name: &str) -> Option<String> {

@@ -90,11 +90,17 @@ impl Type {
     pub const RESOURCE_CHECK: Self = Self::Named("kubernetes.authorization.ResourceCheck");
 
     pub fn of(constructor: Constructor, parameters: Vec<Type>) -> Self {
-        let size = parameters.iter().fold(1, |sum: u32, parameter| sum.saturating_add(parameter.size()));
+        let size = parameters.iter().fold(1, |sum: u32, parameter| {
+            sum.saturating_add(parameter.size())
+        });
         if size > Self::MAX_SIZE {
             return Self::Dyn;
         }
-        Self::Of(Arc::new(Generic { constructor, parameters, size }))
+        Self::Of(Arc::new(Generic {
+            constructor,
+            parameters,
+            size,
+        }))
     }
 
     pub fn list(element: Type) -> Self {
@@ -157,8 +163,15 @@ impl Type {
     /// Whether all its values are of one size.
     pub fn is_scalar(&self) -> bool {
         match self {
-            Self::Bool | Self::Double | Self::Duration | Self::Int | Self::Timestamp | Self::Uint => true,
-            Self::Of(generic) => generic.constructor == Constructor::Optional && generic.parameters[0].is_scalar(),
+            Self::Bool
+            | Self::Double
+            | Self::Duration
+            | Self::Int
+            | Self::Timestamp
+            | Self::Uint => true,
+            Self::Of(generic) => {
+                generic.constructor == Constructor::Optional && generic.parameters[0].is_scalar()
+            }
             _ => false,
         }
     }
@@ -186,7 +199,9 @@ impl Type {
 
     /// Reads a type as it stands in the tables of functions: `map(K,list(string))`.
     pub(crate) fn parse(text: &str) -> Self {
-        if let Some((name, parameters)) = text.strip_suffix(')').and_then(|text| text.split_once('(')) {
+        if let Some((name, parameters)) =
+            text.strip_suffix(')').and_then(|text| text.split_once('('))
+        {
             let constructor = match name {
                 "list" => Constructor::List,
                 "map" => Constructor::Map,
@@ -195,10 +210,16 @@ impl Type {
                 _ => unreachable!("{text} is no type"),
             };
             let parameters = match constructor {
-                Constructor::Map => parameters.split_once(',').map(|(key, value)| vec![key, value]),
+                Constructor::Map => parameters
+                    .split_once(',')
+                    .map(|(key, value)| vec![key, value]),
                 _ => Some(vec![parameters]),
             };
-            let parameters = parameters.expect("a map has two types").into_iter().map(Self::parse).collect();
+            let parameters = parameters
+                .expect("a map has two types")
+                .into_iter()
+                .map(Self::parse)
+                .collect();
             return Self::of(constructor, parameters);
         }
         match text {
@@ -214,7 +235,12 @@ impl Type {
             "timestamp" => Self::Timestamp,
             _ => match text.chars().next().filter(|_| text.len() == 1) {
                 Some(letter) => Self::Parameter(letter),
-                None => Self::Named(NAMED.into_iter().find(|name| *name == text).expect("a library's type is listed")),
+                None => Self::Named(
+                    NAMED
+                        .into_iter()
+                        .find(|name| *name == text)
+                        .expect("a library's type is listed"),
+                ),
             },
         }
     }

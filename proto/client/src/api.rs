@@ -9,9 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::Call;
 use crate::json::{decode, encode};
-use crate::{Client, DeleteOptions, Error, ListOptions, Patch, Resource, WatchOptions, WatchStream};
+use crate::{
+    Client, DeleteOptions, Error, ListOptions, Patch, Resource, WatchOptions, WatchStream,
+};
 
-/// The limit of each request by which a whole list is read. The API server also ends a page at a size in bytes.
+/// The limit of each request by which a whole list is read. The API server also ends a page at a
+/// size in bytes.
 const PAGE_OBJECTS: i64 = 500;
 
 /// A resource, in one namespace or in all. Cheap to clone.
@@ -57,7 +60,12 @@ struct ListMeta {
 
 impl<K> Api<K> {
     pub(crate) fn new(client: Client, resource: Resource, namespace: &str) -> Api<K> {
-        Api { client, resource, namespace: namespace.to_owned(), kind: PhantomData }
+        Api {
+            client,
+            resource,
+            namespace: namespace.to_owned(),
+            kind: PhantomData,
+        }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -83,7 +91,13 @@ impl<K> Api<K> {
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, Error>> {
         let target = self.target(name, subresource);
-        self.client.call(Call { verb, target, options: wire::Options::default(), body, content_type: "" })
+        self.client.call(Call {
+            verb,
+            target,
+            options: wire::Options::default(),
+            body,
+            content_type: "",
+        })
     }
 
     /// Deletes; done when this returns unless finalizers or a grace period hold the object.
@@ -92,7 +106,11 @@ impl<K> Api<K> {
         self.send(Verb::Delete, name, "", body).await.map(drop)
     }
 
-    pub async fn delete_collection(&self, which: &ListOptions, options: &DeleteOptions) -> Result<(), Error> {
+    pub async fn delete_collection(
+        &self,
+        which: &ListOptions,
+        options: &DeleteOptions,
+    ) -> Result<(), Error> {
         let call = Call {
             verb: Verb::DeleteCollection,
             target: self.target("", ""),
@@ -104,7 +122,12 @@ impl<K> Api<K> {
     }
 
     /// POSTs to a subresource: `binding`, `eviction`, `token`.
-    pub async fn create_subresource<B, R>(&self, name: &str, subresource: &str, body: &B) -> Result<R, Error>
+    pub async fn create_subresource<B, R>(
+        &self,
+        name: &str,
+        subresource: &str,
+        body: &B,
+    ) -> Result<R, Error>
     where
         B: Serialize + ?Sized,
         R: DeserializeOwned,
@@ -114,12 +137,23 @@ impl<K> Api<K> {
         decode("a subresource", &response)
     }
 
-    pub async fn get_subresource<R: DeserializeOwned>(&self, name: &str, subresource: &str) -> Result<R, Error> {
-        let response = self.send(Verb::Get, name, subresource, Bytes::new()).await?;
+    pub async fn get_subresource<R: DeserializeOwned>(
+        &self,
+        name: &str,
+        subresource: &str,
+    ) -> Result<R, Error> {
+        let response = self
+            .send(Verb::Get, name, subresource, Bytes::new())
+            .await?;
         decode("a subresource", &response)
     }
 
-    pub async fn update_subresource<B, R>(&self, name: &str, subresource: &str, body: &B) -> Result<R, Error>
+    pub async fn update_subresource<B, R>(
+        &self,
+        name: &str,
+        subresource: &str,
+        body: &B,
+    ) -> Result<R, Error>
     where
         B: Serialize + ?Sized,
         R: DeserializeOwned,
@@ -147,13 +181,17 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
 
     /// Lists one page if `options` has a limit, and all objects otherwise.
     ///
-    /// All objects are read in pages too, so only one page's JSON is in memory beside what `K` keeps. A page may have fewer objects
-    /// than the limit: only an empty continue token ends a list.
+    /// All objects are read in pages too, so only one page's JSON is in memory beside what `K`
+    /// keeps. A page may have fewer objects than the limit: only an empty continue token ends a
+    /// list.
     pub async fn list(&self, options: &ListOptions) -> Result<List<K>, Error> {
         if options.limit > 0 {
             return self.list_once(options).await;
         }
-        let mut request = wire::Options { limit: PAGE_OBJECTS, ..list_options(options) };
+        let mut request = wire::Options {
+            limit: PAGE_OBJECTS,
+            ..list_options(options)
+        };
         let mut list = self.list_page(request.clone()).await?;
         // A continue token names its own resourceVersion.
         request.resource_version.clear();
@@ -166,14 +204,20 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
         Ok(list)
     }
 
-    /// Sends one request with exactly these options. It is for APIs that are computed and have no pages, such as metrics.
+    /// Sends one request with exactly these options. It is for APIs that are computed and have no
+    /// pages, such as metrics.
     pub async fn list_once(&self, options: &ListOptions) -> Result<List<K>, Error> {
         self.list_page(list_options(options)).await
     }
 
     async fn list_page(&self, options: wire::Options) -> Result<List<K>, Error> {
-        let call =
-            Call { verb: Verb::List, target: self.target("", ""), options, body: Bytes::new(), content_type: "" };
+        let call = Call {
+            verb: Verb::List,
+            target: self.target("", ""),
+            options,
+            body: Bytes::new(),
+            content_type: "",
+        };
         let body: ListBody<K> = decode("a list", &self.client.call(call).await?)?;
         Ok(List {
             items: body.items,
@@ -184,18 +228,24 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
 
     /// Creates, and returns the object as it was stored.
     pub async fn create(&self, object: &K) -> Result<K, Error> {
-        let response = self.send(Verb::Create, "", "", encode("an object", object)?).await?;
+        let response = self
+            .send(Verb::Create, "", "", encode("an object", object)?)
+            .await?;
         decode("an object", &response)
     }
 
     /// Replaces the object if it still has the resourceVersion that `object` carries.
     pub async fn update(&self, name: &str, object: &K) -> Result<K, Error> {
-        let response = self.send(Verb::Update, name, "", encode("an object", object)?).await?;
+        let response = self
+            .send(Verb::Update, name, "", encode("an object", object)?)
+            .await?;
         decode("an object", &response)
     }
 
     pub async fn update_status(&self, name: &str, object: &K) -> Result<K, Error> {
-        let response = self.send(Verb::Update, name, "status", encode("an object", object)?).await?;
+        let response = self
+            .send(Verb::Update, name, "status", encode("an object", object)?)
+            .await?;
         decode("an object", &response)
     }
 
@@ -207,7 +257,12 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
         self.patch_subresource(name, "status", patch).await
     }
 
-    pub async fn patch_subresource(&self, name: &str, subresource: &str, patch: &Patch) -> Result<K, Error> {
+    pub async fn patch_subresource(
+        &self,
+        name: &str,
+        subresource: &str,
+        patch: &Patch,
+    ) -> Result<K, Error> {
         let call = Call {
             verb: Verb::Patch,
             target: self.target(name, subresource),
@@ -222,7 +277,10 @@ impl<K: Serialize + DeserializeOwned> Api<K> {
 impl<K: DeserializeOwned> Api<K> {
     /// One watch stream; it ends when the server ends it. [`crate::informer`] keeps one up.
     pub async fn watch(&self, options: &WatchOptions) -> Result<WatchStream<K>, Error> {
-        self.client.watch(self.target("", ""), options, None).await.map(WatchStream::new)
+        self.client
+            .watch(self.target("", ""), options, None)
+            .await
+            .map(WatchStream::new)
     }
 }
 

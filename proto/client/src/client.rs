@@ -44,43 +44,75 @@ impl Client {
         let user_agent = options.user_agent.clone();
         let field_manager = user_agent.split('/').next().unwrap_or_default().into();
         let transport = Arc::new(Transport::new(options)?);
-        keelson_process::spawn(failover::run(Arc::downgrade(&transport), kubeconfig.map(Path::to_owned), user_agent));
-        Ok(Client { field_manager, transport, guard: None, writes: None, offline_cache: None })
+        keelson_process::spawn(failover::run(
+            Arc::downgrade(&transport),
+            kubeconfig.map(Path::to_owned),
+            user_agent,
+        ));
+        Ok(Client {
+            field_manager,
+            transport,
+            guard: None,
+            writes: None,
+            offline_cache: None,
+        })
     }
 
-    /// From a kubeconfig whose server is a gRPC listener; `user_agent` is `name/version`. The client follows changes of
-    /// the file, and of those that it names.
+    /// From a kubeconfig whose server is a gRPC listener; `user_agent` is `name/version`. The
+    /// client follows changes of the file, and of those that it names.
     pub fn from_kubeconfig(path: impl AsRef<Path>, user_agent: &str) -> Result<Client, Error> {
-        let kubeconfig = Kubeconfig::read(&path).map_err(|error| Error::Configuration(error.to_string()))?;
+        let kubeconfig =
+            Kubeconfig::read(&path).map_err(|error| Error::Configuration(error.to_string()))?;
         Client::start(kubeconfig.into_options(user_agent), Some(path.as_ref()))
     }
 
     /// A client whose writes commit only while the Lease is held as the guard says.
     #[must_use]
     pub fn with_guard(&self, guard: LeaderGuard) -> Client {
-        Client { guard: Some(Arc::new(guard)), ..self.clone() }
+        Client {
+            guard: Some(Arc::new(guard)),
+            ..self.clone()
+        }
     }
 
-    /// With a `directory`, informers save their objects there, and start from them while no server responds.
+    /// With a `directory`, informers save their objects there, and start from them while no server
+    /// responds.
     #[must_use]
-    pub fn with_offline_cache(self, directory: Option<&Path>, node: &str, shutdown: &Shutdown) -> Client {
-        let start = |directory| OfflineCache::start(directory, node, self.transport.clone(), shutdown.clone());
-        Client { offline_cache: directory.map(start), ..self }
+    pub fn with_offline_cache(
+        self,
+        directory: Option<&Path>,
+        node: &str,
+        shutdown: &Shutdown,
+    ) -> Client {
+        let start = |directory| {
+            OfflineCache::start(directory, node, self.transport.clone(), shutdown.clone())
+        };
+        Client {
+            offline_cache: directory.map(start),
+            ..self
+        }
     }
 
     /// It is never true for a client without an offline cache.
     pub fn is_offline(&self) -> bool {
-        self.offline_cache.as_ref().is_some_and(|cache| cache.is_offline())
+        self.offline_cache
+            .as_ref()
+            .is_some_and(|cache| cache.is_offline())
     }
 
     /// Returns the folder of this identity, if the client has an offline cache.
     pub fn offline_folder(&self, kind: &str, identity: &[&str]) -> Option<Arc<Folder>> {
-        self.offline_cache.as_ref().map(|cache| cache.folder(kind, identity))
+        self.offline_cache
+            .as_ref()
+            .map(|cache| cache.folder(kind, identity))
     }
 
     /// The client without notes: a cache that held the notes which hold it would never be freed.
     pub(crate) fn for_reading(&self) -> Client {
-        Client { writes: None, ..self.clone() }
+        Client {
+            writes: None,
+            ..self.clone()
+        }
     }
 
     /// Objects of a kind without namespaces, or of all namespaces.
@@ -97,7 +129,8 @@ impl Client {
         self.resource(resource, namespace)
     }
 
-    /// Objects of any resource, as `T` reads them: [`crate::PartialObject`] for their metadata alone.
+    /// Objects of any resource, as `T` reads them: [`crate::PartialObject`] for their metadata
+    /// alone.
     pub fn resource<T>(&self, resource: &Resource, namespace: &str) -> Api<T> {
         Api::new(self.clone(), resource.clone(), namespace)
     }
@@ -118,7 +151,11 @@ impl Client {
         if writes {
             options.field_manager = self.field_manager.to_string();
         }
-        let notes = self.writes.as_ref().filter(|_| writes).map(|notes| (notes, call.target.clone()));
+        let notes = self
+            .writes
+            .as_ref()
+            .filter(|_| writes)
+            .map(|notes| (notes, call.target.clone()));
         let request = wire::CallRequest {
             verb: call.verb.into(),
             target: Some(call.target),
@@ -145,7 +182,9 @@ impl Client {
         options: &WatchOptions,
         view: Option<&'static str>,
     ) -> Result<Events, Error> {
-        let timeout = options.timeout.map_or(0, |timeout| timeout.as_secs().max(1));
+        let timeout = options
+            .timeout
+            .map_or(0, |timeout| timeout.as_secs().max(1));
         let request = wire::WatchRequest {
             target: Some(target),
             options: Some(wire::Options {

@@ -18,8 +18,14 @@ pub fn has_provider(node: &Node) -> bool {
 
 /// Returns the addresses at which other machines reach the node, the primary one first.
 pub fn node_ips(node: &Node) -> Vec<IpAddr> {
-    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let listed = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten());
     let listed = listed.map(|entry| (entry.type_.as_str(), entry.address.as_str()));
     let texts = cloud::node_ips(provided_ips(node).unwrap_or_default(), listed);
-    texts.into_iter().filter_map(|text| text.parse().ok()).collect()
+    texts
+        .into_iter()
+        .filter_map(|text| text.parse().ok())
+        .collect()
 }

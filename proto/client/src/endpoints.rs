@@ -1,7 +1,8 @@
-//! Both ends of the handshake that takes a terminating pod out of all proxies before it gets its stop signal.
+//! Both ends of the handshake that takes a terminating pod out of all proxies before it gets its
+//! stop signal.
 //!
-//! Proxies and gateways run an [`Acknowledger`], and the pod's agent calls [`await_removal`]. Nothing is sent while no pod of a
-//! Service terminates, and nothing is stored.
+//! Proxies and gateways run an [`Acknowledger`], and the pod's agent calls [`await_removal`].
+//! Nothing is sent while no pod of a Service terminates, and nothing is stored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// When one API server has responded, a dead one is waited for no longer than this.
 const OTHER_SERVERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells the API server, when it asks, which state of the EndpointSlices is in force here. Cheap to clone.
+/// Tells the API server, when it asks, which state of the EndpointSlices is in force here. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Acknowledger {
     in_force: watch::Sender<i64>,
@@ -30,13 +32,20 @@ pub struct Acknowledger {
 
 /// The slice's resourceVersion, as [`Acknowledger::set_in_force`] takes it.
 pub fn revision_of(slice: &EndpointSlice) -> i64 {
-    slice.metadata.resource_version.as_deref().and_then(|version| version.parse().ok()).unwrap_or(0)
+    slice
+        .metadata
+        .resource_version
+        .as_deref()
+        .and_then(|version| version.parse().ok())
+        .unwrap_or(0)
 }
 
 impl Acknowledger {
-    /// New connections now follow all changes of EndpointSlices up to this revision, the highest that the caller has seen.
+    /// New connections now follow all changes of EndpointSlices up to this revision, the highest
+    /// that the caller has seen.
     pub fn set_in_force(&self, revision: i64) {
-        self.in_force.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+        self.in_force
+            .send_if_modified(|known| std::mem::replace(known, revision) != revision);
     }
 
     /// Runs until it is dropped. Terminating pods wait for this process for as long as it runs.
@@ -63,7 +72,10 @@ impl Acknowledger {
 
     async fn acknowledge(&self, client: &Client, server: &Arc<str>) -> Result<(), Status> {
         let (acknowledgements, outgoing) = mpsc::channel(1);
-        let mut requests = connect(client, server)?.acknowledge(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut requests = connect(client, server)?
+            .acknowledge(ReceiverStream::new(outgoing))
+            .await?
+            .into_inner();
         let mut in_force = self.in_force.subscribe();
         while let Some(Revision { revision }) = requests.message().await? {
             tokio::select! {
@@ -79,13 +91,22 @@ impl Acknowledger {
     }
 }
 
-/// Waits until the proxies of all live nodes have taken the terminating pod out, but no longer than `timeout`. Returns whether the
-/// pod is known to have been an endpoint. Every API server is asked, because each knows only the proxies that are connected to it.
-pub async fn await_removal(client: &Client, namespace: &str, pod_uid: &str, timeout: Duration) -> bool {
+/// Waits until the proxies of all live nodes have taken the terminating pod out, but no longer than
+/// `timeout`. Returns whether the pod is known to have been an endpoint. Every API server is asked,
+/// because each knows only the proxies that are connected to it.
+pub async fn await_removal(
+    client: &Client,
+    namespace: &str,
+    pod_uid: &str,
+    timeout: Duration,
+) -> bool {
     let mut calls = JoinSet::new();
     for server in client.transport().choice.all() {
         let connected = connect(client, &server);
-        let request = RemovalRequest { namespace: namespace.to_owned(), pod_uid: pod_uid.to_owned() };
+        let request = RemovalRequest {
+            namespace: namespace.to_owned(),
+            pod_uid: pod_uid.to_owned(),
+        };
         calls.spawn(async move { connected?.await_removal(request).await });
     }
     let mut deadline = Instant::now() + timeout;
@@ -100,7 +121,13 @@ pub async fn await_removal(client: &Client, namespace: &str, pod_uid: &str, time
 }
 
 #[allow(clippy::result_large_err)]
-fn connect(client: &Client, server: &Arc<str>) -> Result<EndpointsClient<tonic::transport::Channel>, Status> {
-    let channel = client.transport().channel(server).map_err(|error| Status::unavailable(error.to_string()))?;
+fn connect(
+    client: &Client,
+    server: &Arc<str>,
+) -> Result<EndpointsClient<tonic::transport::Channel>, Status> {
+    let channel = client
+        .transport()
+        .channel(server)
+        .map_err(|error| Status::unavailable(error.to_string()))?;
     Ok(EndpointsClient::new(channel))
 }

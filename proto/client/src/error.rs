@@ -31,7 +31,8 @@ impl Error {
     }
 
     fn has_reason(&self, reason: Reason) -> bool {
-        self.status().is_some_and(|status| status.reason() == reason)
+        self.status()
+            .is_some_and(|status| status.reason() == reason)
     }
 
     pub fn is_not_found(&self) -> bool {
@@ -63,13 +64,20 @@ impl Error {
     pub fn is_namespace_terminating(&self) -> bool {
         self.status().is_some_and(|error| {
             let details = error.status().details.as_ref();
-            details.is_some_and(|details| details.causes.iter().any(|cause| cause.reason == "NamespaceTerminating"))
+            details.is_some_and(|details| {
+                details
+                    .causes
+                    .iter()
+                    .any(|cause| cause.reason == "NamespaceTerminating")
+            })
         })
     }
 
     /// Nothing serves the path, as opposed to an object that is missing.
     pub fn is_no_such_resource(&self) -> bool {
-        self.status().is_some_and(|error| error.status().message == StatusError::no_such_resource().status().message)
+        self.status().is_some_and(|error| {
+            error.status().message == StatusError::no_such_resource().status().message
+        })
     }
 
     /// The API server has rejected the caller's certificate as revoked.
@@ -100,6 +108,8 @@ impl From<StatusError> for Error {
 pub(crate) fn status_error(body: &[u8], code: i32) -> StatusError {
     match serde_json::from_slice::<Status>(body) {
         Ok(status) => status.into(),
-        Err(_) => StatusError::internal(format!("the API server responded with {code} but no Status")),
+        Err(_) => StatusError::internal(format!(
+            "the API server responded with {code} but no Status"
+        )),
     }
 }

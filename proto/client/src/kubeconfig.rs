@@ -1,4 +1,5 @@
-//! Kubeconfig files, as far as a component needs them: the current context's server and client certificate.
+//! Kubeconfig files, as far as a component needs them: the current context's server and client
+//! certificate.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +28,10 @@ pub(crate) struct Reader {
 impl Reader {
     /// None if no file has changed since the last call, and that succeeded.
     pub(crate) fn read_if_changed(&mut self, path: &Path) -> Option<Result<Kubeconfig, Error>> {
-        if !self.stamps.may_have_changed(self.named.iter().map(PathBuf::as_path).chain([path])) {
+        if !self
+            .stamps
+            .may_have_changed(self.named.iter().map(PathBuf::as_path).chain([path]))
+        {
             return None;
         }
         let read = Context::read(&[path], None).and_then(|context| {
@@ -46,7 +50,11 @@ impl Kubeconfig {
 
     fn of(Context { cluster, user, .. }: &Context) -> Result<Kubeconfig, Error> {
         Ok(Kubeconfig {
-            servers: cluster.server.split(',').map(|server| server.trim().to_owned()).collect(),
+            servers: cluster
+                .server
+                .split(',')
+                .map(|server| server.trim().to_owned())
+                .collect(),
             ca: cluster.ca()?,
             certificate: user.certificate()?,
             key: user.key()?,
@@ -90,8 +98,14 @@ mod tests {
         let mut reader = Reader::default();
         let mut last_of_five_polls = || {
             let read = [(); 5].map(|()| reader.read_if_changed(&path));
-            assert!(read[4].is_none(), "files that stay as they are are not read again");
-            read.into_iter().flatten().last().and_then(|read| read.unwrap().ca)
+            assert!(
+                read[4].is_none(),
+                "files that stay as they are are not read again"
+            );
+            read.into_iter()
+                .flatten()
+                .last()
+                .and_then(|read| read.unwrap().ca)
         };
         assert_eq!(last_of_five_polls().as_deref(), Some(&b"ca"[..]));
         std::fs::write(directory.path().join("ca.crt"), "another").unwrap();

@@ -1,13 +1,15 @@
 //! Leader election on a Lease, with client-go's algorithm and times.
 //!
-//! Whoever holds the Lease renews it; whoever does not watches it change, by its own clock, and takes it when it has
-//! not changed for its duration. A leader that cannot renew within the deadline stops leading before another can start.
-//! The [`LeaderGuard`] of a leadership makes its writes conditional on the Lease in the same store transaction, so that
-//! a leader that slept through its end cannot write.
+//! Whoever holds the Lease renews it; whoever does not watches it change, by its own clock, and
+//! takes it when it has not changed for its duration. A leader that cannot renew within the
+//! deadline stops leading before another can start. The [`LeaderGuard`] of a leadership makes its
+//! writes conditional on the Lease in the same store transaction, so that a leader that slept
+//! through its end cannot write.
 //!
-//! For such a leader a takeover is safe at any time, and waiting out the Lease only delays the failover. A [`Candidate`]
-//! therefore says in an annotation of the Lease after which silence it may be replaced. Holders that do not say so, such as
-//! those of earlier releases, get the whole duration.
+//! For such a leader a takeover is safe at any time, and waiting out the Lease only delays the
+//! failover. A [`Candidate`] therefore says in an annotation of the Lease after which silence it
+//! may be replaced. Holders that do not say so, such as those of earlier releases, get the whole
+//! duration.
 
 use std::time::Duration;
 
@@ -23,7 +25,8 @@ use crate::{Api, Client, Error, LeaderGuard};
 
 /// Waits between attempts to acquire vary up to this factor more, so that candidates do not meet.
 const JITTER: f64 = 1.2;
-/// `IDENTITY=MILLISECONDS`. It names the holder, because a successor that does not know it leaves it in place.
+/// `IDENTITY=MILLISECONDS`. It names the holder, because a successor that does not know it leaves
+/// it in place.
 const TAKEOVER: &str = "keelson.dev/takeover-after";
 /// After a leadership this long, earlier takeovers are forgotten.
 const SETTLED_AFTER: Duration = Duration::from_secs(600);
@@ -59,7 +62,8 @@ pub fn unique_identity(host: &str) -> String {
     format!("{host}_{}", uuid::Uuid::new_v4())
 }
 
-/// A held Lease. Dropping it stops the renewals; [`Leadership::release`] lets another take over at once.
+/// A held Lease. Dropping it stops the renewals; [`Leadership::release`] lets another take over at
+/// once.
 pub struct Leadership {
     elector: Elector,
     guard: LeaderGuard,
@@ -101,9 +105,18 @@ impl Drop for Leadership {
 }
 
 /// Waits until this candidate leads; `None` if the process is asked to end before.
-pub async fn acquire(client: &Client, options: LeaderOptions, shutdown: &Shutdown) -> Option<Leadership> {
+pub async fn acquire(
+    client: &Client,
+    options: LeaderOptions,
+    shutdown: &Shutdown,
+) -> Option<Leadership> {
     let api = client.namespaced::<Lease>(&options.namespace);
-    let mut elector = Elector { api, options, observed: None, takeover: None };
+    let mut elector = Elector {
+        api,
+        options,
+        observed: None,
+        takeover: None,
+    };
     loop {
         match elector.try_acquire().await {
             Ok(Some(lease)) => return Some(lead(elector, lease, shutdown)),
@@ -113,7 +126,10 @@ pub async fn acquire(client: &Client, options: LeaderOptions, shutdown: &Shutdow
                 tracing::warn!(lease, %error, "cannot try to become leader, trying again");
             }
         }
-        let wait = elector.options.retry_period.mul_f64(1.0 + JITTER * rand::rng().random::<f64>());
+        let wait = elector
+            .options
+            .retry_period
+            .mul_f64(1.0 + JITTER * rand::rng().random::<f64>());
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             () = shutdown.begun() => return None,
@@ -121,7 +137,8 @@ pub async fn acquire(client: &Client, options: LeaderOptions, shutdown: &Shutdow
     }
 }
 
-/// Stands for election, again and again. All that it writes while it leads must carry its [`Leadership::guard`].
+/// Stands for election, again and again. All that it writes while it leads must carry its
+/// [`Leadership::guard`].
 pub struct Candidate {
     elector: Elector,
     led_since: Option<Instant>,
@@ -129,8 +146,19 @@ pub struct Candidate {
 
 impl Candidate {
     pub fn new(client: &Client, options: LeaderOptions) -> Candidate {
-        let (api, takeover) = (client.namespaced::<Lease>(&options.namespace), Some(shortest_takeover(&options)));
-        Candidate { elector: Elector { api, options, observed: None, takeover }, led_since: None }
+        let (api, takeover) = (
+            client.namespaced::<Lease>(&options.namespace),
+            Some(shortest_takeover(&options)),
+        );
+        Candidate {
+            elector: Elector {
+                api,
+                options,
+                observed: None,
+                takeover,
+            },
+            led_since: None,
+        }
     }
 
     /// Waits until this candidate leads; `None` if the process is asked to end before.
@@ -152,17 +180,28 @@ impl Candidate {
                 Ok(Ok(Some(lease))) => return lease,
                 Ok(Ok(None)) => {
                     has_warned = false;
-                    // It was replaced although it lives: where all are slow, leadership must not go round for ever.
+                    // It was replaced although it lives: where all are slow, leadership must not go
+                    // round for ever.
                     if let Some(led) = led.take() {
-                        let last = self.elector.takeover.filter(|_| led < SETTLED_AFTER).unwrap_or(shortest);
+                        let last = self
+                            .elector
+                            .takeover
+                            .filter(|_| led < SETTLED_AFTER)
+                            .unwrap_or(shortest);
                         self.elector.takeover = Some((last * 2).min(options.lease_duration));
                     }
                 }
                 failed => {
                     if !std::mem::replace(&mut has_warned, true) {
-                        let error =
-                            failed.ok().and_then(Result::err).map_or("timeout".into(), |error| error.to_string());
-                        tracing::warn!(lease = options.name, error, "cannot try to become leader, trying again");
+                        let error = failed
+                            .ok()
+                            .and_then(Result::err)
+                            .map_or("timeout".into(), |error| error.to_string());
+                        tracing::warn!(
+                            lease = options.name,
+                            error,
+                            "cannot try to become leader, trying again"
+                        );
                     }
                 }
             }
@@ -177,43 +216,84 @@ impl Candidate {
 
 /// 3 s with the default times: half a period after the renewal that was due.
 fn shortest_takeover(options: &LeaderOptions) -> Duration {
-    (options.retry_period * 3 / 2).max(options.lease_duration / 5).min(options.lease_duration)
+    (options.retry_period * 3 / 2)
+        .max(options.lease_duration / 5)
+        .min(options.lease_duration)
 }
 
 /// After which silence the holder has agreed to be replaced.
 fn agreed_takeover(lease: &Lease) -> Option<Duration> {
     let (holder, millis) = annotation(&lease.metadata, TAKEOVER)?.rsplit_once('=')?;
     let is_holder = lease.spec.as_ref()?.holder_identity.as_deref() == Some(holder);
-    millis.parse().ok().filter(|_| is_holder).map(Duration::from_millis)
+    millis
+        .parse()
+        .ok()
+        .filter(|_| is_holder)
+        .map(Duration::from_millis)
 }
 
 fn lead(elector: Elector, lease: Lease, shutdown: &Shutdown) -> Leadership {
-    let transitions = lease.spec.as_ref().and_then(|spec| spec.lease_transitions).unwrap_or_default();
+    let transitions = lease
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.lease_transitions)
+        .unwrap_or_default();
     let guard = LeaderGuard {
         namespace: elector.options.namespace.clone(),
         name: elector.options.name.clone(),
         holder: elector.options.identity.clone(),
         transitions,
     };
-    tracing::info!(lease = guard.name, identity = guard.holder, transitions, "leading");
+    tracing::info!(
+        lease = guard.name,
+        identity = guard.holder,
+        transitions,
+        "leading"
+    );
     let ended = shutdown.child();
     // Renewals go on while the process winds down: only release and loss end them.
     let stop_renewing = Shutdown::new();
-    let renewing = keelson_process::spawn(renew(elector.clone(), lease, stop_renewing.clone(), ended.clone()));
-    Leadership { elector, guard, ended, renewing, stop_renewing }
+    let renewing = keelson_process::spawn(renew(
+        elector.clone(),
+        lease,
+        stop_renewing.clone(),
+        ended.clone(),
+    ));
+    Leadership {
+        elector,
+        guard,
+        ended,
+        renewing,
+        stop_renewing,
+    }
 }
 
-/// Renews until told to stop (responds with the Lease) or until the deadline passed without success (`None`).
-async fn renew(elector: Elector, mut lease: Lease, stop: Shutdown, ended: Shutdown) -> Option<Lease> {
+/// Renews until told to stop (responds with the Lease) or until the deadline passed without success
+/// (`None`).
+async fn renew(
+    elector: Elector,
+    mut lease: Lease,
+    stop: Shutdown,
+    ended: Shutdown,
+) -> Option<Lease> {
     let mut renewed = Instant::now();
-    let is_held = supervised!("leader-election", keep_renewing(&elector, &mut lease, &mut renewed, &stop)).await;
+    let is_held = supervised!(
+        "leader-election",
+        keep_renewing(&elector, &mut lease, &mut renewed, &stop)
+    )
+    .await;
     if !is_held {
         ended.begin();
     }
     is_held.then_some(lease)
 }
 
-async fn keep_renewing(elector: &Elector, lease: &mut Lease, renewed: &mut Instant, stop: &Shutdown) -> bool {
+async fn keep_renewing(
+    elector: &Elector,
+    lease: &mut Lease,
+    renewed: &mut Instant,
+    stop: &Shutdown,
+) -> bool {
     let options = &elector.options;
     loop {
         tokio::select! {
@@ -226,17 +306,29 @@ async fn keep_renewing(elector: &Elector, lease: &mut Lease, renewed: &mut Insta
             Ok(Ok(Some(fresh))) => {
                 *lease = fresh;
                 // Only a leader without guards must stop before the Lease can have expired.
-                *renewed = if elector.takeover.is_some() { Instant::now() } else { started };
+                *renewed = if elector.takeover.is_some() {
+                    Instant::now()
+                } else {
+                    started
+                };
             }
             Ok(Ok(None)) => {
-                tracing::error!(lease = options.name, "another holds the lease: leadership lost");
+                tracing::error!(
+                    lease = options.name,
+                    "another holds the lease: leadership lost"
+                );
                 break;
             }
-            Ok(Err(error)) => tracing::warn!(lease = options.name, %error, "cannot renew the lease, trying again"),
+            Ok(Err(error)) => {
+                tracing::warn!(lease = options.name, %error, "cannot renew the lease, trying again")
+            }
             Err(_) => tracing::warn!(lease = options.name, "renewing the lease took too long"),
         }
         if renewed.elapsed() >= options.renew_deadline {
-            tracing::error!(lease = options.name, "the lease was not renewed in time: leadership lost");
+            tracing::error!(
+                lease = options.name,
+                "the lease was not renewed in time: leadership lost"
+            );
             break;
         }
     }
@@ -276,8 +368,15 @@ impl Elector {
             };
         };
         let spec = lease.spec.clone().unwrap_or_default();
-        if self.observed.as_ref().is_none_or(|observed| observed.spec != spec) {
-            self.observed = Some(Observed { spec: spec.clone(), at: Instant::now() });
+        if self
+            .observed
+            .as_ref()
+            .is_none_or(|observed| observed.spec != spec)
+        {
+            self.observed = Some(Observed {
+                spec: spec.clone(),
+                at: Instant::now(),
+            });
         }
         if !self.may_take(&lease, &spec, asked) {
             return Ok(None);
@@ -291,7 +390,11 @@ impl Elector {
     fn annotate(&self, lease: &mut Lease) {
         if let Some(takeover) = self.takeover {
             let value = format!("{}={}", self.options.identity, takeover.as_millis());
-            lease.metadata.annotations.get_or_insert_default().insert(TAKEOVER.to_owned(), value);
+            lease
+                .metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(TAKEOVER.to_owned(), value);
         }
     }
 
@@ -302,10 +405,16 @@ impl Elector {
         if holder.is_empty() || (is_candidate && holder == self.options.identity) {
             return true;
         }
-        let duration = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
+        let duration = spec
+            .lease_duration_seconds
+            .and_then(|seconds| u64::try_from(seconds).ok());
         let duration = duration.map_or(self.options.lease_duration, Duration::from_secs);
-        let duration = agreed_takeover(lease).filter(|_| is_candidate).unwrap_or(duration);
-        self.observed.as_ref().is_some_and(|observed| asked.saturating_duration_since(observed.at) > duration)
+        let duration = agreed_takeover(lease)
+            .filter(|_| is_candidate)
+            .unwrap_or(duration);
+        self.observed
+            .as_ref()
+            .is_some_and(|observed| asked.saturating_duration_since(observed.at) > duration)
     }
 
     /// `None` if another has taken the Lease.
@@ -320,15 +429,22 @@ impl Elector {
             Err(error) if error.is_conflict() || error.is_not_found() => {}
             Err(error) => return Err(error),
         }
-        // The response to an earlier renewal may have been lost, or a label was changed: what counts is the holder.
-        let Some(mut present) = self.api.find(&self.options.name).await? else { return Ok(None) };
+        // The response to an earlier renewal may have been lost, or a label was changed: what
+        // counts is the holder.
+        let Some(mut present) = self.api.find(&self.options.name).await? else {
+            return Ok(None);
+        };
         let spec = present.spec.get_or_insert_default();
-        let mine = spec.holder_identity == fresh.holder_identity && spec.lease_transitions == fresh.lease_transitions;
+        let mine = spec.holder_identity == fresh.holder_identity
+            && spec.lease_transitions == fresh.lease_transitions;
         if !mine {
             return Ok(None);
         }
         *spec = fresh;
-        self.api.update(&self.options.name, &present).await.map(Some)
+        self.api
+            .update(&self.options.name, &present)
+            .await
+            .map(Some)
     }
 
     async fn release(&self, mut lease: Lease) {
@@ -343,7 +459,8 @@ impl Elector {
     }
 
     fn spec(&self, transitions: i32, acquired: MicroTime) -> LeaseSpec {
-        let seconds = i32::try_from(self.options.lease_duration.as_secs().max(1)).unwrap_or(i32::MAX);
+        let seconds =
+            i32::try_from(self.options.lease_duration.as_secs().max(1)).unwrap_or(i32::MAX);
         LeaseSpec {
             holder_identity: Some(self.options.identity.clone()),
             lease_duration_seconds: Some(seconds),

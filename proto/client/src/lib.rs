@@ -1,8 +1,9 @@
-//! How a component talks to the API server: typed calls, caches that follow watches, work queues, leader election and
-//! events. Everything goes through the gRPC listener of `keelson_grpc::api`, under mutual TLS.
+//! How a component talks to the API server: typed calls, caches that follow watches, work queues,
+//! leader election and events. Everything goes through the gRPC listener of `keelson_grpc::api`,
+//! under mutual TLS.
 //!
-//! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`], [`informer::Informer`] a cache that
-//! stays current by one watch.
+//! Start with [`Client`]; `client.namespaced::<Pod>("default")` gives an [`Api`],
+//! [`informer::Informer`] a cache that stays current by one watch.
 
 #![forbid(unsafe_code)]
 
@@ -46,7 +47,9 @@ pub use error::Error;
 pub use keelson_grpc::api::LeaderGuard;
 pub use key::ObjectKey;
 pub use kubeconfig::Kubeconfig;
-pub use object::{Cached, Object, PartialObject, Resource, annotation, is_later, key_of, reference, slim_metadata};
+pub use object::{
+    Cached, Object, PartialObject, Resource, annotation, is_later, key_of, reference, slim_metadata,
+};
 pub use options::{ClientOptions, DeleteOptions, ListOptions, Patch, Propagation, WatchOptions};
 pub use transport::connect_through;
 pub use watch::{WatchEvent, WatchStream};

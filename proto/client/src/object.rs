@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta, OwnerReference, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
+    ManagedFieldsEntry, ObjectMeta, OwnerReference, Time,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ObjectKey;
 
-/// Returns the value of an annotation. `keelson_objects::meta::annotation` does the same for an object in JSON.
+/// Returns the value of an annotation. `keelson_objects::meta::annotation` does the same for an
+/// object in JSON.
 pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
@@ -50,7 +53,11 @@ pub struct Resource {
 
 impl Resource {
     pub fn new(group: &str, version: &str, resource: &str) -> Resource {
-        Resource { group: group.to_owned(), version: version.to_owned(), resource: resource.to_owned() }
+        Resource {
+            group: group.to_owned(),
+            version: version.to_owned(),
+            resource: resource.to_owned(),
+        }
     }
 
     pub fn of<K: k8s_openapi::Resource>() -> Resource {
@@ -60,8 +67,8 @@ impl Resource {
 
 /// What a cache can hold.
 pub trait Cached: DeserializeOwned + Send + Sync + 'static {
-    /// Names the view that an informer asks the API server for, which leaves out what this type does
-    /// not read. A server that does not know the view sends every event with its whole object.
+    /// Names the view that an informer asks the API server for, which leaves out what this type
+    /// does not read. A server that does not know the view sends every event with its whole object.
     const WATCH_VIEW: &'static str = "no-managed-fields";
 
     fn key(&self) -> ObjectKey;
@@ -84,7 +91,10 @@ impl<K: Object> Cached for K {
     }
 
     fn resource_version(&self) -> &str {
-        self.metadata().resource_version.as_deref().unwrap_or_default()
+        self.metadata()
+            .resource_version
+            .as_deref()
+            .unwrap_or_default()
     }
 
     fn slim(&mut self) {
@@ -92,7 +102,8 @@ impl<K: Object> Cached for K {
     }
 }
 
-/// Reads metadata and passes over its managed fields, which take longer to build than the rest of a pod.
+/// Reads metadata and passes over its managed fields, which take longer to build than the rest of a
+/// pod.
 pub fn slim_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Deserialize)]
     #[serde(remote = "ObjectMeta", rename_all = "camelCase")]
@@ -117,17 +128,22 @@ pub fn slim_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Objec
     Slim::deserialize(deserializer)
 }
 
-/// Whether one resource version of a kind is later than another: they are decimal numbers (KEP-5504). None is earlier than any.
+/// Whether one resource version of a kind is later than another: they are decimal numbers
+/// (KEP-5504). None is earlier than any.
 pub fn is_later(version: &str, than: &str) -> bool {
     (version.len(), version) > (than.len(), than)
 }
 
 /// The key of the object that this is the metadata of.
 pub fn key_of(metadata: &ObjectMeta) -> ObjectKey {
-    ObjectKey::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
+    ObjectKey::new(
+        metadata.namespace.as_deref().unwrap_or_default(),
+        metadata.name.as_deref().unwrap_or_default(),
+    )
 }
 
-/// Reads metadata without its labels, annotations and managed fields, which may be most of a large object.
+/// Reads metadata without its labels, annotations and managed fields, which may be most of a large
+/// object.
 fn bare_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Deserialize)]
     #[serde(remote = "ObjectMeta", rename_all = "camelCase")]
@@ -154,8 +170,8 @@ fn bare_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMet
     Bare::deserialize(deserializer)
 }
 
-/// An object of any kind, of which only the metadata is kept, without labels, annotations and managed fields. Controllers that act on
-/// all kinds alike hold many of these at once.
+/// An object of any kind, of which only the metadata is kept, without labels, annotations and
+/// managed fields. Controllers that act on all kinds alike hold many of these at once.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PartialObject {

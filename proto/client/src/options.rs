@@ -31,11 +31,17 @@ pub struct ListOptions {
 
 impl ListOptions {
     pub fn labels(selector: impl Into<String>) -> ListOptions {
-        ListOptions { label_selector: selector.into(), ..ListOptions::default() }
+        ListOptions {
+            label_selector: selector.into(),
+            ..ListOptions::default()
+        }
     }
 
     pub fn fields(selector: impl Into<String>) -> ListOptions {
-        ListOptions { field_selector: selector.into(), ..ListOptions::default() }
+        ListOptions {
+            field_selector: selector.into(),
+            ..ListOptions::default()
+        }
     }
 }
 
@@ -110,7 +116,10 @@ pub struct DeleteOptions {
 impl DeleteOptions {
     /// Only the object with this uid.
     pub fn of_uid(uid: impl Into<String>) -> DeleteOptions {
-        DeleteOptions { uid: Some(uid.into()), ..DeleteOptions::default() }
+        DeleteOptions {
+            uid: Some(uid.into()),
+            ..DeleteOptions::default()
+        }
     }
 
     #[must_use]

@@ -1,11 +1,14 @@
-//! Which nodes a pod may be on: the rules that the scheduler, the node agents and the controllers have to agree about.
+//! Which nodes a pod may be on: the rules that the scheduler, the node agents and the controllers
+//! have to agree about.
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration};
 
 /// Whether the toleration covers the taint. An empty effect or key stands for all of them.
 pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
     let means = |wanted: &Option<String>, present: &str| {
-        wanted.as_deref().is_none_or(|wanted| wanted.is_empty() || wanted == present)
+        wanted
+            .as_deref()
+            .is_none_or(|wanted| wanted.is_empty() || wanted == present)
     };
     let wanted = toleration.value.as_deref().unwrap_or_default();
     let present = taint.value.as_deref().unwrap_or_default();
@@ -21,7 +24,8 @@ pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
         }
 }
 
-/// Whether the term means the node with this name and these labels. A term without any requirement means none.
+/// Whether the term means the node with this name and these labels. A term without any requirement
+/// means none.
 pub fn matches_term<'n>(
     term: &NodeSelectorTerm,
     name: Option<&'n str>,
@@ -31,8 +35,12 @@ pub fn matches_term<'n>(
     let fields = term.match_fields.as_deref().unwrap_or_default();
     let field = |key: &str| name.filter(|_| key == "metadata.name");
     !(expressions.is_empty() && fields.is_empty())
-        && expressions.iter().all(|requirement| holds(requirement, label(&requirement.key)))
-        && fields.iter().all(|requirement| holds(requirement, field(&requirement.key)))
+        && expressions
+            .iter()
+            .all(|requirement| holds(requirement, label(&requirement.key)))
+        && fields
+            .iter()
+            .all(|requirement| holds(requirement, field(&requirement.key)))
 }
 
 fn holds(requirement: &NodeSelectorRequirement, present: Option<&str>) -> bool {

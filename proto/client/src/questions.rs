@@ -1,5 +1,5 @@
-//! A component's side of `keelson_questions`: it replies to its API server's questions, one at a time, on a thread that nothing
-//! else waits for.
+//! A component's side of `keelson_questions`: it replies to its API server's questions, one at a
+//! time, on a thread that nothing else waits for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub type Reply = Result<Value, String>;
 
 type Replier<State> = Arc<dyn Fn(&mut State, &RawValue) -> Reply + Send + Sync>;
 
-/// Replies in the background until the shutdown. `State` lasts from one question to the next; it is made anew with each
-/// connection, and after `reply` has panicked.
+/// Replies in the background until the shutdown. `State` lasts from one question to the next; it is
+/// made anew with each connection, and after `reply` has panicked.
 pub fn serve<State, Question>(
     client: &Client,
     shutdown: &Shutdown,
@@ -31,12 +31,20 @@ pub fn serve<State, Question>(
     State: Default + Send + 'static,
     Question: DeserializeOwned,
 {
-    let replier: Replier<State> = Arc::new(move |state, question| match serde_json::from_str(question.get()) {
-        Ok(question) => reply(state, question),
-        Err(error) => Err(format!("it cannot decode the query, and may be of another release: {error}")),
-    });
+    let replier: Replier<State> =
+        Arc::new(
+            move |state, question| match serde_json::from_str(question.get()) {
+                Ok(question) => reply(state, question),
+                Err(error) => Err(format!(
+                    "it cannot decode the query, and may be of another release: {error}"
+                )),
+            },
+        );
     let [group, version, resource] = RESOURCE;
-    let (api, shutdown) = (client.resource(&Resource::new(group, version, resource), ""), shutdown.clone());
+    let (api, shutdown) = (
+        client.resource(&Resource::new(group, version, resource), ""),
+        shutdown.clone(),
+    );
     keelson_process::spawn(async move {
         let mut backoff = BACKOFF;
         while !shutdown.has_begun() {
@@ -48,7 +56,11 @@ pub fn serve<State, Question>(
             if ended.is_ok() {
                 backoff.reset();
             }
-            let pause = if matches!(ended, Err(Error::Api(_))) { PAUSE_AFTER_ERROR } else { backoff.fail() };
+            let pause = if matches!(ended, Err(Error::Api(_))) {
+                PAUSE_AFTER_ERROR
+            } else {
+                backoff.fail()
+            };
             tokio::time::sleep(pause).await;
         }
     });
@@ -67,14 +79,18 @@ async fn attend<State: Default + Send + 'static>(
             _ => continue,
         };
         let replier = replier.clone();
-        let replied = keelson_process::spawn_blocking(move || (replier(&mut state, &question), state)).await;
+        let replied =
+            keelson_process::spawn_blocking(move || (replier(&mut state, &question), state)).await;
         let reply;
         (reply, state) = replied.unwrap_or_else(|error| (Err(error.to_string()), State::default()));
-        api.create_subresource::<_, IgnoredAny>(&id, REPLY, &reply).await.map(drop).or_else(|error| match error {
-            // Nobody waits for it any more.
-            Error::Api(_) => Ok(()),
-            error => Err(error),
-        })?;
+        api.create_subresource::<_, IgnoredAny>(&id, REPLY, &reply)
+            .await
+            .map(drop)
+            .or_else(|error| match error {
+                // Nobody waits for it any more.
+                Error::Api(_) => Ok(()),
+                error => Err(error),
+            })?;
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! How pods and ResourceClaims belong together: the rules that the scheduler, the node agents and the controllers have to agree
-//! about (`k8s.io/dynamic-resource-allocation/resourceclaim`).
+//! How pods and ResourceClaims belong together: the rules that the scheduler, the node agents and
+//! the controllers have to agree about (`k8s.io/dynamic-resource-allocation/resourceclaim`).
 
 use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
 
-/// The scheduler puts it on a claim before it allocates devices, and the controller removes it when it frees them.
+/// The scheduler puts it on a claim before it allocates devices, and the controller removes it when
+/// it frees them.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 
 /// Which ResourceClaim an entry of a pod's `spec.resourceClaims` stands for.
@@ -27,7 +28,10 @@ impl Reference {
             return Reference::Named(name.clone());
         }
         match statuses.iter().find(|status| status.name == entry.name) {
-            Some(status) => status.resource_claim_name.clone().map_or(Reference::NotNeeded, Reference::Generated),
+            Some(status) => status
+                .resource_claim_name
+                .clone()
+                .map_or(Reference::NotNeeded, Reference::Generated),
             None => Reference::Pending,
         }
     }
@@ -40,8 +44,15 @@ impl Reference {
     }
 
     /// Checks that a generated claim was generated for this pod. The error is upstream's text.
-    pub fn check_owner(&self, claim: &ResourceClaim, pod_name: &str, pod_uid: &str) -> Result<(), String> {
-        let Reference::Generated(name) = self else { return Ok(()) };
+    pub fn check_owner(
+        &self,
+        claim: &ResourceClaim,
+        pod_name: &str,
+        pod_uid: &str,
+    ) -> Result<(), String> {
+        let Reference::Generated(name) = self else {
+            return Ok(());
+        };
         let mut owners = claim.metadata.owner_references.iter().flatten();
         if owners.any(|owner| owner.controller == Some(true) && owner.uid == pod_uid) {
             return Ok(());
@@ -55,9 +66,15 @@ impl Reference {
 
 /// The claim's `status.reservedFor`.
 pub fn consumers(claim: &ResourceClaim) -> &[ResourceClaimConsumerReference] {
-    claim.status.as_ref().and_then(|status| status.reserved_for.as_deref()).unwrap_or_default()
+    claim
+        .status
+        .as_ref()
+        .and_then(|status| status.reserved_for.as_deref())
+        .unwrap_or_default()
 }
 
 pub fn is_reserved_for(claim: &ResourceClaim, pod_uid: &str) -> bool {
-    consumers(claim).iter().any(|consumer| consumer.uid == pod_uid)
+    consumers(claim)
+        .iter()
+        .any(|consumer| consumer.uid == pod_uid)
 }

@@ -1,4 +1,5 @@
-//! The kinds of `snapshot.storage.k8s.io/v1`, with the fields that Keelson uses. Change them by patches only.
+//! The kinds of `snapshot.storage.k8s.io/v1`, with the fields that Keelson uses. Change them by
+//! patches only.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -44,12 +45,28 @@ structs! {
     VolumeSnapshotClass { api_version: String, kind: String, metadata: ObjectMeta, driver: String, deletion_policy: String }
 }
 
-kind!(VolumeSnapshot, "snapshot.storage.k8s.io", "volumesnapshots", NamespaceResourceScope);
-kind!(VolumeSnapshotContent, "snapshot.storage.k8s.io", "volumesnapshotcontents", ClusterResourceScope);
-kind!(VolumeSnapshotClass, "snapshot.storage.k8s.io", "volumesnapshotclasses", ClusterResourceScope);
+kind!(
+    VolumeSnapshot,
+    "snapshot.storage.k8s.io",
+    "volumesnapshots",
+    NamespaceResourceScope
+);
+kind!(
+    VolumeSnapshotContent,
+    "snapshot.storage.k8s.io",
+    "volumesnapshotcontents",
+    ClusterResourceScope
+);
+kind!(
+    VolumeSnapshotClass,
+    "snapshot.storage.k8s.io",
+    "volumesnapshotclasses",
+    ClusterResourceScope
+);
 
 impl VolumeSnapshotContent {
-    /// Returns the name under which its node keeps the data. The status plays no part, since the node writes that.
+    /// Returns the name under which its node keeps the data. The status plays no part, since the
+    /// node writes that.
     pub fn id(&self) -> Option<&str> {
         match &self.spec.source.snapshot_handle {
             Some(handle) => Some(parse_handle(handle)?.1),

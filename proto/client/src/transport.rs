@@ -1,8 +1,10 @@
-//! The way to the API servers: one HTTP/2 connection to each, made when it is first needed, and a current one.
+//! The way to the API servers: one HTTP/2 connection to each, made when it is first needed, and a
+//! current one.
 //!
-//! A call that cannot reach the current API server tries the next and stays there. A read is simply repeated; a write
-//! is repeated only if the connection could not be made, since otherwise it may have happened. Calls and watches at a
-//! server that has been left, by another call or by the failover, end as lost.
+//! A call that cannot reach the current API server tries the next and stays there. A read is simply
+//! repeated; a write is repeated only if the connection could not be made, since otherwise it may
+//! have happened. Calls and watches at a server that has been left, by another call or by the
+//! failover, end as lost.
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -39,7 +41,8 @@ const VIEW_HEADER: &str = "keelson-watch-view";
 type Connector = Box<dyn Fn(&Endpoint) -> Channel + Send + Sync>;
 static CONNECTOR: OnceLock<Connector> = OnceLock::new();
 
-/// Replaces the network for all clients of the process, once. For `tests/simulation`; not a stable interface.
+/// Replaces the network for all clients of the process, once. For `tests/simulation`; not a stable
+/// interface.
 pub fn connect_through(connector: Connector) {
     CONNECTOR.get_or_init(|| connector);
 }
@@ -60,13 +63,22 @@ impl Transport {
     /// Connects nothing yet. Must be called within a tokio runtime.
     pub(crate) fn new(options: ClientOptions) -> Result<Transport, Error> {
         let choice = Choice::new(&options.endpoints);
-        let choice = choice.ok_or_else(|| Error::Configuration("no endpoint is given".to_owned()))?;
+        let choice =
+            choice.ok_or_else(|| Error::Configuration("no endpoint is given".to_owned()))?;
         check(&options)?;
-        let lines = Lines { options, open: HashMap::new(), runtime: tokio::runtime::Handle::current() };
-        Ok(Transport { choice, lines: Mutex::new(lines) })
+        let lines = Lines {
+            options,
+            open: HashMap::new(),
+            runtime: tokio::runtime::Handle::current(),
+        };
+        Ok(Transport {
+            choice,
+            lines: Mutex::new(lines),
+        })
     }
 
-    /// Takes other servers or another identity for what begins from now on. What is under way keeps its connection.
+    /// Takes other servers or another identity for what begins from now on. What is under way keeps
+    /// its connection.
     pub(crate) fn renew(&self, options: ClientOptions) -> Result<(), Error> {
         let mut lines = self.lines.lock();
         if lines.options != options {
@@ -90,7 +102,9 @@ impl Transport {
         let runtime = lines.runtime.clone();
         let _within = runtime.enter();
         let endpoint = endpoint(server, &lines.options)?;
-        let channel = CONNECTOR.get().map_or_else(|| endpoint.connect_lazy(), |connect| connect(&endpoint));
+        let channel = CONNECTOR
+            .get()
+            .map_or_else(|| endpoint.connect_lazy(), |connect| connect(&endpoint));
         lines.open.insert(server.clone(), channel.clone());
         Ok(channel)
     }
@@ -102,7 +116,10 @@ impl Transport {
     /// Connections that nobody uses go stale unseen.
     pub(crate) fn close_unused(&self) {
         let used = [self.choice.current(), self.choice.first()];
-        self.lines.lock().open.retain(|server, _| used.contains(server));
+        self.lines
+            .lock()
+            .open
+            .retain(|server, _| used.contains(server));
     }
 
     /// A server's response, unless it is left before. One that fails is left.
@@ -132,8 +149,13 @@ impl Transport {
             request.set_timeout(CALL_TIMEOUT);
             trace::inject(request.metadata_mut());
             let began = tokio::time::Instant::now();
-            let outcome = self.response_of(&server, Box::pin(line.call(request))).await;
-            let code = outcome.as_ref().ok().map(|response| response.get_ref().code);
+            let outcome = self
+                .response_of(&server, Box::pin(line.call(request)))
+                .await;
+            let code = outcome
+                .as_ref()
+                .ok()
+                .map(|response| response.get_ref().code);
             crate::metrics::called(&server, call.verb(), code, began.elapsed());
             let status = match outcome {
                 Ok(response) => return Ok(response.into_inner()),
@@ -157,10 +179,15 @@ impl Transport {
         let mut line = self.line(&server)?;
         let mut request = Request::new(watch);
         if let Some(view) = view {
-            request.metadata_mut().insert(VIEW_HEADER, MetadataValue::from_static(view));
+            request
+                .metadata_mut()
+                .insert(VIEW_HEADER, MetadataValue::from_static(view));
         }
         trace::inject(request.metadata_mut());
-        match self.response_of(&server, Box::pin(line.watch(request))).await {
+        match self
+            .response_of(&server, Box::pin(line.watch(request)))
+            .await
+        {
             Ok(response) => Ok((response.into_inner(), server)),
             Err(status) => Err(transport_error(&server, &status)),
         }
@@ -168,18 +195,23 @@ impl Transport {
 }
 
 impl ClientOptions {
-    /// Returns a new channel to another component, with this identity. It connects at its first use.
+    /// Returns a new channel to another component, with this identity. It connects at its first
+    /// use.
     pub fn channel_to(&self, url: &str) -> Result<Channel, Error> {
         Ok(endpoint(url, self)?.connect_lazy())
     }
 }
 
 fn check(options: &ClientOptions) -> Result<(), Error> {
-    options.endpoints.iter().try_for_each(|name| endpoint(name, options).map(drop))
+    options
+        .endpoints
+        .iter()
+        .try_for_each(|name| endpoint(name, options).map(drop))
 }
 
 fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
-    let configuration = |error: &dyn std::fmt::Display| Error::Configuration(format!("endpoint {name}: {error}"));
+    let configuration =
+        |error: &dyn std::fmt::Display| Error::Configuration(format!("endpoint {name}: {error}"));
     let mut endpoint = Endpoint::from_shared(name.to_owned())
         .and_then(|endpoint| endpoint.user_agent(options.user_agent.clone()))
         .map_err(|error| configuration(&error))?
@@ -193,21 +225,39 @@ fn endpoint(name: &str, options: &ClientOptions) -> Result<Endpoint, Error> {
     if name.starts_with("https://") {
         // tonic would take the brackets around an IPv6 address for a part of the name.
         let server_name = without_brackets(endpoint.uri().host().unwrap_or_default());
-        let mut tls = ClientTlsConfig::new().domain_name(server_name).timeout(CONNECT_TIMEOUT);
+        let mut tls = ClientTlsConfig::new()
+            .domain_name(server_name)
+            .timeout(CONNECT_TIMEOUT);
         if let (Some(certificate), Some(key)) = (&options.certificate, &options.key) {
             tls = tls.identity(Identity::from_pem(certificate, key));
             // A component speaks only with the API servers of its own incarnation of the cluster.
-            if let Some(ca) = options.ca.clone().filter(|_| Component::of_pem(certificate).is_some()) {
-                let material = TlsMaterial { ca, certificate: certificate.clone(), key: key.clone() };
+            if let Some(ca) = options
+                .ca
+                .clone()
+                .filter(|_| Component::of_pem(certificate).is_some())
+            {
+                let material = TlsMaterial {
+                    ca,
+                    certificate: certificate.clone(),
+                    key: key.clone(),
+                };
                 let verifier = server_verifier(&material).map_err(|error| configuration(&error))?;
-                return endpoint.tls_config_with_verifier(tls, verifier).map_err(|error| configuration(&error));
+                return endpoint
+                    .tls_config_with_verifier(tls, verifier)
+                    .map_err(|error| configuration(&error));
             }
         }
         if let Some(ca) = &options.ca {
-            let verifier = Bundle::of_cluster(ca).map_err(|error| configuration(&error))?.server_verifier();
-            return endpoint.tls_config_with_verifier(tls, verifier).map_err(|error| configuration(&error));
+            let verifier = Bundle::of_cluster(ca)
+                .map_err(|error| configuration(&error))?
+                .server_verifier();
+            return endpoint
+                .tls_config_with_verifier(tls, verifier)
+                .map_err(|error| configuration(&error));
         }
-        endpoint = endpoint.tls_config(tls).map_err(|error| configuration(&error))?;
+        endpoint = endpoint
+            .tls_config(tls)
+            .map_err(|error| configuration(&error))?;
     }
     Ok(endpoint)
 }
@@ -217,7 +267,11 @@ fn is_lost(status: &Status) -> bool {
     use tonic::Code;
     matches!(
         status.code(),
-        Code::Unavailable | Code::Cancelled | Code::Unknown | Code::DeadlineExceeded | Code::Internal
+        Code::Unavailable
+            | Code::Cancelled
+            | Code::Unknown
+            | Code::DeadlineExceeded
+            | Code::Internal
     )
 }
 
@@ -242,5 +296,8 @@ pub(crate) fn transport_error(server: &str, status: &Status) -> Error {
         }
         cause = error.source();
     }
-    Error::Transport { endpoint: server.to_owned(), message }
+    Error::Transport {
+        endpoint: server.to_owned(),
+        message,
+    }
 }

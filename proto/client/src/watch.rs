@@ -26,7 +26,8 @@ pub enum WatchEvent<K> {
     Modified(K),
     /// The object's last state.
     Deleted(K),
-    /// All changes up to this version have been sent; `initial_end` marks the end of the initial events.
+    /// All changes up to this version have been sent; `initial_end` marks the end of the initial
+    /// events.
     Bookmark {
         resource_version: String,
         initial_end: bool,
@@ -58,8 +59,17 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn new(transport: Arc<Transport>, stream: Streaming<WatchResponse>, server: Arc<str>) -> Events {
-        Events { transport, stream, server, waiting: VecDeque::new() }
+    pub(crate) fn new(
+        transport: Arc<Transport>,
+        stream: Streaming<WatchResponse>,
+        server: Arc<str>,
+    ) -> Events {
+        Events {
+            transport,
+            stream,
+            server,
+            waiting: VecDeque::new(),
+        }
     }
 
     async fn next(&mut self) -> Result<Option<wire::WatchEvent>, Error> {
@@ -81,7 +91,11 @@ impl Events {
     }
 
     async fn message(&mut self) -> Result<Option<Vec<wire::WatchEvent>>, Error> {
-        match self.transport.response_of(&self.server, self.stream.message()).await {
+        match self
+            .transport
+            .response_of(&self.server, self.stream.message())
+            .await
+        {
             Ok(Some(response)) => Ok(Some(response.events)),
             Ok(None) => Ok(None),
             Err(status) => Err(transport_error(&self.server, &status)),
@@ -89,7 +103,8 @@ impl Events {
     }
 }
 
-/// A watch stream. Events that the server sent together come out together by [`WatchStream::batch`].
+/// A watch stream. Events that the server sent together come out together by
+/// [`WatchStream::batch`].
 pub struct WatchStream<K> {
     events: Events,
     kind: PhantomData<fn() -> K>,
@@ -97,11 +112,14 @@ pub struct WatchStream<K> {
 
 impl<K: DeserializeOwned> WatchStream<K> {
     pub(crate) fn new(events: Events) -> WatchStream<K> {
-        WatchStream { events, kind: PhantomData }
+        WatchStream {
+            events,
+            kind: PhantomData,
+        }
     }
 
-    /// The next event; `None` when the server ended the stream. An object that is not a `K` is an error, and the
-    /// stream goes on after it.
+    /// The next event; `None` when the server ended the stream. An object that is not a `K` is an
+    /// error, and the stream goes on after it.
     pub async fn next(&mut self) -> Result<Option<WatchEvent<K>>, Error> {
         while let Some(event) = self.events.next().await? {
             if let Some(event) = decode(&event, &object)? {
@@ -114,7 +132,12 @@ impl<K: DeserializeOwned> WatchStream<K> {
     /// What came together, each decoded on its own; `None` when the server ended the stream.
     pub async fn batch(&mut self) -> Result<Option<Vec<Result<WatchEvent<K>, Error>>>, Error> {
         let events = self.events.batch().await?;
-        Ok(events.map(|events| events.iter().filter_map(|event| decode(event, &object).transpose()).collect()))
+        Ok(events.map(|events| {
+            events
+                .iter()
+                .filter_map(|event| decode(event, &object).transpose())
+                .collect()
+        }))
     }
 }
 
@@ -132,7 +155,9 @@ pub(crate) fn decode<K>(
             let annotations = bookmark.metadata.annotations;
             WatchEvent::Bookmark {
                 resource_version: bookmark.metadata.resource_version,
-                initial_end: annotations.get(INITIAL_EVENTS_END).is_some_and(|value| value == "true"),
+                initial_end: annotations
+                    .get(INITIAL_EVENTS_END)
+                    .is_some_and(|value| value == "true"),
             }
         }
         Type::Error => WatchEvent::Error(status_error(&event.object, 500)),

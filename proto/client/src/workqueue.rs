@@ -1,7 +1,8 @@
 //! A queue of keys with client-go's promises.
 //!
-//! A key waits at most once; a key that is added while it is being worked on comes again afterwards, and never is one
-//! worked on twice at a time. The queue is bounded by the number of different keys.
+//! A key waits at most once; a key that is added while it is being worked on comes again
+//! afterwards, and never is one worked on twice at a time. The queue is bounded by the number of
+//! different keys.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};
@@ -18,7 +19,8 @@ use tokio::time::Instant;
 use crate::metrics::OfQueue;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1000));
-/// The entries for which an empty queue keeps room. At a start, each queue takes all objects of its kind at once.
+/// The entries for which an empty queue keeps room. At a start, each queue takes all objects of its
+/// kind at once.
 pub(crate) const ROOM_AT_REST: usize = 1024;
 
 pub trait Key: Clone + Eq + Hash + Send + Sync + 'static {}
@@ -100,7 +102,9 @@ pub struct WorkQueue<T: Key> {
 
 impl<T: Key> Clone for WorkQueue<T> {
     fn clone(&self) -> Self {
-        WorkQueue { shared: self.shared.clone() }
+        WorkQueue {
+            shared: self.shared.clone(),
+        }
     }
 }
 
@@ -123,11 +127,15 @@ impl<T: Key> WorkQueue<T> {
             closed: false,
             metrics: None,
         };
-        let shared = Arc::new(Shared { state: Mutex::new(state), ready: Notify::new(), timer: Notify::new() });
+        let shared = Arc::new(Shared {
+            state: Mutex::new(state),
+            ready: Notify::new(),
+            timer: Notify::new(),
+        });
         let queue = Arc::downgrade(&shared);
-        keelson_process::spawn(
-            async move { keelson_process::supervised!("work-queue-timer", move_due_keys(&queue)).await },
-        );
+        keelson_process::spawn(async move {
+            keelson_process::supervised!("work-queue-timer", move_due_keys(&queue)).await
+        });
         WorkQueue { shared }
     }
 
@@ -150,14 +158,22 @@ impl<T: Key> WorkQueue<T> {
         }
         let due = Instant::now() + delay;
         let mut state = self.shared.state.lock();
-        if state.closed || state.delayed.get(&key).is_some_and(|present| *present <= due) {
+        if state.closed
+            || state
+                .delayed
+                .get(&key)
+                .is_some_and(|present| *present <= due)
+        {
             return;
         }
         if let Some(metrics) = &state.metrics {
             metrics.retries.inc();
         }
         state.delayed.insert(key.clone(), due);
-        let earliest = state.timers.peek().is_none_or(|Reverse(timer)| due < timer.due);
+        let earliest = state
+            .timers
+            .peek()
+            .is_none_or(|Reverse(timer)| due < timer.due);
         state.timers.push(Reverse(Timer { due, key }));
         if earliest {
             self.shared.timer.notify_one();
@@ -182,11 +198,17 @@ impl<T: Key> WorkQueue<T> {
 
     /// How often the key failed since it was last forgotten.
     pub fn failures(&self, key: &T) -> u32 {
-        self.shared.state.lock().failures.get(key).copied().unwrap_or_default()
+        self.shared
+            .state
+            .lock()
+            .failures
+            .get(key)
+            .copied()
+            .unwrap_or_default()
     }
 
-    /// The next key to work on; `None` when the queue is closed and empty. The key counts as being worked on until the
-    /// response is dropped. Safe to drop and call again.
+    /// The next key to work on; `None` when the queue is closed and empty. The key counts as being
+    /// worked on until the response is dropped. Safe to drop and call again.
     pub async fn get(&self) -> Option<Work<T>> {
         loop {
             {
@@ -205,7 +227,11 @@ impl<T: Key> WorkQueue<T> {
                     } else {
                         self.shared.ready.notify_one();
                     }
-                    return Some(Work { shared: self.shared.clone(), key, began });
+                    return Some(Work {
+                        shared: self.shared.clone(),
+                        key,
+                        began,
+                    });
                 }
                 if state.closed {
                     // Each waiting worker wakes the next.
@@ -279,12 +305,20 @@ impl<T: Key> Drop for Work<T> {
 /// Moves delayed keys to the ready ones when they are due; ends with the queue.
 async fn move_due_keys<T: Key>(queue: &Weak<Shared<T>>) {
     loop {
-        let Some(shared) = queue.upgrade() else { return };
+        let Some(shared) = queue.upgrade() else {
+            return;
+        };
         let next = {
             let mut state = shared.state.lock();
             let now = Instant::now();
-            while state.timers.peek().is_some_and(|Reverse(timer)| timer.due <= now) {
-                let Some(Reverse(Timer { due, key })) = state.timers.pop() else { break };
+            while state
+                .timers
+                .peek()
+                .is_some_and(|Reverse(timer)| timer.due <= now)
+            {
+                let Some(Reverse(Timer { due, key })) = state.timers.pop() else {
+                    break;
+                };
                 if state.delayed.get(&key) == Some(&due) {
                     state.delayed.remove(&key);
                     shared.add(&mut state, key);
@@ -318,7 +352,11 @@ mod tests {
         let first = queue.get().await.unwrap();
         assert_eq!(*first, "a");
         queue.add("a");
-        assert_eq!(queue.len(), 1, "what is being worked on does not wait beside");
+        assert_eq!(
+            queue.len(),
+            1,
+            "what is being worked on does not wait beside"
+        );
         assert_eq!(*queue.get().await.unwrap(), "b");
         drop(first);
         assert_eq!(*queue.get().await.unwrap(), "a");
@@ -333,7 +371,10 @@ mod tests {
         while queue.get().await.is_some() {}
         let state = queue.shared.state.lock();
         let rooms = [state.ready.capacity(), state.dirty.capacity()];
-        assert!(rooms.iter().all(|room| *room < 2 * ROOM_AT_REST), "{rooms:?}");
+        assert!(
+            rooms.iter().all(|room| *room < 2 * ROOM_AT_REST),
+            "{rooms:?}"
+        );
     }
 
     #[tokio::test]
@@ -345,7 +386,10 @@ mod tests {
         }
         let state = queue.shared.state.lock();
         let rooms = [state.timers.capacity(), state.delayed.capacity()];
-        assert!(rooms.iter().all(|room| *room <= 2 * ROOM_AT_REST), "{rooms:?}");
+        assert!(
+            rooms.iter().all(|room| *room <= 2 * ROOM_AT_REST),
+            "{rooms:?}"
+        );
     }
 
     #[tokio::test]
@@ -373,7 +417,9 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_up_to_its_limit() {
-        let waits: Vec<_> = (1..=4).map(|failures| BACKOFF.after(failures).as_millis()).collect();
+        let waits: Vec<_> = (1..=4)
+            .map(|failures| BACKOFF.after(failures).as_millis())
+            .collect();
         assert_eq!(waits, [5, 10, 20, 40]);
         assert_eq!(BACKOFF.after(100), Duration::from_secs(1000));
     }

@@ -11,7 +11,14 @@ use crate::syntax::Directive;
 const PORT: u16 = 53;
 /// CoreDNS has the same limit.
 const MAX_SERVERS: usize = 15;
-const TUNING: [&str; 6] = ["expire", "health_check", "max_concurrent", "max_fails", "policy", "prefer_udp"];
+const TUNING: [&str; 6] = [
+    "expire",
+    "health_check",
+    "max_concurrent",
+    "max_fails",
+    "policy",
+    "prefer_udp",
+];
 
 /// Name servers that know the same names.
 #[derive(Debug)]
@@ -25,7 +32,11 @@ pub struct Upstreams {
 
 impl Upstreams {
     pub fn new(addresses: Box<[SocketAddr]>) -> Arc<Upstreams> {
-        Arc::new(Upstreams { addresses, good: AtomicUsize::new(0), is_tcp_only: false })
+        Arc::new(Upstreams {
+            addresses,
+            good: AtomicUsize::new(0),
+            is_tcp_only: false,
+        })
     }
 }
 
@@ -37,12 +48,23 @@ pub struct Forward {
 }
 
 impl Forward {
-    /// Returns `None` if the directive names only the cluster's DNS server, at one of its `own` addresses or on loopback. That is how
-    /// a server block hands a rewritten name to CoreDNS's main block, which happens here without a packet that could loop.
-    pub fn read(directive: &Directive<'_>, own: &[IpAddr], problems: &mut Problems) -> Result<Option<Forward>, String> {
+    /// Returns `None` if the directive names only the cluster's DNS server, at one of its `own`
+    /// addresses or on loopback. That is how a server block hands a rewritten name to CoreDNS's
+    /// main block, which happens here without a packet that could loop.
+    pub fn read(
+        directive: &Directive<'_>,
+        own: &[IpAddr],
+        problems: &mut Problems,
+    ) -> Result<Option<Forward>, String> {
         let (zone, targets) = match &directive.words[..] {
-            [_, zone, targets @ ..] if !targets.is_empty() && zone.parse::<IpAddr>().is_err() => (*zone, targets),
-            _ => return Err("expected a zone and its servers, as in `forward . 10.0.0.53`".to_owned()),
+            [_, zone, targets @ ..] if !targets.is_empty() && zone.parse::<IpAddr>().is_err() => {
+                (*zone, targets)
+            }
+            _ => {
+                return Err(
+                    "expected a zone and its servers, as in `forward . 10.0.0.53`".to_owned(),
+                );
+            }
         };
         if targets.len() > MAX_SERVERS {
             return Err(format!("the line names more than {MAX_SERVERS} servers"));
@@ -54,18 +76,26 @@ impl Forward {
                 ["except", zones @ ..] => except.extend(zones),
                 ["force_tcp"] => is_tcp_only = true,
                 [name, ..] if TUNING.contains(name) => problems.harmless(option.line),
-                _ => problems
-                    .mistake(option.line, "of the options of `forward`, only except and force_tcp are supported"),
+                _ => problems.mistake(
+                    option.line,
+                    "of the options of `forward`, only except and force_tcp are supported",
+                ),
             }
         }
         let except = names::zones(&except)?;
         if targets == ["/etc/resolv.conf"] {
-            return Ok(Some(Forward { zones, except, servers: None }));
+            return Ok(Some(Forward {
+                zones,
+                except,
+                servers: None,
+            }));
         }
         let (mut addresses, mut has_unusable) = (Vec::new(), false);
         for target in targets {
             match server(target) {
-                Ok(server) if own.contains(&server.ip()) || (server.ip().is_loopback() && server.port() == PORT) => {}
+                Ok(server)
+                    if own.contains(&server.ip())
+                        || (server.ip().is_loopback() && server.port() == PORT) => {}
                 Ok(server) => addresses.push(server),
                 Err(reason) => {
                     has_unusable = true;
@@ -73,12 +103,21 @@ impl Forward {
                 }
             }
         }
-        // A zone without a usable server fails, because its names are not meant for the default servers.
+        // A zone without a usable server fails, because its names are not meant for the default
+        // servers.
         if addresses.is_empty() && !has_unusable {
             return Ok(None);
         }
-        let servers = Upstreams { addresses: addresses.into(), good: AtomicUsize::new(0), is_tcp_only };
-        Ok(Some(Forward { zones, except, servers: Some(Arc::new(servers)) }))
+        let servers = Upstreams {
+            addresses: addresses.into(),
+            good: AtomicUsize::new(0),
+            is_tcp_only,
+        };
+        Ok(Some(Forward {
+            zones,
+            except,
+            servers: Some(Arc::new(servers)),
+        }))
     }
 
     /// Returns the zone by which the directive applies to the name.
@@ -88,14 +127,21 @@ impl Forward {
 }
 
 fn server(text: &str) -> Result<SocketAddr, String> {
-    let plain = text.strip_prefix("dns://").unwrap_or(text).trim_end_matches(',');
+    let plain = text
+        .strip_prefix("dns://")
+        .unwrap_or(text)
+        .trim_end_matches(',');
     if plain.contains("://") {
         return Err(format!("{text:?} is not used: only plain DNS is supported"));
     }
-    let without_port = keelson_formats::host::without_brackets(plain).parse().map(|ip| SocketAddr::new(ip, PORT));
+    let without_port = keelson_formats::host::without_brackets(plain)
+        .parse()
+        .map(|ip| SocketAddr::new(ip, PORT));
     let server = without_port.or_else(|_| plain.parse()).ok();
     server
         .map(|server| SocketAddr::new(server.ip().to_canonical(), server.port()))
-        .filter(|server| server.port() != 0 && !server.ip().is_unspecified() && !server.ip().is_multicast())
+        .filter(|server| {
+            server.port() != 0 && !server.ip().is_unspecified() && !server.ip().is_multicast()
+        })
         .ok_or_else(|| format!("{text:?} is not the IP address of a server"))
 }

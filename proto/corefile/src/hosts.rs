@@ -26,10 +26,18 @@ pub struct Hosts {
 impl Hosts {
     pub fn new(zones: Vec<String>) -> Hosts {
         let (addresses, names, fallthrough) = Default::default();
-        Hosts { addresses, ttl: DEFAULT_TTL, names, has_reverse: true, zones, fallthrough }
+        Hosts {
+            addresses,
+            ttl: DEFAULT_TTL,
+            names,
+            has_reverse: true,
+            zones,
+            fallthrough,
+        }
     }
 
-    /// Takes the lines of the directive's block, or of its file. `entries` counts for the whole ConfigMap.
+    /// Takes the lines of the directive's block, or of its file. `entries` counts for the whole
+    /// ConfigMap.
     pub fn read(&mut self, lines: &[Directive<'_>], entries: &mut usize, problems: &mut Problems) {
         for directive in lines {
             if let Err(reason) = self.read_line(directive, entries, problems) {
@@ -45,14 +53,23 @@ impl Hosts {
         problems: &mut Problems,
     ) -> Result<(), String> {
         match &directive.words[..] {
-            _ if directive.block.is_some() => return Err("a block cannot begin within `hosts`".to_owned()),
+            _ if directive.block.is_some() => {
+                return Err("a block cannot begin within `hosts`".to_owned());
+            }
             ["fallthrough"] => self.fallthrough = vec![ROOT.to_owned()],
             ["fallthrough", zones @ ..] => self.fallthrough = names::zones(zones)?,
             ["no_reverse"] => self.has_reverse = false,
             ["reload", _] => problems.harmless(directive.line),
-            ["ttl", seconds] => self.ttl = seconds.parse::<u16>().map_err(|_| "expected up to 65535 seconds")?.into(),
+            ["ttl", seconds] => {
+                self.ttl = seconds
+                    .parse::<u16>()
+                    .map_err(|_| "expected up to 65535 seconds")?
+                    .into()
+            }
             [address, names @ ..] if !names.is_empty() => {
-                let address: IpAddr = address.parse().map_err(|_| format!("{address:?} is not an IP address"))?;
+                let address: IpAddr = address
+                    .parse()
+                    .map_err(|_| format!("{address:?} is not an IP address"))?;
                 for name in names {
                     if let Err(reason) = self.add(name, address.to_canonical(), entries) {
                         problems.mistake(directive.line, &reason);
@@ -89,11 +106,14 @@ impl Hosts {
     }
 
     pub fn names_of(&self, address: IpAddr) -> Option<&[String]> {
-        self.names.get(&address).filter(|_| self.has_reverse).map(Vec::as_slice)
+        self.names
+            .get(&address)
+            .filter(|_| self.has_reverse)
+            .map(Vec::as_slice)
     }
 
-    /// Returns true if a name that is not listed does not exist. The root zone always falls through: in CoreDNS, a forgotten
-    /// `fallthrough` there fails every other name.
+    /// Returns true if a name that is not listed does not exist. The root zone always falls
+    /// through: in CoreDNS, a forgotten `fallthrough` there fails every other name.
     pub fn is_complete_for(&self, name: &str) -> bool {
         names::closest(&self.zones, name).is_some_and(|zone| zone != ROOT)
             && names::closest(&self.fallthrough, name).is_none()

@@ -1,7 +1,9 @@
-//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and `forward` of CoreDNS's Corefile.
+//! The ConfigMap `coredns-custom` of k3s and AKS: the directives `hosts`, `rewrite name` and
+//! `forward` of CoreDNS's Corefile.
 //!
-//! Each node's DNS server applies the [`Rules`], and one controller reports the [`Problem`]s. Reading never fails: a line that cannot
-//! be used is left out, and the others hold. The result depends on no earlier version, so a node that joins later responds like the rest.
+//! Each node's DNS server applies the [`Rules`], and one controller reports the [`Problem`]s.
+//! Reading never fails: a line that cannot be used is left out, and the others hold. The result
+//! depends on no earlier version, so a node that joins later responds like the rest.
 
 #![forbid(unsafe_code)]
 

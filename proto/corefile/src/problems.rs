@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// The limit holds for mistakes and for harmless lines apart, so that the latter cannot hide the former.
+/// The limit holds for mistakes and for harmless lines apart, so that the latter cannot hide the
+/// former.
 const MAX_PROBLEMS: usize = 100;
 const MAX_QUOTED_CHARS: usize = 80;
 const MAX_REASON_CHARS: usize = 200;
@@ -28,7 +29,11 @@ pub struct Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}, line {}: `{}`: {}", self.key, self.line, self.text, self.reason)
+        write!(
+            formatter,
+            "{}, line {}: `{}`: {}",
+            self.key, self.line, self.text, self.reason
+        )
     }
 }
 
@@ -44,7 +49,12 @@ impl Problems {
     }
 
     pub fn harmless(&mut self, line: Line<'_>) {
-        add(&mut self.harmless, line, "the built-in DNS server has no such setting", true);
+        add(
+            &mut self.harmless,
+            line,
+            "the built-in DNS server has no such setting",
+            true,
+        );
     }
 
     pub fn sorted(self) -> Vec<Problem> {
@@ -56,11 +66,29 @@ impl Problems {
 
 fn add(list: &mut Vec<Problem>, line: Line<'_>, reason: &str, is_harmless: bool) {
     if list.len() < MAX_PROBLEMS {
-        let (text, reason) = (printable(line.text.trim(), MAX_QUOTED_CHARS), printable(reason, MAX_REASON_CHARS));
-        list.push(Problem { key: line.key.to_owned(), line: line.number, is_harmless, text, reason });
+        let (text, reason) = (
+            printable(line.text.trim(), MAX_QUOTED_CHARS),
+            printable(reason, MAX_REASON_CHARS),
+        );
+        list.push(Problem {
+            key: line.key.to_owned(),
+            line: line.number,
+            is_harmless,
+            text,
+            reason,
+        });
     }
 }
 
 fn printable(text: &str, limit: usize) -> String {
-    text.chars().take(limit).map(|character| if character.is_control() { ' ' } else { character }).collect()
+    text.chars()
+        .take(limit)
+        .map(|character| {
+            if character.is_control() {
+                ' '
+            } else {
+                character
+            }
+        })
+        .collect()
 }

@@ -1,7 +1,8 @@
 //! Decides where the response for a name comes from.
 //!
-//! The server blocks of the closest zone come first, and then the main block. In each, CoreDNS's order of plugins holds, whatever the
-//! order of the lines: `rewrite`, `hosts`, `forward`. No rule leads back to an earlier one, so there are no loops.
+//! The server blocks of the closest zone come first, and then the main block. In each, CoreDNS's
+//! order of plugins holds, whatever the order of the lines: `rewrite`, `hosts`, `forward`. No rule
+//! leads back to an earlier one, so there are no loops.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -67,21 +68,32 @@ impl Rules {
         self.by_zone.is_empty()
     }
 
-    /// `name` is in lower case and ends with a dot. `reverse` is the address that a PTR query is about.
+    /// `name` is in lower case and ends with a dot. `reverse` is the address that a PTR query is
+    /// about.
     pub fn route(&self, name: &str, reverse: Option<IpAddr>) -> Route<'_> {
-        let mut route = Route { rewritten: None, is_by_pattern: false, source: Source::Default };
+        let mut route = Route {
+            rewritten: None,
+            is_by_pattern: false,
+            source: Source::Default,
+        };
         let zones = std::iter::successors(Some(name), |zone| Some(zone.split_once('.')?.1));
-        let closest = zones.filter(|zone| *zone != ROOT).find_map(|zone| self.by_zone.get(zone));
+        let closest = zones
+            .filter(|zone| *zone != ROOT)
+            .find_map(|zone| self.by_zone.get(zone));
         for blocks in closest.into_iter().chain(self.by_zone.get(ROOT)) {
             for rule in blocks.iter().flat_map(|block| &block.rewrites) {
-                let Some(rewritten) = rule.apply(route.rewritten.as_deref().unwrap_or(name)) else { continue };
+                let Some(rewritten) = rule.apply(route.rewritten.as_deref().unwrap_or(name)) else {
+                    continue;
+                };
                 route.is_by_pattern |= route.rewritten.is_none() && !rule.is_exact();
                 route.rewritten = Some(rewritten);
                 if !rule.continues {
                     break;
                 }
             }
-            if let Some(source) = source(blocks, route.rewritten.as_deref().unwrap_or(name), reverse) {
+            if let Some(source) =
+                source(blocks, route.rewritten.as_deref().unwrap_or(name), reverse)
+            {
                 return Route { source, ..route };
             }
         }
@@ -93,10 +105,16 @@ fn source<'a>(blocks: &'a [Arc<Block>], name: &str, reverse: Option<IpAddr>) -> 
     let all_hosts = || blocks.iter().flat_map(|block| &block.hosts);
     for hosts in all_hosts() {
         if let Some(addresses) = hosts.addresses.get(name) {
-            return Some(Source::Addresses { addresses, ttl: hosts.ttl });
+            return Some(Source::Addresses {
+                addresses,
+                ttl: hosts.ttl,
+            });
         }
         if let Some(names) = reverse.and_then(|address| hosts.names_of(address)) {
-            return Some(Source::Names { names, ttl: hosts.ttl });
+            return Some(Source::Names {
+                names,
+                ttl: hosts.ttl,
+            });
         }
     }
     if reverse.is_none() && all_hosts().any(|hosts| hosts.is_complete_for(name)) {
@@ -105,5 +123,10 @@ fn source<'a>(blocks: &'a [Arc<Block>], name: &str, reverse: Option<IpAddr>) -> 
     let forwards = blocks.iter().flat_map(|block| &block.forwards);
     let matching = forwards.filter_map(|forward| Some((forward.zone_of(name)?, forward)));
     let (_, forward) = matching.min_by_key(|(zone, _)| Reverse(zone.len()))?;
-    Some(forward.servers.as_ref().map_or(Source::Default, Source::Servers))
+    Some(
+        forward
+            .servers
+            .as_ref()
+            .map_or(Source::Default, Source::Servers),
+    )
 }

@@ -30,10 +30,21 @@ enum Token<'a> {
 /// Reads the value of one key. A block that is still open at the end is reported, and ends there.
 pub fn parse<'a>(key: &'a str, text: &'a str, problems: &mut Problems) -> Vec<Directive<'a>> {
     let mut tree = Tree::default();
-    for (index, text) in text.lines().flat_map(|line| line.trim_end_matches('\r').split('\r')).enumerate() {
-        let line = Line { key, number: index + 1, text };
+    for (index, text) in text
+        .lines()
+        .flat_map(|line| line.trim_end_matches('\r').split('\r'))
+        .enumerate()
+    {
+        let line = Line {
+            key,
+            number: index + 1,
+            text,
+        };
         if text.len() > MAX_LINE_BYTES {
-            problems.mistake(line, &format!("the line has more than {MAX_LINE_BYTES} bytes"));
+            problems.mistake(
+                line,
+                &format!("the line has more than {MAX_LINE_BYTES} bytes"),
+            );
         } else if let Err(limit) = tree.add_line(line, problems) {
             problems.mistake(line, &format!("{limit}, so the whole key is ignored"));
             return Vec::new();
@@ -78,7 +89,11 @@ impl<'a> Tree<'a> {
         if self.count > MAX_DIRECTIVES {
             return Err(format!("there are more than {MAX_DIRECTIVES} lines"));
         }
-        self.current.push(Directive { line, words, block: None });
+        self.current.push(Directive {
+            line,
+            words,
+            block: None,
+        });
         Ok(())
     }
 
@@ -114,12 +129,17 @@ fn tokens(mut rest: &str) -> Vec<Token<'_>> {
         if rest.is_empty() || rest.starts_with('#') {
             return tokens;
         }
-        if let Some((quoted, after)) = rest.strip_prefix('"').and_then(|inner| inner.split_once('"')) {
+        if let Some((quoted, after)) = rest
+            .strip_prefix('"')
+            .and_then(|inner| inner.split_once('"'))
+        {
             tokens.push(Token::Word(quoted));
             rest = after;
             continue;
         }
-        let end = rest.find(|character| is_blank(character) || character == '#').unwrap_or(rest.len());
+        let end = rest
+            .find(|character| is_blank(character) || character == '#')
+            .unwrap_or(rest.len());
         let word;
         (word, rest) = rest.split_at(end);
         // Other braces in a word belong to a regular expression, or to a replacement such as `{1}`.

@@ -5,9 +5,19 @@ use proptest::prelude::*;
 use crate::{Rules, Source, names};
 
 fn read(keys: &[(&str, &str)]) -> (Rules, Vec<String>) {
-    let data = BTreeMap::from_iter(keys.iter().map(|(key, text)| (key.to_string(), text.to_string())));
+    let data = BTreeMap::from_iter(
+        keys.iter()
+            .map(|(key, text)| (key.to_string(), text.to_string())),
+    );
     let (rules, problems) = crate::read(&data, &[[10, 96, 0, 10].into()]);
-    (rules, problems.iter().filter(|problem| !problem.is_harmless).map(ToString::to_string).collect())
+    (
+        rules,
+        problems
+            .iter()
+            .filter(|problem| !problem.is_harmless)
+            .map(ToString::to_string)
+            .collect(),
+    )
 }
 
 fn route(rules: &Rules, name: &str) -> String {
@@ -17,7 +27,9 @@ fn route(rules: &Rules, name: &str) -> String {
         Source::Servers(servers) => format!("{:?}", servers.addresses),
         other => format!("{other:?}"),
     };
-    route.rewritten.map_or(source.clone(), |name| format!("{name} {source}"))
+    route
+        .rewritten
+        .map_or(source.clone(), |name| format!("{name} {source}"))
 }
 
 const OVERRIDE: &str = r#"log
@@ -65,8 +77,11 @@ back.test {
 fn names_are_routed_as_coredns_would_however_the_text_was_saved() {
     for line_end in ["\n", "\r\n", "\r", "\u{a0}\t\n\n\u{feff}"] {
         let [main, servers] = [OVERRIDE, SERVERS].map(|text| text.replace('\n', line_end));
-        let (rules, mistakes) =
-            read(&[("a.override", &main), ("b.server", &servers), ("lan.hosts", "192.0.2.8 tv.lab.test")]);
+        let (rules, mistakes) = read(&[
+            ("a.override", &main),
+            ("b.server", &servers),
+            ("lan.hosts", "192.0.2.8 tv.lab.test"),
+        ]);
         assert_eq!(mistakes, [""; 0]);
         for (name, expected) in [
             ("other.test", "*"),
@@ -89,7 +104,11 @@ fn names_are_routed_as_coredns_would_however_the_text_was_saved() {
             ("1.0.32.172.in-addr.arpa", "*"),
             ("0.c.f.ip6.arpa", "[192.0.2.3:53]"),
         ] {
-            assert_eq!(route(&rules, name), expected.replace('*', "[192.0.2.1:53, 192.0.2.2:5353]"), "{name}");
+            assert_eq!(
+                route(&rules, name),
+                expected.replace('*', "[192.0.2.1:53, 192.0.2.2:5353]"),
+                "{name}"
+            );
         }
     }
 }
@@ -102,7 +121,10 @@ fn a_mistake_names_its_line_and_the_other_lines_hold() {
         ("rewrite name exact c.test", "expected `rewrite name"),
         ("rewrite name c.test 192.0.2.1", "use `hosts`"),
         ("rewrite name regex (c d.test", "unclosed group"),
-        ("rewrite name regex (c) {2}.test", "groups of the expression"),
+        (
+            "rewrite name regex (c) {2}.test",
+            "groups of the expression",
+        ),
         ("rewrite name regex (.{999}){999} d.test", "size limit"),
         ("hosts { 192.0.2.300 c.test }", "not an IP address"),
         ("hosts { 192.0.2.1 *.test }", "wildcards"),
@@ -111,10 +133,23 @@ fn a_mistake_names_its_line_and_the_other_lines_hold() {
         ("c.test { forward . 192.0.2.1 }", "*.server"),
         ("}", "closes no block"),
     ] {
-        let (rules, mistakes) = read(&[("x.override", &format!("\n{line}\nrewrite name a.test b.test"))]);
-        let [mistake] = &mistakes[..] else { panic!("{line}: {mistakes:?}") };
-        assert!(mistake.starts_with(&format!("x.override, line 2: `{line}`")) && mistake.contains(reason), "{mistake}");
-        assert_eq!([route(&rules, "a.test"), route(&rules, "c.test")], ["b.test. Default", "Default"], "{line}");
+        let (rules, mistakes) = read(&[(
+            "x.override",
+            &format!("\n{line}\nrewrite name a.test b.test"),
+        )]);
+        let [mistake] = &mistakes[..] else {
+            panic!("{line}: {mistakes:?}")
+        };
+        assert!(
+            mistake.starts_with(&format!("x.override, line 2: `{line}`"))
+                && mistake.contains(reason),
+            "{mistake}"
+        );
+        assert_eq!(
+            [route(&rules, "a.test"), route(&rules, "c.test")],
+            ["b.test. Default", "Default"],
+            "{line}"
+        );
     }
 }
 
@@ -127,8 +162,15 @@ fn a_zone_without_a_usable_server_is_not_sent_to_the_default_ones() {
         ("tls://192.0.2.1 192.0.2.2", "plain DNS", "[192.0.2.2:53]"),
     ] {
         let (rules, mistakes) = read(&[("x.override", &format!("forward corp.test {servers}"))]);
-        assert!(matches!(&mistakes[..], [only] if only.contains(reason)), "{servers}: {mistakes:?}");
-        assert_eq!([route(&rules, "a.corp.test"), route(&rules, "c.test")], [used, "Default"], "{servers}");
+        assert!(
+            matches!(&mistakes[..], [only] if only.contains(reason)),
+            "{servers}: {mistakes:?}"
+        );
+        assert_eq!(
+            [route(&rules, "a.corp.test"), route(&rules, "c.test")],
+            [used, "Default"],
+            "{servers}"
+        );
     }
 }
 
@@ -137,19 +179,38 @@ fn misplaced_and_excessive_text_is_reported() {
     let hosts = String::from_iter((0..20_001).map(|number| format!("192.0.2.1 h{number}\n")));
     for (key, text, reason) in [
         ("Corefile", "log", "the key is ignored"),
-        ("x.server", "hosts { 192.0.2.1 a.test }", "expected `ZONE {`"),
+        (
+            "x.server",
+            "hosts { 192.0.2.1 a.test }",
+            "expected `ZONE {`",
+        ),
         ("x.server", "a.test:5353 { log }", "port 53"),
         ("x.server", "a.test { log", "closing } is missing"),
         ("x.server", "a.test { kubernetes a.test }", "only hosts"),
-        ("x.server", "a.test { hosts { 192.0.2.1 b.test } }", "outside the zones"),
+        (
+            "x.server",
+            "a.test { hosts { 192.0.2.1 b.test } }",
+            "outside the zones",
+        ),
         ("x.server", &"{\n".repeat(100_000), "nested"),
         ("x.override", &"a".repeat(9000), "8192 bytes"),
-        ("x.override", &"rewrite name a b\n".repeat(1001), "1000 directives"),
-        ("x.override", &"rewrite name regex a b\n".repeat(101), "100 regular"),
+        (
+            "x.override",
+            &"rewrite name a b\n".repeat(1001),
+            "1000 directives",
+        ),
+        (
+            "x.override",
+            &"rewrite name regex a b\n".repeat(101),
+            "100 regular",
+        ),
         ("x.override", &format!("hosts {{\n{hosts}}}"), "20000 hosts"),
     ] {
         let (_, mistakes) = read(&[(key, text)]);
-        assert!(mistakes.len() == 1 && mistakes[0].contains(reason), "{reason}: {mistakes:?}");
+        assert!(
+            mistakes.len() == 1 && mistakes[0].contains(reason),
+            "{reason}: {mistakes:?}"
+        );
     }
 }
 

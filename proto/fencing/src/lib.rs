@@ -1,8 +1,10 @@
 //! Fast failover: how the cluster knows that a silent node has stopped its pods.
 //!
-//! A [`voter`] of the store gives promises, a node's [`holder`] counts them into a lease, its agent writes each pod's [`binding`] to
-//! that lease, and the controller's [`takeover`] replaces the pod when a [`survey`] shows that the lease has expired. These modules are
-//! pure: each time is an argument, read from the caller's own clock. docs/internals/fencing.md has the argument and its assumptions.
+//! A [`voter`] of the store gives promises, a node's [`holder`] counts them into a lease, its agent
+//! writes each pod's [`binding`] to that lease, and the controller's [`takeover`] replaces the pod
+//! when a [`survey`] shows that the lease has expired. These modules are pure: each time is an
+//! argument, read from the caller's own clock. docs/internals/fencing.md has the argument and its
+//! assumptions.
 
 #![forbid(unsafe_code)]
 
@@ -20,11 +22,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-// Machines of different releases rely on each other's values: `LEASE` and `WATCHDOG_TIMEOUT` can only shrink, and the waits only grow.
+// Machines of different releases rely on each other's values: `LEASE` and `WATCHDOG_TIMEOUT` can
+// only shrink, and the waits only grow.
 
 /// How long a promise lasts on the node's clock, from when the node asked for it.
 pub const LEASE: Duration = Duration::from_secs(20);
-/// How long a promise binds its voter. It allows for a node whose clock is 10 % slower, and that takes over a second to kill its pods.
+/// How long a promise binds its voter. It allows for a node whose clock is 10 % slower, and that
+/// takes over a second to kill its pods.
 pub const EXPIRY: Duration = Duration::from_secs(24);
 /// A machine's watchdog resets it this long after its lease has ended.
 pub const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,8 +11,8 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 pub const PERIOD: Duration = Duration::from_secs(1);
-/// The timeout of a request, after which the next one uses a new connection. TCP's retransmissions back off, and would outlast a
-/// short partition.
+/// The timeout of a request, after which the next one uses a new connection. TCP's retransmissions
+/// back off, and would outlast a short partition.
 pub const TIMEOUT: Duration = Duration::from_secs(4);
 
 pub type Client = PromisesClient<Channel>;
@@ -51,12 +51,22 @@ pub async fn poll(asker: &impl Asker) {
     }
 }
 
-async fn attempt(asker: &impl Asker, connection: Option<Channel>, url: String) -> (String, Result<Channel, String>) {
+async fn attempt(
+    asker: &impl Asker,
+    connection: Option<Channel>,
+    url: String,
+) -> (String, Result<Channel, String>) {
     let asked = async {
         let connection = connection.map_or_else(|| asker.connect(&url), Ok)?;
-        asker.ask(&url, Client::new(connection.clone())).await.map_err(|status| status.message().to_owned())?;
+        asker
+            .ask(&url, Client::new(connection.clone()))
+            .await
+            .map_err(|status| status.message().to_owned())?;
         Ok(connection)
     };
     let outcome = tokio::time::timeout(TIMEOUT, asked).await;
-    (url, outcome.unwrap_or_else(|_| Err("no response".to_owned())))
+    (
+        url,
+        outcome.unwrap_or_else(|_| Err("no response".to_owned())),
+    )
 }

@@ -1,4 +1,5 @@
-//! What the controller does about one node: revoke its lease, have its pods' traffic refused, wait, and replace the pods.
+//! What the controller does about one node: revoke its lease, have its pods' traffic refused, wait,
+//! and replace the pods.
 
 use std::time::Duration;
 
@@ -21,11 +22,13 @@ pub struct Node<'a> {
     pub name: &'a str,
     /// The stage of the node's fence, and for how long this controller has seen the fence as it is.
     pub fence: Option<(Stage, Duration)>,
-    /// The agent has been silent for long. Its guard may still renew the lease, as on a machine that has lost its disk.
+    /// The agent has been silent for long. Its guard may still renew the lease, as on a machine
+    /// that has lost its disk.
     pub is_abandoned: bool,
     pub has_watchdog: bool,
-    /// True if the survey was requested after the controller had seen pods under these leases. Before its first such pod a node
-    /// renews no lease, so an earlier survey shows a silence that means nothing.
+    /// True if the survey was requested after the controller had seen pods under these leases.
+    /// Before its first such pod a node renews no lease, so an earlier survey shows a silence that
+    /// means nothing.
     pub is_survey_later: bool,
 }
 
@@ -36,7 +39,8 @@ pub struct Pod {
     pub is_listed: bool,
     /// The pod asks for fencing, has never started, and would no longer be scheduled to the node.
     pub is_stranded: bool,
-    /// The pod's volume would not fail over after a late fence, so that its successor could not start.
+    /// The pod's volume would not fail over after a late fence, so that its successor could not
+    /// start.
     pub is_irreplaceable: bool,
 }
 
@@ -61,7 +65,9 @@ pub fn plan(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Vec<Step> {
     for (index, pod) in pods.iter().enumerate() {
         match pod.binding {
             Binding::Bound(id) => match survey.standing(node.name, id) {
-                Some(Standing::Revoked | Standing::Expired) if !pod.is_listed => unlisted.push(index),
+                Some(Standing::Revoked | Standing::Expired) if !pod.is_listed => {
+                    unlisted.push(index)
+                }
                 Some(Standing::Expired) => expired.push(index),
                 _ => revoked += usize::from(pod.is_listed),
             },
@@ -69,12 +75,23 @@ pub fn plan(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Vec<Step> {
             Binding::Undecided | Binding::Unfenced => {}
         }
     }
-    let advance = |stage| Step::Fence { stage, pods: Vec::new() };
+    let advance = |stage| Step::Fence {
+        stage,
+        pods: Vec::new(),
+    };
     match node.fence {
-        _ if !unlisted.is_empty() => steps.push(Step::Fence { stage: Stage::Revoked, pods: unlisted }),
+        _ if !unlisted.is_empty() => steps.push(Step::Fence {
+            stage: Stage::Revoked,
+            pods: unlisted,
+        }),
         Some((Stage::Revoked, age)) => {
-            // If somebody has deleted the pods, their lease is unknown. It was revoked before the fence was written.
-            let wait = if expired.is_empty() { EXPIRY } else { PROPAGATION };
+            // If somebody has deleted the pods, their lease is unknown. It was revoked before the
+            // fence was written.
+            let wait = if expired.is_empty() {
+                EXPIRY
+            } else {
+                PROPAGATION
+            };
             steps.extend((revoked == 0 && age >= wait).then(|| advance(Stage::Stopped)));
         }
         Some((stage, age)) => {
@@ -90,9 +107,13 @@ pub fn plan(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Vec<Step> {
 fn revocation(survey: &Survey<'_>, node: &Node<'_>, pods: &[Pod]) -> Option<Step> {
     let lease = survey.lease(node.name)?;
     let has_pods = pods.iter().any(|pod| pod.binding == Binding::Bound(lease));
-    let gains = has_pods && !pods.iter().any(|pod| pod.binding == Binding::Bound(lease) && pod.is_irreplaceable);
+    let gains = has_pods
+        && !pods
+            .iter()
+            .any(|pod| pod.binding == Binding::Bound(lease) && pod.is_irreplaceable);
     let is_due = match survey.standing(node.name, lease)? {
-        // Revoking a current lease resets a machine that has a watchdog, so there the decision must not depend on the pods.
+        // Revoking a current lease resets a machine that has a watchdog, so there the decision must
+        // not depend on the pods.
         Standing::Current => node.is_abandoned && (gains || node.has_watchdog),
         _ => has_pods && node.is_survey_later,
     };

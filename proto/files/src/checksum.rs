@@ -1,7 +1,8 @@
 //! A file's checksum, which is kept in an extended attribute.
 //!
-//! There it changes in one step with the content, and no format has to make room for it. An earlier release does not know it, and
-//! replaces a file by one that has none. A file without one, as on a file system without such attributes, is taken as it is.
+//! There it changes in one step with the content, and no format has to make room for it. An earlier
+//! release does not know it, and replaces a file by one that has none. A file without one, as on a
+//! file system without such attributes, is taken as it is.
 
 use std::ffi::CStr;
 use std::fs::File;
@@ -17,18 +18,29 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_unless(path, |written, found| written != found)
 }
 
-/// The same for a file that an administrator may have edited in place. One of another length is taken as it is, since a disk inserts no
-/// bytes; the caller's parser has to notice one that was cut off.
+/// The same for a file that an administrator may have edited in place. One of another length is
+/// taken as it is, since a disk inserts no bytes; the caller's parser has to notice one that was
+/// cut off.
 pub fn read_editable(path: &Path) -> io::Result<Vec<u8>> {
-    read_unless(path, |written, found| written != found && written.get(8..) == found.get(8..))
+    read_unless(path, |written, found| {
+        written != found && written.get(8..) == found.get(8..)
+    })
 }
 
 fn read_unless(path: &Path, is_damaged: fn(&[u8], &[u8]) -> bool) -> io::Result<Vec<u8>> {
     let (mut file, mut content) = (File::open(path)?, Vec::new());
     file.read_to_end(&mut content)?;
     match get(&file) {
-        Some(written) if is_damaged(&written, text(crc32fast::hash(&content), content.len() as u64).as_bytes()) => {
-            Err(io::Error::new(ErrorKind::InvalidData, "its content does not match its checksum"))
+        Some(written)
+            if is_damaged(
+                &written,
+                text(crc32fast::hash(&content), content.len() as u64).as_bytes(),
+            ) =>
+        {
+            Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "its content does not match its checksum",
+            ))
         }
         _ => Ok(content),
     }
@@ -51,8 +63,14 @@ fn text(checksum: u32, length: u64) -> String {
 fn get(file: &File) -> Option<Vec<u8>> {
     let mut value = [0u8; 32];
     // SAFETY: the name ends in NUL, and the buffer is as long as the kernel is told.
-    let length =
-        unsafe { libc::fgetxattr(file.as_raw_fd(), ATTRIBUTE.as_ptr(), value.as_mut_ptr().cast(), value.len()) };
+    let length = unsafe {
+        libc::fgetxattr(
+            file.as_raw_fd(),
+            ATTRIBUTE.as_ptr(),
+            value.as_mut_ptr().cast(),
+            value.len(),
+        )
+    };
     Some(value.get(..usize::try_from(length).ok()?)?.to_vec())
 }
 
@@ -60,5 +78,13 @@ fn get(file: &File) -> Option<Vec<u8>> {
 pub(crate) fn set(file: &File, checksum: u32, length: u64) {
     let value = text(checksum, length);
     // SAFETY: the name ends in NUL, and the value is as long as the kernel is told.
-    unsafe { libc::fsetxattr(file.as_raw_fd(), ATTRIBUTE.as_ptr(), value.as_ptr().cast(), value.len(), 0) };
+    unsafe {
+        libc::fsetxattr(
+            file.as_raw_fd(),
+            ATTRIBUTE.as_ptr(),
+            value.as_ptr().cast(),
+            value.len(),
+            0,
+        )
+    };
 }

@@ -1,13 +1,18 @@
 //! The one decision whether something on a disk is damaged.
 //!
-//! Damage is bytes that were read and are wrong, or a read error that stays. A loose cable, a full disk, a lack of memory or of
-//! rights is no damage. Whoever discards something as damaged sets it aside until its replacement is verified, room permitting.
+//! Damage is bytes that were read and are wrong, or a read error that stays. A loose cable, a full
+//! disk, a lack of memory or of rights is no damage. Whoever discards something as damaged sets it
+//! aside until its replacement is verified, room permitting.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 /// The pauses between the attempts of a check that meets read errors.
-const RETRY_AFTER: [Duration; 3] = [Duration::from_millis(100), Duration::from_millis(900), Duration::from_secs(2)];
+const RETRY_AFTER: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_millis(900),
+    Duration::from_secs(2),
+];
 
 /// What one error says about the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +47,8 @@ pub enum Failure<E> {
     Inconclusive(E),
 }
 
-/// Runs `check`, again for three seconds while it meets read errors. `check` must leave the data as it finds it.
+/// Runs `check`, again for three seconds while it meets read errors. `check` must leave the data as
+/// it finds it.
 pub fn examine<T, E: AsEvidence>(mut check: impl FnMut() -> Result<T, E>) -> Result<T, Failure<E>> {
     let mut pauses = RETRY_AFTER.into_iter();
     loop {
@@ -62,11 +68,18 @@ pub fn examine<T, E: AsEvidence>(mut check: impl FnMut() -> Result<T, E>) -> Res
 mod tests {
     use super::*;
 
-    fn examine_failing(times: usize, error: impl Fn() -> io::Error) -> (Result<(), Failure<io::Error>>, usize) {
+    fn examine_failing(
+        times: usize,
+        error: impl Fn() -> io::Error,
+    ) -> (Result<(), Failure<io::Error>>, usize) {
         let mut attempts = 0;
         let outcome = examine(|| {
             attempts += 1;
-            if attempts <= times { Err(error()) } else { Ok(()) }
+            if attempts <= times {
+                Err(error())
+            } else {
+                Ok(())
+            }
         });
         (outcome, attempts)
     }
@@ -75,15 +88,32 @@ mod tests {
     fn a_read_error_is_damage_only_if_it_stays() {
         let eio = || io::Error::from_raw_os_error(libc::EIO);
         assert!(matches!(examine_failing(1, eio), (Ok(()), 2)));
-        assert!(matches!(examine_failing(usize::MAX, eio), (Err(Failure::Damaged(_)), 4)));
+        assert!(matches!(
+            examine_failing(usize::MAX, eio),
+            (Err(Failure::Damaged(_)), 4)
+        ));
     }
 
     #[test]
     fn wrong_bytes_are_damage_and_a_lack_of_resources_is_not() {
-        assert!(matches!(examine_failing(1, || ErrorKind::InvalidData.into()), (Err(Failure::Damaged(_)), 1)));
-        for code in [libc::ENOSPC, libc::ENOMEM, libc::EMFILE, libc::EACCES, libc::EROFS, libc::ENOENT, libc::ESTALE] {
+        assert!(matches!(
+            examine_failing(1, || ErrorKind::InvalidData.into()),
+            (Err(Failure::Damaged(_)), 1)
+        ));
+        for code in [
+            libc::ENOSPC,
+            libc::ENOMEM,
+            libc::EMFILE,
+            libc::EACCES,
+            libc::EROFS,
+            libc::ENOENT,
+            libc::ESTALE,
+        ] {
             let (outcome, _) = examine_failing(usize::MAX, || io::Error::from_raw_os_error(code));
-            assert!(matches!(outcome, Err(Failure::Inconclusive(_))), "errno {code}");
+            assert!(
+                matches!(outcome, Err(Failure::Inconclusive(_))),
+                "errno {code}"
+            );
         }
     }
 }

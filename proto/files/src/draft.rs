@@ -1,7 +1,8 @@
 //! A file that is being written beside its final name.
 //!
-//! The drafts of a directory are numbered from 0, and each is locked while its writer lives. A writer takes the first number that is
-//! not locked, so what a crash has left goes with the next write to that directory, and nobody has to list it.
+//! The drafts of a directory are numbered from 0, and each is locked while its writer lives. A
+//! writer takes the first number that is not locked, so what a crash has left goes with the next
+//! write to that directory, and nobody has to list it.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions, TryLockError};
@@ -17,7 +18,9 @@ const MAX_DRAFTS: u32 = 4096;
 
 /// For those who list a directory that is written to.
 pub fn is_draft(name: impl AsRef<OsStr>) -> bool {
-    name.as_ref().as_encoded_bytes().starts_with(PREFIX.as_bytes())
+    name.as_ref()
+        .as_encoded_bytes()
+        .starts_with(PREFIX.as_bytes())
 }
 
 /// Not buffered. It is removed unless it is committed.
@@ -37,22 +40,37 @@ impl Draft {
         for number in 0..MAX_DRAFTS {
             let path = numbered(number);
             remove_if_abandoned(&path);
-            let file = match File::options().write(true).create_new(true).mode(mode).open(&path) {
+            let file = match File::options()
+                .write(true)
+                .create_new(true)
+                .mode(mode)
+                .open(&path)
+            {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => continue,
                 created => created?,
             };
-            // Another writer may have taken it for abandoned just now. Where there are no locks, nobody does.
+            // Another writer may have taken it for abandoned just now. Where there are no locks,
+            // nobody does.
             if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path) {
                 continue;
             }
             (number + 1..MAX_DRAFTS).find(|later| !remove_if_abandoned(&numbered(*later)));
             let (target, checksum) = (target.to_owned(), Some(crc32fast::Hasher::new()));
-            let draft = Draft { durability, file, path, target, checksum, is_renamed: false };
+            let draft = Draft {
+                durability,
+                file,
+                path,
+                target,
+                checksum,
+                is_renamed: false,
+            };
             // The umask has taken bits away.
             draft.file.set_permissions(Permissions::from_mode(mode))?;
             return Ok(draft);
         }
-        Err(io::Error::other(format!("its directory has {MAX_DRAFTS} files named {PREFIX}*")))
+        Err(io::Error::other(format!(
+            "its directory has {MAX_DRAFTS} files named {PREFIX}*"
+        )))
     }
 
     /// For a file that will be changed in place.
@@ -92,7 +110,9 @@ impl Draft {
 impl Write for Draft {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
-        self.checksum.iter_mut().for_each(|hasher| hasher.update(&bytes[..written]));
+        self.checksum
+            .iter_mut()
+            .for_each(|hasher| hasher.update(&bytes[..written]));
         Ok(written)
     }
 
@@ -113,7 +133,11 @@ impl Drop for Draft {
 /// Returns whether there was a draft. Only the holder of a draft's lock takes its name away.
 fn remove_if_abandoned(path: &Path) -> bool {
     // NFS locks only what is open for writing.
-    let Ok(file) = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path) else {
+    let Ok(file) = File::options()
+        .write(true)
+        .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
+        .open(path)
+    else {
         return false;
     };
     if file.try_lock().is_ok() && is_at(&file, path) {
@@ -124,6 +148,7 @@ fn remove_if_abandoned(path: &Path) -> bool {
 }
 
 fn is_at(file: &File, path: &Path) -> bool {
-    let identity = |metadata: io::Result<fs::Metadata>| metadata.map(|found| (found.dev(), found.ino())).ok();
+    let identity =
+        |metadata: io::Result<fs::Metadata>| metadata.map(|found| (found.dev(), found.ino())).ok();
     identity(file.metadata()).is_some_and(|own| Some(own) == identity(path.symlink_metadata()))
 }

@@ -1,4 +1,5 @@
-//! The kernel reports a lack of inodes as "No space left on device", which sends people looking for space that they have.
+//! The kernel reports a lack of inodes as "No space left on device", which sends people looking for
+//! space that they have.
 
 use std::ffi::CString;
 use std::io;
@@ -17,9 +18,16 @@ pub fn lacks_inodes(path: &Path) -> bool {
         // SAFETY: the path ends in NUL, and the kernel fills the structure.
         (unsafe { libc::statvfs(path.as_ptr(), &raw mut usage) } == 0).then_some(usage)
     };
-    // btrfs has no fixed number of inodes, and reports 0. XFS makes them of free blocks, so that a full one reports a lack of both.
-    let is_lack = |usage: libc::statvfs| usage.f_files > 0 && usage.f_favail < NEXT_TO_NONE && usage.f_bavail > 0;
-    Path::new(".").join(path).ancestors().find_map(usage).is_some_and(is_lack)
+    // btrfs has no fixed number of inodes, and reports 0. XFS makes them of free blocks, so that a
+    // full one reports a lack of both.
+    let is_lack = |usage: libc::statvfs| {
+        usage.f_files > 0 && usage.f_favail < NEXT_TO_NONE && usage.f_bavail > 0
+    };
+    Path::new(".")
+        .join(path)
+        .ancestors()
+        .find_map(usage)
+        .is_some_and(is_lack)
 }
 
 /// The text of an error that an operation on `path` has just had.

@@ -1,6 +1,8 @@
-//! The one reader of the kernel's mount table (proc_pid_mountinfo(5)). Reading it touches no mount, so it works while one hangs.
+//! The one reader of the kernel's mount table (proc_pid_mountinfo(5)). Reading it touches no mount,
+//! so it works while one hangs.
 //!
-//! A pod chooses the names of its subPaths, which need not be UTF-8. The crate `procfs-core` cannot read those, and leaves escapes in.
+//! A pod chooses the names of its subPaths, which need not be UTF-8. The crate `procfs-core` cannot
+//! read those, and leaves escapes in.
 
 use std::ffi::OsString;
 use std::io;
@@ -34,18 +36,27 @@ pub fn read() -> io::Result<Vec<Mount>> {
 }
 
 pub fn parse(table: &[u8]) -> Vec<Mount> {
-    table.split(|byte| *byte == b'\n').filter_map(parse_line).collect()
+    table
+        .split(|byte| *byte == b'\n')
+        .filter_map(parse_line)
+        .collect()
 }
 
 /// Returns the mount that a path without links lies on.
 pub fn holder<'a>(mounts: &'a [Mount], path: &Path) -> Option<&'a Mount> {
-    mounts.iter().filter(|mount| path.starts_with(&mount.point)).max_by_key(|mount| mount.point.iter().count())
+    mounts
+        .iter()
+        .filter(|mount| path.starts_with(&mount.point))
+        .max_by_key(|mount| mount.point.iter().count())
 }
 
 fn parse_line(line: &[u8]) -> Option<Mount> {
     let fields = Vec::from_iter(line.split(|byte| *byte == b' '));
-    let [id, parent, device, root, point, _, rest @ ..] = &fields[..] else { return None };
-    let (tags, [_, file_system, source, options, ..]) = rest.split_at(rest.iter().position(|field| *field == b"-")?)
+    let [id, parent, device, root, point, _, rest @ ..] = &fields[..] else {
+        return None;
+    };
+    let (tags, [_, file_system, source, options, ..]) =
+        rest.split_at(rest.iter().position(|field| *field == b"-")?)
     else {
         return None;
     };
@@ -66,7 +77,10 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
 fn unescaped(mut field: &[u8]) -> PathBuf {
     let mut path = Vec::new();
     while let Some((first, rest)) = field.split_first() {
-        let octal = rest.get(..3).filter(|_| *first == b'\\').and_then(|digits| str::from_utf8(digits).ok());
+        let octal = rest
+            .get(..3)
+            .filter(|_| *first == b'\\')
+            .and_then(|digits| str::from_utf8(digits).ok());
         let escaped = octal.and_then(|digits| u8::from_str_radix(digits, 8).ok());
         path.push(escaped.unwrap_or(*first));
         field = &rest[if escaped.is_some() { 3 } else { 0 }..];
@@ -86,9 +100,14 @@ mod tests {
     fn the_innermost_mount_holds_a_path() {
         let mounts =
             parse(b"1 0 8:0 / / rw shared:1 - ext4 /dev/a rw\n2 1 8:1 /x /var rw master:1 - xfs  rw,dax\n36 35\n");
-        let found =
-            |path| holder(&mounts, Path::new(path)).map(|mount| (&*mount.device, mount.is_shared, mount.options.len()));
-        assert_eq!([found("/var/lib"), found("/various")], [Some(("8:1", false, 2)), Some(("8:0", true, 1))]);
+        let found = |path| {
+            holder(&mounts, Path::new(path))
+                .map(|mount| (&*mount.device, mount.is_shared, mount.options.len()))
+        };
+        assert_eq!(
+            [found("/var/lib"), found("/various")],
+            [Some(("8:1", false, 2)), Some(("8:0", true, 1))]
+        );
     }
 
     proptest! {

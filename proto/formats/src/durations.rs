@@ -15,9 +15,12 @@ const UNITS: [(&str, u64); 8] = [
     ("h", 3600 * SECOND),
 ];
 
-/// Reads a duration that is not negative; the error says what is wrong in a way that fits behind a flag's name.
+/// Reads a duration that is not negative; the error says what is wrong in a way that fits behind a
+/// flag's name.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let nanoseconds = nanoseconds(text).ok().and_then(|signed| u64::try_from(signed).ok());
+    let nanoseconds = nanoseconds(text)
+        .ok()
+        .and_then(|signed| u64::try_from(signed).ok());
     nanoseconds
         .map(Duration::from_nanos)
         .ok_or_else(|| format!("invalid duration {text:?}: write it like 40s, 1m30s or 500ms"))
@@ -35,7 +38,10 @@ pub fn nanoseconds(text: &str) -> Result<i64, String> {
     let is_numeric = |character: char| character.is_ascii_digit() || character == '.';
     let mut sum: i128 = 0;
     while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|character| !is_numeric(character)).unwrap_or(rest.len()));
+        let (number, after) = rest.split_at(
+            rest.find(|character| !is_numeric(character))
+                .unwrap_or(rest.len()),
+        );
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
             return Err(invalid());
@@ -44,11 +50,19 @@ pub fn nanoseconds(text: &str) -> Result<i64, String> {
         (unit, rest) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
         let size = match UNITS.iter().find(|(name, _)| *name == unit) {
             Some((_, size)) => i128::from(*size),
-            None if unit.is_empty() => return Err(format!("time: missing unit in duration {text:?}")),
+            None if unit.is_empty() => {
+                return Err(format!("time: missing unit in duration {text:?}"));
+            }
             None => return Err(format!("time: unknown unit {unit:?} in duration {text:?}")),
         };
-        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
-        let part = fraction.bytes().rev().fold(0, |part, digit| (part + i128::from(digit - b'0') * size) / 10);
+        let whole: u64 = if whole.is_empty() {
+            0
+        } else {
+            whole.parse().map_err(|_| invalid())?
+        };
+        let part = fraction.bytes().rev().fold(0, |part, digit| {
+            (part + i128::from(digit - b'0') * size) / 10
+        });
         sum += i128::from(whole) * size + part;
         if sum > 1 << 63 {
             return Err(invalid());
@@ -116,9 +130,19 @@ mod tests {
 
     #[test]
     fn durations() {
-        let cases = [("0", 0), ("40s", 40_000), ("1m30s", 90_000), ("500ms", 500), ("1.5h", 5_400_000)];
+        let cases = [
+            ("0", 0),
+            ("40s", 40_000),
+            ("1m30s", 90_000),
+            ("500ms", 500),
+            ("1.5h", 5_400_000),
+        ];
         for (text, milliseconds) in cases {
-            assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");
+            assert_eq!(
+                parse(text),
+                Ok(Duration::from_millis(milliseconds)),
+                "{text}"
+            );
         }
         for text in ["", "40", "s", "-1s", "1d", "1m30"] {
             assert!(parse(text).is_err(), "{text}");
@@ -144,13 +168,24 @@ mod tests {
 
     #[test]
     fn signs_fractions_and_errors_are_gos() {
-        for (text, expected) in [("-1.5s", -1_500_000_000), ("+.3us", 300), ("1.h", 3_600_000_000_000), ("-0", 0)] {
+        for (text, expected) in [
+            ("-1.5s", -1_500_000_000),
+            ("+.3us", 300),
+            ("1.h", 3_600_000_000_000),
+            ("-0", 0),
+        ] {
             assert_eq!(nanoseconds(text), Ok(expected), "{text}");
         }
-        for (text, expected) in
-            [("1", "missing unit in"), ("1d", "unknown unit \"d\" in"), ("--1s", "invalid"), ("9999999h", "invalid")]
-        {
-            assert_eq!(nanoseconds(text), Err(format!("time: {expected} duration {text:?}")));
+        for (text, expected) in [
+            ("1", "missing unit in"),
+            ("1d", "unknown unit \"d\" in"),
+            ("--1s", "invalid"),
+            ("9999999h", "invalid"),
+        ] {
+            assert_eq!(
+                nanoseconds(text),
+                Err(format!("time: {expected} duration {text:?}"))
+            );
         }
     }
 

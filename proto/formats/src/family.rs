@@ -11,12 +11,20 @@ pub enum Family {
 
 impl Family {
     pub fn of(address: IpAddr) -> Family {
-        if address.is_ipv4() { Family::V4 } else { Family::V6 }
+        if address.is_ipv4() {
+            Family::V4
+        } else {
+            Family::V6
+        }
     }
 
     /// Returns the family of an address or CIDR range, which must have been validated.
     pub fn of_text(address: &str) -> Family {
-        if address.contains(':') { Family::V6 } else { Family::V4 }
+        if address.contains(':') {
+            Family::V6
+        } else {
+            Family::V4
+        }
     }
 
     /// As Services and EndpointSlices write it.
@@ -25,12 +33,20 @@ impl Family {
     }
 
     pub fn loopback(self) -> IpAddr {
-        if self == Self::V4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() }
+        if self == Self::V4 {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        }
     }
 
     /// A listener at that of IPv6 takes connections of both families.
     pub fn unspecified(self) -> IpAddr {
-        if self == Self::V4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
+        if self == Self::V4 {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        }
     }
 }
 

@@ -1,6 +1,8 @@
-//! Rewrites a regular expression as Go writes it (RE2) for the regex crate, which speaks nearly the same language.
+//! Rewrites a regular expression as Go writes it (RE2) for the regex crate, which speaks nearly the
+//! same language.
 //!
-//! Go's `\d`, `\w`, `\s` and `\b` know ASCII only, its classes cannot be nested or combined, and it has `\Q...\E`.
+//! Go's `\d`, `\w`, `\s` and `\b` know ASCII only, its classes cannot be nested or combined, and it
+//! has `\Q...\E`.
 
 pub fn translated(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len() + 16);

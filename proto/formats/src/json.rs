@@ -1,5 +1,5 @@
-//! A JSON reader for request bodies: bounded, linear, and with the ear for what serde_json does not tell:
-//! duplicate keys with their paths, and syntax errors in the words of Go's decoder.
+//! A JSON reader for request bodies: bounded, linear, and with the ear for what serde_json does not
+//! tell: duplicate keys with their paths, and syntax errors in the words of Go's decoder.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use super::path::Path;
 /// What a document may cost before it is refused.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Nesting of objects and arrays. Below serde_json's own limit of 128, so that what was read once can be read again.
+    /// Nesting of objects and arrays. Below serde_json's own limit of 128, so that what was read
+    /// once can be read again.
     pub depth: usize,
     /// Length of the document.
     pub bytes: usize,
@@ -21,7 +22,11 @@ pub struct Limits {
 impl Default for Limits {
     /// Upstream's request limit of 3 MiB; a depth that no published schema reaches half of.
     fn default() -> Limits {
-        Limits { depth: 120, bytes: 3 * 1024 * 1024, values: 500_000 }
+        Limits {
+            depth: 120,
+            bytes: 3 * 1024 * 1024,
+            values: 500_000,
+        }
     }
 }
 
@@ -54,12 +59,24 @@ pub(super) const MAX_DUPLICATES: usize = 100;
 /// Reads one JSON document.
 pub fn parse_json(bytes: &[u8], limits: &Limits) -> Result<Parsed, ParseError> {
     if bytes.len() > limits.bytes {
-        return Err(ParseError::TooLarge { bytes: bytes.len(), limit: limits.bytes });
+        return Err(ParseError::TooLarge {
+            bytes: bytes.len(),
+            limit: limits.bytes,
+        });
     }
-    let mut reader = Reader { bytes, at: 0, limits, values: 0, duplicates: Vec::new() };
+    let mut reader = Reader {
+        bytes,
+        at: 0,
+        limits,
+        values: 0,
+        duplicates: Vec::new(),
+    };
     let value = reader.value(&Path::Root, 0)?;
     match reader.skip_space() {
-        None => Ok(Parsed { value, duplicates: reader.duplicates }),
+        None => Ok(Parsed {
+            value,
+            duplicates: reader.duplicates,
+        }),
         Some(byte) => Err(unexpected(byte, "after top-level value")),
     }
 }
@@ -87,7 +104,9 @@ impl Reader<'_> {
     fn value(&mut self, path: &Path<'_>, depth: usize) -> Result<Value, ParseError> {
         self.values += 1;
         if self.values > self.limits.values {
-            return Err(ParseError::TooManyValues { limit: self.limits.values });
+            return Err(ParseError::TooManyValues {
+                limit: self.limits.values,
+            });
         }
         match self.skip_space().ok_or_else(end)? {
             b'{' => self.object(path, depth + 1),
@@ -114,7 +133,12 @@ impl Reader<'_> {
         loop {
             match self.skip_space().ok_or_else(end)? {
                 b'"' => {}
-                byte => return Err(unexpected(byte, "looking for beginning of object key string")),
+                byte => {
+                    return Err(unexpected(
+                        byte,
+                        "looking for beginning of object key string",
+                    ));
+                }
             }
             let key = self.string()?;
             match self.skip_space().ok_or_else(end)? {
@@ -214,12 +238,18 @@ impl Reader<'_> {
         }
         let text = std::str::from_utf8(&self.bytes[start..self.at]).unwrap_or_default();
         let integer = match is_integer {
-            true => text.parse::<i64>().map(Number::from).or_else(|_| text.parse::<u64>().map(Number::from)).ok(),
+            true => text
+                .parse::<i64>()
+                .map(Number::from)
+                .or_else(|_| text.parse::<u64>().map(Number::from))
+                .ok(),
             false => None,
         };
         let number = integer.or_else(|| text.parse::<f64>().ok().and_then(Number::from_f64));
         number.map(Value::Number).ok_or_else(|| {
-            ParseError::Syntax(format!("json: cannot unmarshal number {text} into Go value of type float64"))
+            ParseError::Syntax(format!(
+                "json: cannot unmarshal number {text} into Go value of type float64"
+            ))
         })
     }
 
@@ -258,8 +288,9 @@ impl Reader<'_> {
                         }
                     };
                     // Go puts U+FFFD for what is not UTF-8.
-                    return Ok(String::from_utf8(bytes)
-                        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()));
+                    return Ok(String::from_utf8(bytes).unwrap_or_else(|error| {
+                        String::from_utf8_lossy(error.as_bytes()).into_owned()
+                    }));
                 }
                 b'\\' => {
                     let out = decoded.get_or_insert_with(Vec::new);
@@ -288,7 +319,8 @@ impl Reader<'_> {
             b't' => '\t',
             b'u' => {
                 let first = self.hexadecimal()?;
-                if !(0xd800..0xdc00).contains(&first) || !self.bytes[self.at..].starts_with(b"\\u") {
+                if !(0xd800..0xdc00).contains(&first) || !self.bytes[self.at..].starts_with(b"\\u")
+                {
                     return Ok(char::from_u32(first).unwrap_or(char::REPLACEMENT_CHARACTER));
                 }
                 let back = self.at;
@@ -311,7 +343,8 @@ impl Reader<'_> {
         for _ in 0..4 {
             let byte = *self.bytes.get(self.at).ok_or_else(end)?;
             let digit = char::from(byte).to_digit(16);
-            number = number * 16 + digit.ok_or_else(|| unexpected(byte, "in \\u hexadecimal character escape"))?;
+            number = number * 16
+                + digit.ok_or_else(|| unexpected(byte, "in \\u hexadecimal character escape"))?;
             self.at += 1;
         }
         Ok(number)
@@ -372,18 +405,36 @@ mod tests {
             ("", "unexpected end of JSON input"),
             ("{", "unexpected end of JSON input"),
             ("x", "invalid character 'x' looking for beginning of value"),
-            ("{x", "invalid character 'x' looking for beginning of object key string"),
+            (
+                "{x",
+                "invalid character 'x' looking for beginning of object key string",
+            ),
             ("{\"a\" 1}", "invalid character '1' after object key"),
-            ("{\"a\":1 2}", "invalid character '2' after object key:value pair"),
+            (
+                "{\"a\":1 2}",
+                "invalid character '2' after object key:value pair",
+            ),
             ("[1 2]", "invalid character '2' after array element"),
             ("{} {", "invalid character '{' after top-level value"),
-            ("tru3", "invalid character '3' in literal true (expecting 'e')"),
+            (
+                "tru3",
+                "invalid character '3' in literal true (expecting 'e')",
+            ),
             ("-x", "invalid character 'x' in numeric literal"),
-            ("1.x", "invalid character 'x' after decimal point in numeric literal"),
-            ("1ex", "invalid character 'x' in exponent of numeric literal"),
+            (
+                "1.x",
+                "invalid character 'x' after decimal point in numeric literal",
+            ),
+            (
+                "1ex",
+                "invalid character 'x' in exponent of numeric literal",
+            ),
             ("\"\\x\"", "invalid character 'x' in string escape code"),
             ("\"\n\"", "invalid character '\\n' in string literal"),
-            ("'a'", "invalid character '\\'' looking for beginning of value"),
+            (
+                "'a'",
+                "invalid character '\\'' looking for beginning of value",
+            ),
         ] {
             assert_eq!(parse(text).unwrap_err().to_string(), expected, "{text}");
         }
@@ -392,7 +443,13 @@ mod tests {
     #[test]
     fn duplicates_are_named_by_path_and_the_last_counts() {
         let parsed = parse(r#"{"spec":{"a":1,"list":[{"b":1,"b":2}],"a":2},"spec2":{}}"#).unwrap();
-        assert_eq!(parsed.duplicates, [r#"duplicate field "spec.list[0].b""#, r#"duplicate field "spec.a""#]);
+        assert_eq!(
+            parsed.duplicates,
+            [
+                r#"duplicate field "spec.list[0].b""#,
+                r#"duplicate field "spec.a""#
+            ]
+        );
         assert_eq!(parsed.value["spec"]["a"], 2);
     }
 
@@ -402,15 +459,31 @@ mod tests {
         assert!(parse(&nested(120)).is_ok());
         assert_eq!(parse(&nested(121)), Err(ParseError::TooDeep));
         assert_eq!(parse(&"[".repeat(1_000_000)), Err(ParseError::TooDeep));
-        let limits = Limits { values: 10, bytes: 40, ..Limits::default() };
-        assert_eq!(parse_json(b"[1,2,3,4,5,6,7,8,9,10]", &limits), Err(ParseError::TooManyValues { limit: 10 }));
-        assert!(matches!(parse_json(&[b' '; 41], &limits), Err(ParseError::TooLarge { bytes: 41, limit: 40 })));
+        let limits = Limits {
+            values: 10,
+            bytes: 40,
+            ..Limits::default()
+        };
+        assert_eq!(
+            parse_json(b"[1,2,3,4,5,6,7,8,9,10]", &limits),
+            Err(ParseError::TooManyValues { limit: 10 })
+        );
+        assert!(matches!(
+            parse_json(&[b' '; 41], &limits),
+            Err(ParseError::TooLarge {
+                bytes: 41,
+                limit: 40
+            })
+        ));
     }
 
     #[test]
     fn strings_unescape_as_in_go() {
         let parsed = parse(r#"["\u00e4\n\"","\ud83d\ude00","\ud83dx","\ud83d\u0041"]"#).unwrap();
-        assert_eq!(parsed.value, json!(["ä\n\"", "😀", "\u{fffd}x", "\u{fffd}A"]));
+        assert_eq!(
+            parsed.value,
+            json!(["ä\n\"", "😀", "\u{fffd}x", "\u{fffd}A"])
+        );
         let invalid = parse_json(b"\"a\xff\"", &Limits::default()).unwrap();
         assert_eq!(invalid.value, json!("a\u{fffd}"));
     }
@@ -427,7 +500,8 @@ mod tests {
         leaf.prop_recursive(5, 60, 6, |inner| {
             prop_oneof![
                 prop::collection::vec(inner.clone(), 0..6).prop_map(Value::from),
-                prop::collection::hash_map(".*", inner, 0..6).prop_map(|map| Value::Object(map.into_iter().collect())),
+                prop::collection::hash_map(".*", inner, 0..6)
+                    .prop_map(|map| Value::Object(map.into_iter().collect())),
             ]
         })
     }

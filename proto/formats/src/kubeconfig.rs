@@ -1,4 +1,5 @@
-//! Kubeconfig files, merged as kubectl merges them: the first file that has a name, or a current context, decides.
+//! Kubeconfig files, merged as kubectl merges them: the first file that has a name, or a current
+//! context, decides.
 //!
 //! An absent field is empty. Nothing here implements `Debug`, because a user's fields are secret.
 
@@ -18,18 +19,29 @@ const MAX_FILE_MIB: u16 = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read {path}: {source}")]
-    Read { path: PathBuf, source: std::io::Error },
+    Read {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("{path} is not a kubeconfig: {source}")]
     Syntax { path: PathBuf, source: ParseError },
     #[error("{files} has no current context")]
     NoCurrentContext { files: String },
     #[error("there is no {what} {name:?} in {files}")]
-    Missing { what: &'static str, name: String, files: String },
+    Missing {
+        what: &'static str,
+        name: String,
+        files: String,
+    },
     #[error("{field}-data in the kubeconfig is not base64: {source}")]
-    Encoding { field: &'static str, source: base64::DecodeError },
+    Encoding {
+        field: &'static str,
+        source: base64::DecodeError,
+    },
 }
 
-/// One context, with the entries that it names. Their paths no longer depend on the file that they stood in.
+/// One context, with the entries that it names. Their paths no longer depend on the file that they
+/// stood in.
 #[derive(Clone, Default)]
 pub struct Context {
     pub cluster: Cluster,
@@ -99,7 +111,8 @@ impl Context {
         for path in paths {
             merged.append(File::read(path.as_ref())?);
         }
-        let files = Vec::from_iter(paths.iter().map(|path| path.as_ref().display().to_string())).join(", ");
+        let files =
+            Vec::from_iter(paths.iter().map(|path| path.as_ref().display().to_string())).join(", ");
         let context = match name.unwrap_or(&merged.current_context) {
             "" => return Err(Error::NoCurrentContext { files }),
             name => find(&merged.contexts, "context", name, &files)?,
@@ -109,10 +122,15 @@ impl Context {
             name => find(&merged.users, "user", name, &files)?,
         };
         let cluster = find(&merged.clusters, "cluster", &context.cluster, &files)?;
-        Ok(Context { cluster, user, namespace: context.namespace })
+        Ok(Context {
+            cluster,
+            user,
+            namespace: context.namespace,
+        })
     }
 
-    /// Reads a webhook's kubeconfig. It need not name the only entry of a list, because upstream's examples do not.
+    /// Reads a webhook's kubeconfig. It need not name the only entry of a list, because upstream's
+    /// examples do not.
     pub fn read_for_webhook(path: &Path) -> Result<Context, Error> {
         fn find_or_only<Entry: Clone + Default>(
             all: &[Named<Entry>],
@@ -137,20 +155,32 @@ impl Context {
 
     /// Returns the files with certificates and keys that it names.
     pub fn pem_files(&self) -> impl Iterator<Item = &PathBuf> {
-        let all = [&self.cluster.certificate_authority, &self.user.client_certificate, &self.user.client_key];
+        let all = [
+            &self.cluster.certificate_authority,
+            &self.user.client_certificate,
+            &self.user.client_key,
+        ];
         all.into_iter().filter(|path| is_given(path))
     }
 }
 
 impl Cluster {
     pub fn ca(&self) -> Result<Option<Vec<u8>>, Error> {
-        pem("certificate-authority", &self.certificate_authority_data, &self.certificate_authority)
+        pem(
+            "certificate-authority",
+            &self.certificate_authority_data,
+            &self.certificate_authority,
+        )
     }
 }
 
 impl User {
     pub fn certificate(&self) -> Result<Option<Vec<u8>>, Error> {
-        pem("client-certificate", &self.client_certificate_data, &self.client_certificate)
+        pem(
+            "client-certificate",
+            &self.client_certificate_data,
+            &self.client_certificate,
+        )
     }
 
     pub fn key(&self) -> Result<Option<Vec<u8>>, Error> {
@@ -174,20 +204,39 @@ impl User {
 
 impl File {
     fn read(path: &Path) -> Result<File, Error> {
-        let limits = Limits { bytes: usize::from(MAX_FILE_MIB) << 20, ..Limits::default() };
+        let limits = Limits {
+            bytes: usize::from(MAX_FILE_MIB) << 20,
+            ..Limits::default()
+        };
         // An empty file among several is no error.
         let parsed = yaml::from_slice::<Option<File>>(read(path)?.as_bytes(), &limits);
-        let mut file = parsed.map_err(|source| Error::Syntax { path: path.to_owned(), source })?.unwrap_or_default();
+        let mut file = parsed
+            .map_err(|source| Error::Syntax {
+                path: path.to_owned(),
+                source,
+            })?
+            .unwrap_or_default();
         file.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(file)
     }
 
     fn resolve_paths(&mut self, directory: &Path) {
-        let mut paths = Vec::from_iter(self.clusters.iter_mut().map(|named| &mut named.entry.certificate_authority));
+        let mut paths = Vec::from_iter(
+            self.clusters
+                .iter_mut()
+                .map(|named| &mut named.entry.certificate_authority),
+        );
         for Named { entry: user, .. } in &mut self.users {
-            paths.extend([&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
+            paths.extend([
+                &mut user.client_certificate,
+                &mut user.client_key,
+                &mut user.token_file,
+            ]);
             // A command without a slash is looked up in PATH.
-            if let Some(command) = user.exec["command"].as_str().filter(|command| command.contains('/')) {
+            if let Some(command) = user.exec["command"]
+                .as_str()
+                .filter(|command| command.contains('/'))
+            {
                 user.exec["command"] = directory.join(command).to_string_lossy().into();
             }
         }
@@ -212,22 +261,39 @@ fn find<Entry: Clone + Default>(
     name: &str,
     files: &str,
 ) -> Result<Entry, Error> {
-    let found = all.iter().find(|named| named.name == name).map(|named| named.entry.clone());
-    found.ok_or_else(|| Error::Missing { what, name: name.to_owned(), files: files.to_owned() })
+    let found = all
+        .iter()
+        .find(|named| named.name == name)
+        .map(|named| named.entry.clone());
+    found.ok_or_else(|| Error::Missing {
+        what,
+        name: name.to_owned(),
+        files: files.to_owned(),
+    })
 }
 
 /// Returns what `FIELD-data` holds, or else the file that `FIELD` names.
 fn pem(field: &'static str, data: &str, path: &Path) -> Result<Option<Vec<u8>>, Error> {
     if !data.is_empty() {
         let decoded = STANDARD.decode(String::from_iter(data.split_whitespace()));
-        return decoded.map(Some).map_err(|source| Error::Encoding { field, source });
+        return decoded
+            .map(Some)
+            .map_err(|source| Error::Encoding { field, source });
     }
-    let read = || text::read_bytes(path).map_err(|source| Error::Read { path: path.to_owned(), source });
+    let read = || {
+        text::read_bytes(path).map_err(|source| Error::Read {
+            path: path.to_owned(),
+            source,
+        })
+    };
     is_given(path).then(read).transpose()
 }
 
 fn read(path: &Path) -> Result<String, Error> {
-    text::read_at_most(path, MAX_FILE_MIB.into()).map_err(|source| Error::Read { path: path.to_owned(), source })
+    text::read_at_most(path, MAX_FILE_MIB.into()).map_err(|source| Error::Read {
+        path: path.to_owned(),
+        source,
+    })
 }
 
 fn is_given(path: &Path) -> bool {
@@ -247,17 +313,37 @@ mod tests {
                       {name: d, context: {cluster: k}}]\nclusters: [{name: k, cluster: {server: 'https://s', certificate-authority: ca}}]\n\
                       users: [{name: u, user: {token: other}}]";
         for (file, text) in files.iter().zip([first, second]) {
-            std::fs::create_dir(file.with_file_name("")).and_then(|()| std::fs::write(file, text)).expect("written");
+            std::fs::create_dir(file.with_file_name(""))
+                .and_then(|()| std::fs::write(file, text))
+                .expect("written");
         }
         let context = Context::read(&files, None)?;
-        assert_eq!((&*context.cluster.server, &*context.namespace), ("https://s", "shop"));
-        assert_eq!(context.cluster.certificate_authority, root.path().join("b/ca"));
-        assert_eq!((&context.user.token_file, &*context.user.token), (&root.path().join("a/token"), ""));
-        assert_eq!(context.user.exec["command"].as_str(), root.path().join("a/./login").to_str());
+        assert_eq!(
+            (&*context.cluster.server, &*context.namespace),
+            ("https://s", "shop")
+        );
+        assert_eq!(
+            context.cluster.certificate_authority,
+            root.path().join("b/ca")
+        );
+        assert_eq!(
+            (&context.user.token_file, &*context.user.token),
+            (&root.path().join("a/token"), "")
+        );
+        assert_eq!(
+            context.user.exec["command"].as_str(),
+            root.path().join("a/./login").to_str()
+        );
         std::fs::write(&context.user.token_file, "\u{feff}secret\r\n").expect("written");
         assert_eq!(context.user.bearer_token()?.as_deref(), Some("secret"));
         assert_eq!(Context::read(&files, Some("d"))?.user.bearer_token()?, None);
-        assert!(matches!(Context::read(&files, Some("e")), Err(Error::Missing { what: "context", .. })));
+        assert!(matches!(
+            Context::read(&files, Some("e")),
+            Err(Error::Missing {
+                what: "context",
+                ..
+            })
+        ));
         Ok(())
     }
 
@@ -265,7 +351,14 @@ mod tests {
     fn what_is_no_kubeconfig_is_an_error() {
         let root = tempfile::tempdir().expect("a directory");
         let file = [root.path().join("config")];
-        for text in ["", "[", "- a", "text", "current-context: c\ncontexts: [{name: c, context: 1}]", "contexts: 1"] {
+        for text in [
+            "",
+            "[",
+            "- a",
+            "text",
+            "current-context: c\ncontexts: [{name: c, context: 1}]",
+            "contexts: 1",
+        ] {
             std::fs::write(&file[0], text).expect("written");
             assert!(Context::read(&file, None).is_err(), "{text}");
         }

@@ -1,6 +1,8 @@
-//! The notations that people write and Kubernetes reads: text files, JSON, YAML, kubeconfigs, quantities and durations.
+//! The notations that people write and Kubernetes reads: text files, JSON, YAML, kubeconfigs,
+//! quantities and durations.
 //!
-//! Each has its one reader here, so that a file or a flag means the same to every component. Nothing here knows a kind.
+//! Each has its one reader here, so that a file or a flag means the same to every component.
+//! Nothing here knows a kind.
 
 #![forbid(unsafe_code)]
 

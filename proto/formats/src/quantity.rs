@@ -1,7 +1,8 @@
 //! `resource.Quantity`: exact amounts with suffixes, `500m`, `1.5Gi`, `2e3`.
 //!
-//! An amount is a whole number of billionths in 128 bits, at most 2^63-1 units either way, as upstream caps it. What is
-//! finer rounds away from zero. The canonical form keeps the family of suffixes that the text had.
+//! An amount is a whole number of billionths in 128 bits, at most 2^63-1 units either way, as
+//! upstream caps it. What is finer rounds away from zero. The canonical form keeps the family of
+//! suffixes that the text had.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -27,7 +28,9 @@ pub enum Format {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'")]
+    #[error(
+        "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
+    )]
     Format,
     #[error("unable to parse quantity's suffix")]
     Suffix,
@@ -41,10 +44,16 @@ pub struct Quantity {
 }
 
 impl Quantity {
-    pub const ZERO: Quantity = Quantity { nanos: 0, format: Format::DecimalSi };
+    pub const ZERO: Quantity = Quantity {
+        nanos: 0,
+        format: Format::DecimalSi,
+    };
 
     fn from_nanos(nanos: i128, format: Format) -> Quantity {
-        Quantity { nanos: nanos.clamp(-MAX_NANOS, MAX_NANOS), format }
+        Quantity {
+            nanos: nanos.clamp(-MAX_NANOS, MAX_NANOS),
+            format,
+        }
     }
 
     pub fn units(units: i64, format: Format) -> Quantity {
@@ -113,7 +122,8 @@ fn ceiling(nanos: i128, unit: i128) -> i64 {
     rounded.clamp(i128::from(i64::MIN), i128::from(i64::MAX)) as i64
 }
 
-/// The suffix's meaning: the value of one in billionths of a unit, and what remains to be divided by (a power of ten).
+/// The suffix's meaning: the value of one in billionths of a unit, and what remains to be divided
+/// by (a power of ten).
 struct Scale {
     unit: i128,
     divide_by_ten: u32,
@@ -122,8 +132,16 @@ struct Scale {
 
 impl Scale {
     fn of(suffix: &str) -> Result<Scale, Error> {
-        let decimal = |power: u32| Scale { unit: 10i128.pow(power), divide_by_ten: 0, format: Format::DecimalSi };
-        let binary = |power: u32| Scale { unit: NANO << power, divide_by_ten: 0, format: Format::BinarySi };
+        let decimal = |power: u32| Scale {
+            unit: 10i128.pow(power),
+            divide_by_ten: 0,
+            format: Format::DecimalSi,
+        };
+        let binary = |power: u32| Scale {
+            unit: NANO << power,
+            divide_by_ten: 0,
+            format: Format::BinarySi,
+        };
         Ok(match suffix {
             "n" => decimal(0),
             "u" => decimal(3),
@@ -152,7 +170,11 @@ impl Scale {
         // Past this, any amount but zero is at the cap; the cap is applied by the caller.
         let unit = 10i128.pow(power.clamp(0, 28) as u32);
         let divide_by_ten = power.min(0).unsigned_abs();
-        Ok(Scale { unit, divide_by_ten, format: Format::DecimalExponent })
+        Ok(Scale {
+            unit,
+            divide_by_ten,
+            format: Format::DecimalExponent,
+        })
     }
 }
 
@@ -165,15 +187,23 @@ impl FromStr for Quantity {
             Some(b'+') => (false, &text[1..]),
             _ => (false, text),
         };
-        let number_end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let number_end = rest
+            .find(|c: char| !c.is_ascii_digit() && c != '.')
+            .unwrap_or(rest.len());
         let (number, suffix) = rest.split_at(number_end);
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || !suffix_shaped(suffix) {
+        if (whole.is_empty() && fraction.is_empty())
+            || fraction.contains('.')
+            || !suffix_shaped(suffix)
+        {
             return Err(Error::Format);
         }
         let scale = Scale::of(suffix)?;
         let nanos = magnitude(whole, fraction, &scale);
-        Ok(Quantity::from_nanos(if negative { -nanos } else { nanos }, scale.format))
+        Ok(Quantity::from_nanos(
+            if negative { -nanos } else { nanos },
+            scale.format,
+        ))
     }
 }
 
@@ -192,7 +222,8 @@ fn magnitude(whole: &str, fraction: &str, scale: &Scale) -> i128 {
     }
     let mut inexact = false;
     let mut below: i128 = 0;
-    // From the last digit to the first: each step divides by ten, and remembers if something was lost.
+    // From the last digit to the first: each step divides by ten, and remembers if something was
+    // lost.
     for digit in fraction.bytes().rev() {
         let sum = i128::from(digit - b'0') * scale.unit + below;
         inexact |= sum % 10 != 0;
@@ -223,7 +254,11 @@ impl fmt::Display for Quantity {
                 units /= 1024;
                 power += 1;
             }
-            return write!(formatter, "{units}{}", ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"][power]);
+            return write!(
+                formatter,
+                "{units}{}",
+                ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"][power]
+            );
         }
         let mut mantissa = self.nanos;
         let mut exponent = -9;
@@ -235,7 +270,8 @@ impl fmt::Display for Quantity {
             Format::DecimalExponent if exponent == 0 => write!(formatter, "{mantissa}"),
             Format::DecimalExponent => write!(formatter, "{mantissa}e{exponent}"),
             Format::DecimalSi | Format::BinarySi => {
-                let suffix = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"][((exponent + 9) / 3) as usize];
+                let suffix = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"]
+                    [((exponent + 9) / 3) as usize];
                 write!(formatter, "{mantissa}{suffix}")
             }
         }
@@ -267,7 +303,11 @@ impl Add for Quantity {
     type Output = Quantity;
 
     fn add(self, other: Quantity) -> Quantity {
-        let format = if self.is_zero() { other.format } else { self.format };
+        let format = if self.is_zero() {
+            other.format
+        } else {
+            self.format
+        };
         Quantity::from_nanos(self.nanos + other.nanos, format)
     }
 }
@@ -342,7 +382,11 @@ mod tests {
             ("100Ei", "9223372036854775807"),
         ];
         for (text, canonical) in table {
-            assert_eq!(text.parse::<Quantity>().unwrap().to_string(), canonical, "{text}");
+            assert_eq!(
+                text.parse::<Quantity>().unwrap().to_string(),
+                canonical,
+                "{text}"
+            );
         }
     }
 
@@ -351,7 +395,12 @@ mod tests {
         for text in ["", "a", "1.2.3", "1 Gi", "--1", ".", "1Gi5x"] {
             assert_eq!(text.parse::<Quantity>(), Err(Error::Format), "{text}");
         }
-        for text in ["1Zi".replace('Z', "K"), "1ki".to_owned(), "1mm".to_owned(), "1e".to_owned()] {
+        for text in [
+            "1Zi".replace('Z', "K"),
+            "1ki".to_owned(),
+            "1mm".to_owned(),
+            "1e".to_owned(),
+        ] {
             let parsed = text.parse::<Quantity>();
             assert!(parsed.is_ok() == (text == "1Ki"), "{text}");
         }

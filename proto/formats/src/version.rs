@@ -6,7 +6,8 @@ use std::sync::OnceLock;
 
 pub use keelson_commit::head;
 
-/// Expands to the version as a literal, for `concat!`. A test compares it with the changelog's first heading.
+/// Expands to the version as a literal, for `concat!`. A test compares it with the changelog's
+/// first heading.
 #[macro_export]
 macro_rules! version_number {
     () => {
@@ -39,12 +40,16 @@ pub fn commit() -> Option<&'static str> {
 /// Returns the version for people, such as `0.6.0 (commit 1a2b3c4d)`.
 pub fn text() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
-    commit().map_or(number!(), |commit| TEXT.get_or_init(|| format!("{} (commit {commit})", number!())))
+    commit().map_or(number!(), |commit| {
+        TEXT.get_or_init(|| format!("{} (commit {commit})", number!()))
+    })
 }
 
 /// Returns the version that nodes and the API report, such as `v1.37.0+keelson-0.6.0.1a2b3c4d`.
 pub fn of_kubernetes() -> String {
-    commit().map_or(KUBERNETES.to_owned(), |commit| format!("{KUBERNETES}.{commit}"))
+    commit().map_or(KUBERNETES.to_owned(), |commit| {
+        format!("{KUBERNETES}.{commit}")
+    })
 }
 
 /// The version of Kubernetes that Keelson implements, with Keelson's own as build metadata.

@@ -1,7 +1,8 @@
-//! How messages become bytes: as in [`tonic_prost::ProstCodec`], in buffers of the messages' own size.
+//! How messages become bytes: as in [`tonic_prost::ProstCodec`], in buffers of the messages' own
+//! size.
 //!
-//! tonic's buffers are of 8 KiB, two to a call. Most messages are of some hundred bytes: a buffer of that size costs an
-//! allocator less, and holds less memory while a part of it is in use.
+//! tonic's buffers are of 8 KiB, two to a call. Most messages are of some hundred bytes: a buffer
+//! of that size costs an allocator less, and holds less memory while a part of it is in use.
 
 use std::marker::PhantomData;
 
@@ -56,7 +57,9 @@ impl<Encoded: Message> Encoder for FittingEncoder<Encoded> {
 
     fn encode(&mut self, message: Encoded, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
         buffer.reserve(message.encoded_len());
-        message.encode(buffer).map_err(|error| Status::internal(error.to_string()))
+        message
+            .encode(buffer)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

@@ -1,8 +1,9 @@
-//! The messages that Keelson's processes exchange: generated from the files under `proto/`, and the codec
-//! that their services share.
+//! The messages that Keelson's processes exchange: generated from the files under `proto/`, and the
+//! codec that their services share.
 
 #![forbid(unsafe_code)]
-// Comments in .proto files are lists in their own form, which the generator does not indent as rustdoc wants.
+// Comments in .proto files are lists in their own form, which the generator does not indent as
+// rustdoc wants.
 #![allow(clippy::doc_lazy_continuation)]
 
 pub mod codec;
@@ -42,8 +43,9 @@ pub mod observation {
     /// Where the node proxy and the gateway are asked, in the runtime directory of each.
     pub const SOCKET: &str = "seen.sock";
 
-    /// `keelson why --try` and `keelson doctor` connect from these ports of a pod, so that no node counts the connection as the pod's.
-    /// A packet mark would not leave the pod's network namespace. The ports lie just above Linux's ephemeral range.
+    /// `keelson why --try` and `keelson doctor` connect from these ports of a pod, so that no node
+    /// counts the connection as the pod's. A packet mark would not leave the pod's network
+    /// namespace. The ports lie just above Linux's ephemeral range.
     pub const TRIAL_PORTS: std::ops::RangeInclusive<u16> = 61_008..=61_023;
 }
 
@@ -52,7 +54,8 @@ pub mod paths {
     tonic::include_proto!("keelson.paths.v1");
 }
 
-/// Metadata of a call of PortForward, once for each address of the pod: connections go there, and not to its loopback.
+/// Metadata of a call of PortForward, once for each address of the pod: connections go there, and
+/// not to its loopback.
 pub const POD_ADDRESS: &str = "keelson-pod-address";
 
 /// etcd's v3 API, which raftstore serves.
@@ -60,20 +63,25 @@ pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Metadata of a call of etcd's Watch, whatever its value: the client knows of its own changes from their responses, so its watch
-/// may tell of one a moment later ([`store`]'s pipeline).
+/// Metadata of a call of etcd's Watch, whatever its value: the client knows of its own changes from
+/// their responses, so its watch may tell of one a moment later ([`store`]'s pipeline).
 pub const KNOWS_OWN_CHANGES: &str = "keelson-knows-own-changes";
 
-/// A read of this key, last in a transaction's failure branch, marks the renewal of a Kubernetes Lease: the store need not have
-/// it on the disk before it responds. To etcd, and to earlier releases, it is a read like any other.
+/// A read of this key, last in a transaction's failure branch, marks the renewal of a Kubernetes
+/// Lease: the store need not have it on the disk before it responds. To etcd, and to earlier
+/// releases, it is a read like any other.
 pub const RENEWAL: &str = "keelson.dev/renewal";
 /// Where the Leases are whose renewals can be marked.
-pub const RENEWED_PREFIXES: [&str; 2] = ["/registry/leases/kube-node-lease/", "/registry/leases/kube-system/"];
-/// As [`RENEWAL`], for a write that a store which is out of space still takes, because it is needed to free
-/// space or to keep the cluster safe.
+pub const RENEWED_PREFIXES: [&str; 2] = [
+    "/registry/leases/kube-node-lease/",
+    "/registry/leases/kube-system/",
+];
+/// As [`RENEWAL`], for a write that a store which is out of space still takes, because it is needed
+/// to free space or to keep the cluster safe.
 pub const ESSENTIAL: &str = "keelson.dev/essential";
 
-/// A witness advertises its client URLs with this prefix, so that no API server takes them for endpoints.
+/// A witness advertises its client URLs with this prefix, so that no API server takes them for
+/// endpoints.
 pub const WITNESS_SCHEME: &str = "witness+";
 
 /// The records and events of etcd's v3 API.
@@ -85,7 +93,8 @@ pub use keelson::raft::v1 as raft;
 pub use keelson::repair::v1 as repair;
 pub use keelson::store::v1 as store;
 
-/// Packages that use etcd's messages: nested as deep as their names, because the generated paths count on it.
+/// Packages that use etcd's messages: nested as deep as their names, because the generated paths
+/// count on it.
 mod keelson {
     pub mod store {
         /// raftstore's own service beside etcd's API: many calls over one stream.

@@ -1,7 +1,8 @@
 //! keelson.store.v1's pipeline without HTTP/2, between processes of one machine.
 //!
-//! Over a socket in the file system nothing is lost or reordered, there is one stream, and the kernel holds back who writes
-//! too much: HTTP/2 would add nothing but its own work, which for a small call is as much as all the rest.
+//! Over a socket in the file system nothing is lost or reordered, there is one stream, and the
+//! kernel holds back who writes too much: HTTP/2 would add nothing but its own work, which for a
+//! small call is as much as all the rest.
 //!
 //! ```text
 //! client: PREFACE                    store: PREFACE
@@ -20,7 +21,8 @@ use tokio_util::codec::{Decoder, Encoder};
 pub const PREFACE: &[u8; 18] = b"KEELSON PIPELINE 1";
 
 const LENGTH_BYTES: usize = 4;
-/// A buffer that has held a message of this size is replaced afterwards, so that a connection does not keep its memory.
+/// A buffer that has held a message of this size is replaced afterwards, so that a connection does
+/// not keep its memory.
 const LARGE_MESSAGE: usize = 256 << 10;
 /// The capacity of the replacement, which is tokio's initial one.
 const NEW_BUFFER: usize = 8 << 10;
@@ -36,7 +38,11 @@ pub struct Messages<Sent, Received> {
 impl<Sent, Received> Messages<Sent, Received> {
     /// A message that comes may have up to `largest` bytes.
     pub fn up_to(largest: usize) -> Self {
-        Self { largest, has_sent_large: false, types: PhantomData }
+        Self {
+            largest,
+            has_sent_large: false,
+            types: PhantomData,
+        }
     }
 }
 
@@ -45,7 +51,8 @@ impl<Sent: Message, Received> Encoder<Sent> for Messages<Sent, Received> {
 
     fn encode(&mut self, message: Sent, into: &mut BytesMut) -> io::Result<()> {
         let length = message.encoded_len();
-        let told = u32::try_from(length).map_err(|_| io::Error::other("a message is larger than 4 GiB"))?;
+        let told = u32::try_from(length)
+            .map_err(|_| io::Error::other("a message is larger than 4 GiB"))?;
         if length >= LARGE_MESSAGE {
             self.has_sent_large = true;
         } else if self.has_sent_large && into.is_empty() {
@@ -63,10 +70,15 @@ impl<Sent, Received: Message + Default> Decoder for Messages<Sent, Received> {
     type Error = io::Error;
 
     fn decode(&mut self, from: &mut BytesMut) -> io::Result<Option<Received>> {
-        let Some(length) = from.first_chunk() else { return Ok(None) };
+        let Some(length) = from.first_chunk() else {
+            return Ok(None);
+        };
         let length = u32::from_be_bytes(*length) as usize;
         if length > self.largest {
-            let error = format!("a message of {length} bytes, and {} are allowed", self.largest);
+            let error = format!(
+                "a message of {length} bytes, and {} are allowed",
+                self.largest
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
         let missing = (LENGTH_BYTES + length).saturating_sub(from.len());
@@ -80,7 +92,9 @@ impl<Sent, Received: Message + Default> Decoder for Messages<Sent, Received> {
             let rest = std::mem::replace(from, BytesMut::with_capacity(NEW_BUFFER));
             from.extend_from_slice(&rest);
         }
-        message.map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+        message
+            .map(Some)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
     }
 }
 
@@ -93,7 +107,12 @@ mod tests {
 
     #[test]
     fn messages_come_whole_however_they_are_cut_and_large_ones_not_at_all() {
-        let message = |id| PipelineRequest { calls: vec![Call { id, ..Default::default() }] };
+        let message = |id| PipelineRequest {
+            calls: vec![Call {
+                id,
+                ..Default::default()
+            }],
+        };
         let (mut line, mut sent) = (Requests::up_to(64), BytesMut::new());
         for message in [message(1), PipelineRequest::default(), message(2)] {
             line.encode(message, &mut sent).expect("a small one");
@@ -103,24 +122,40 @@ mod tests {
             buffer.put_u8(byte);
             received.extend(line.decode(&mut buffer).expect("well-formed"));
         }
-        assert_eq!(received, [message(1), PipelineRequest::default(), message(2)]);
+        assert_eq!(
+            received,
+            [message(1), PipelineRequest::default(), message(2)]
+        );
 
         let mut large = BytesMut::from(&[0, 0, 0, 65][..]);
         let error = line.decode(&mut large).expect_err("too large");
-        assert_eq!(error.to_string(), "a message of 65 bytes, and 64 are allowed");
+        assert_eq!(
+            error.to_string(),
+            "a message of 65 bytes, and 64 are allowed"
+        );
         let mut broken = BytesMut::from(&[0, 0, 0, 1, 0xff][..]);
-        assert_eq!(line.decode(&mut broken).expect_err("no message").kind(), io::ErrorKind::InvalidData);
+        assert_eq!(
+            line.decode(&mut broken).expect_err("no message").kind(),
+            io::ErrorKind::InvalidData
+        );
     }
 
     #[test]
     fn buffers_shrink_after_a_large_message() {
-        let call = Call { traceparent: "x".repeat(1 << 20), ..Default::default() };
+        let call = Call {
+            traceparent: "x".repeat(1 << 20),
+            ..Default::default()
+        };
         let (mut line, mut sent) = (Requests::up_to(2 << 20), BytesMut::new());
-        line.encode(PipelineRequest { calls: vec![call] }, &mut sent).expect("a large one");
+        line.encode(PipelineRequest { calls: vec![call] }, &mut sent)
+            .expect("a large one");
         let mut received = sent.clone();
-        line.decode(&mut received).expect("well-formed").expect("whole");
+        line.decode(&mut received)
+            .expect("well-formed")
+            .expect("whole");
         sent.clear();
-        line.encode(PipelineRequest::default(), &mut sent).expect("a small one");
+        line.encode(PipelineRequest::default(), &mut sent)
+            .expect("a small one");
         assert!(!sent.try_reclaim(LARGE_MESSAGE) && !received.try_reclaim(LARGE_MESSAGE));
     }
 }

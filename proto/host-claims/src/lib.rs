@@ -1,11 +1,12 @@
 //! Decides which object gets a host, an address or a port that several objects want.
 //!
-//! Each thing that an object asks for is a claim with a [name](names). The API server [records](record) when each claim was made,
-//! and [`decide`] picks one of the claims to the same thing. The node proxy, the gateway, the address pools and ACME all ask it, so
-//! they agree, and the age of an object gives an edit of it no advantage.
+//! Each thing that an object asks for is a claim with a [name](names). The API server
+//! [records](record) when each claim was made, and [`decide`] picks one of the claims to the same
+//! thing. The node proxy, the gateway, the address pools and ACME all ask it, so they agree, and
+//! the age of an object gives an edit of it no advantage.
 //!
-//! The API server rejects no claim, as upstream. With the dates in the objects, every node decides alike without a controller, and
-//! a restore keeps them.
+//! The API server rejects no claim, as upstream. With the dates in the objects, every node decides
+//! alike without a controller, and a restore keeps them.
 #![forbid(unsafe_code)]
 
 pub mod annotations;
@@ -17,8 +18,8 @@ pub mod service;
 
 pub use record::{Record, Since};
 
-/// While the gateway does not serve an Ingress as it is written, the `error` of the ports in its status is this and the reason of
-/// the event that says more.
+/// While the gateway does not serve an Ingress as it is written, the `error` of the ports in its
+/// status is this and the reason of the event that says more.
 pub const INGRESS_ERROR: &str = "keelson.dev/";
 
 /// What speaks for a claim beside its date, the strongest first.
@@ -44,21 +45,39 @@ pub struct Rank {
 
 impl Rank {
     pub fn asked(since: Since) -> Rank {
-        Rank { standing: Standing::Asked, since }
+        Rank {
+            standing: Standing::Asked,
+            since,
+        }
     }
 
     /// For a claim that a release without records would have served: it goes on being served.
     pub fn inheritable(since: Since) -> Rank {
-        Rank { standing: if since.is_recorded() { Standing::Asked } else { Standing::Inherited }, since }
+        Rank {
+            standing: if since.is_recorded() {
+                Standing::Asked
+            } else {
+                Standing::Inherited
+            },
+            since,
+        }
     }
 
     /// With this standing, if the condition holds and its own is no better.
     pub fn raised(self, standing: Standing, condition: bool) -> Rank {
-        Rank { standing: if condition { standing.min(self.standing) } else { self.standing }, ..self }
+        Rank {
+            standing: if condition {
+                standing.min(self.standing)
+            } else {
+                self.standing
+            },
+            ..self
+        }
     }
 }
 
-/// All claimants, in the order in which they get what they ask for. That of the input plays no part.
+/// All claimants, in the order in which they get what they ask for. That of the input plays no
+/// part.
 pub fn queue<Claimant: Ord>(claims: impl IntoIterator<Item = (Rank, Claimant)>) -> Vec<Claimant> {
     let mut claims: Vec<_> = claims.into_iter().collect();
     claims.sort_unstable();
@@ -66,6 +85,8 @@ pub fn queue<Claimant: Ord>(claims: impl IntoIterator<Item = (Rank, Claimant)>) 
 }
 
 /// The claimant that gets a thing which only one can have: the first of the [`queue`].
-pub fn decide<Claimant: Ord>(claims: impl IntoIterator<Item = (Rank, Claimant)>) -> Option<Claimant> {
+pub fn decide<Claimant: Ord>(
+    claims: impl IntoIterator<Item = (Rank, Claimant)>,
+) -> Option<Claimant> {
     claims.into_iter().min().map(|(_, claimant)| claimant)
 }

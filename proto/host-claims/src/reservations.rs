@@ -1,5 +1,6 @@
-//! The hosts and domains that an administrator has reserved: the ConfigMap `kube-system/reserved-hosts`, with one key for each
-//! namespace. The controller reads it, and publishes it to the gateways beside its state.
+//! The hosts and domains that an administrator has reserved: the ConfigMap
+//! `kube-system/reserved-hosts`, with one key for each namespace. The controller reads it, and
+//! publishes it to the gateways beside its state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +18,12 @@ const MAX_HOST_LENGTH: usize = 253;
 
 /// A name or a wildcard in the one spelling that DNS and certificates compare.
 pub fn is_host(host: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
+    let is_allowed = |byte: u8| {
+        byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_')
+    };
     let mut labels = host.strip_prefix("*.").unwrap_or(host).split('.');
-    host.len() <= MAX_HOST_LENGTH && labels.all(|label| !label.is_empty() && label.bytes().all(is_allowed))
+    host.len() <= MAX_HOST_LENGTH
+        && labels.all(|label| !label.is_empty() && label.bytes().all(is_allowed))
 }
 
 /// The namespace of each host, and of each domain as `*.example`.
@@ -27,8 +31,9 @@ pub fn is_host(host: &str) -> bool {
 pub struct Reservations(BTreeMap<String, Arc<str>>);
 
 impl Reservations {
-    /// Entries are separated by commas or white space, and `#` begins a comment. Also returns the first mistake. While there is one,
-    /// those of `before` are kept too: a typing mistake opens no host to others.
+    /// Entries are separated by commas or white space, and `#` begins a comment. Also returns the
+    /// first mistake. While there is one, those of `before` are kept too: a typing mistake opens no
+    /// host to others.
     pub fn parse<'a>(
         data: impl IntoIterator<Item = (&'a String, &'a String)>,
         before: &Reservations,
@@ -38,13 +43,18 @@ impl Reservations {
             let owner: Arc<str> = namespace.as_str().into();
             let is_namespace = is_host(namespace) && !namespace.contains(['.', '_']);
             let text = keelson_formats::text::decode_lossy(text.as_bytes());
-            let lines = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
-            let entries = lines.flat_map(|line| line.split(|it: char| it == ',' || it.is_whitespace()));
+            let lines = text
+                .split(['\n', '\r'])
+                .filter_map(|line| line.split('#').next());
+            let entries =
+                lines.flat_map(|line| line.split(|it: char| it == ',' || it.is_whitespace()));
             for entry in entries.filter(|entry| !entry.is_empty()) {
                 let host = entry.trim_end_matches('.').to_ascii_lowercase();
                 let why = match all.get(&host) {
                     _ if !is_namespace => "each key must be the name of a namespace".to_owned(),
-                    _ if !is_host(&host) => "expected a host such as shop.example, or *.example".to_owned(),
+                    _ if !is_host(&host) => {
+                        "expected a host such as shop.example, or *.example".to_owned()
+                    }
                     Some(other) if *other != owner => format!("it is also reserved for {other}"),
                     _ => {
                         all.insert(host, owner.clone());
@@ -52,14 +62,24 @@ impl Reservations {
                     }
                 };
                 let entry: String = entry.chars().take(100).collect();
-                mistake.get_or_insert_with(|| format!("The key {namespace} has the entry {entry:?}: {why}"));
+                mistake.get_or_insert_with(|| {
+                    format!("The key {namespace} has the entry {entry:?}: {why}")
+                });
             }
         }
         if mistake.is_some() {
             all.extend(before.0.clone());
         }
-        if all.iter().map(|(host, owner)| host.len() + owner.len() + ENTRY_BYTES).sum::<usize>() > MAX_JSON_BYTES {
-            return (before.clone(), Some("The entries take more than 256 KiB: reserve domains instead".to_owned()));
+        if all
+            .iter()
+            .map(|(host, owner)| host.len() + owner.len() + ENTRY_BYTES)
+            .sum::<usize>()
+            > MAX_JSON_BYTES
+        {
+            return (
+                before.clone(),
+                Some("The entries take more than 256 KiB: reserve domains instead".to_owned()),
+            );
         }
         (Reservations(all), mistake)
     }
@@ -69,7 +89,9 @@ impl Reservations {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<str>)> {
-        self.0.iter().map(|(host, namespace)| (host.as_str(), namespace))
+        self.0
+            .iter()
+            .map(|(host, namespace)| (host.as_str(), namespace))
     }
 }
 
@@ -80,7 +102,10 @@ mod tests {
     use super::*;
 
     fn parse(data: &[(&str, &str)], before: &Reservations) -> (Reservations, Option<String>) {
-        let data: BTreeMap<String, String> = data.iter().map(|(key, text)| ((*key).into(), (*text).into())).collect();
+        let data: BTreeMap<String, String> = data
+            .iter()
+            .map(|(key, text)| ((*key).into(), (*text).into()))
+            .collect();
         Reservations::parse(&data, before)
     }
 
@@ -89,13 +114,28 @@ mod tests {
         let text = "\u{feff}# the shop\rShop.Example., *.shop.example\r\n\ttill.example pay.example # two\n";
         let (read, mistake) = parse(&[("shop", text), ("blog", "")], &Reservations::default());
         let hosts: Vec<&str> = read.iter().map(|(host, _)| host).collect();
-        assert_eq!((hosts, mistake), (vec!["*.shop.example", "pay.example", "shop.example", "till.example"], None));
+        assert_eq!(
+            (hosts, mistake),
+            (
+                vec![
+                    "*.shop.example",
+                    "pay.example",
+                    "shop.example",
+                    "till.example"
+                ],
+                None
+            )
+        );
     }
 
     #[test]
     fn a_mistake_is_named_and_opens_nothing() {
         let (before, _) = parse(&[("shop", "shop.example")], &Reservations::default());
-        let many = |count: usize| (0..count).map(|it| format!("{it:09}.shop.example ")).collect::<String>();
+        let many = |count: usize| {
+            (0..count)
+                .map(|it| format!("{it:09}.shop.example "))
+                .collect::<String>()
+        };
         assert_eq!(parse(&[("shop", &many(8192))], &before).1, None);
         for data in [
             &[("shop", "https://shop.example")][..],

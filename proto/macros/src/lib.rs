@@ -1,8 +1,9 @@
 //! An attribute that has an `async fn` compiled once, in its own crate.
 //!
-//! rustc compiles the body of an `async fn` in each crate that awaits it, with all that it awaits in turn, and each of those crates
-//! proves again that the whole future is `Send`. Neither reaches through a `Box<dyn Future>`. The crates `async-trait` and
-//! `async-recursion` box futures too, but change the function's signature.
+//! rustc compiles the body of an `async fn` in each crate that awaits it, with all that it awaits
+//! in turn, and each of those crates proves again that the whole future is `Send`. Neither reaches
+//! through a `Box<dyn Future>`. The crates `async-trait` and `async-recursion` box futures too, but
+//! change the function's signature.
 
 #![forbid(unsafe_code)]
 
@@ -11,16 +12,25 @@ use quote::{format_ident, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{FnArg, ItemFn, Lifetime, ReceiverKind, ReturnType, parse_macro_input, parse_quote};
 
-/// Moves the body of an `async fn` into a function that returns a boxed future, at the cost of one allocation for each call.
+/// Moves the body of an `async fn` into a function that returns a boxed future, at the cost of one
+/// allocation for each call.
 ///
-/// The future must be `Send`, and its output must not borrow. A function without `self` cannot name `Self`.
+/// The future must be `Send`, and its output must not borrow. A function without `self` cannot name
+/// `Self`.
 #[proc_macro_attribute]
 pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
-    let ItemFn { attrs, vis, mut sig, block, .. } = parse_macro_input!(function);
+    let ItemFn {
+        attrs,
+        vis,
+        mut sig,
+        block,
+        ..
+    } = parse_macro_input!(function);
     if !sig.generics.params.is_empty() {
         return quote!(compile_error!("a generic function is compiled by its callers, boxed or not");).into();
     }
-    // The future binds the patterns, so that it owns even the arguments that it does not use, as that of an `async fn` does.
+    // The future binds the patterns, so that it owns even the arguments that it does not use, as
+    // that of an `async fn` does.
     let (mut names, mut patterns) = (Vec::new(), Vec::new());
     for input in &mut sig.inputs {
         if let FnArg::Typed(input) = input {
@@ -37,7 +47,9 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         ReturnType::Type(_, output) => quote!(#output),
     };
     let (mut inputs, mut lifetimes) = (sig.inputs.clone(), ElidedLifetimes::default());
-    inputs.iter_mut().for_each(|input| lifetimes.visit_fn_arg_mut(input));
+    inputs
+        .iter_mut()
+        .for_each(|input| lifetimes.visit_fn_arg_mut(input));
     let (lifetimes, statements) = (lifetimes.0, block.stmts);
     let inner_name = format_ident!("{}_boxed", sig.ident);
     let receiver = sig.receiver().map(|receiver| receiver.self_token);
@@ -60,7 +72,9 @@ pub fn boxed(_: TokenStream, function: TokenStream) -> TokenStream {
         }
     };
     match receiver {
-        Some(receiver) => quote!(#inner #(#attrs)* #vis #sig { #receiver.#inner_name(#(#names),*).await }),
+        Some(receiver) => {
+            quote!(#inner #(#attrs)* #vis #sig { #receiver.#inner_name(#(#names),*).await })
+        }
         None => quote!(#(#attrs)* #vis #sig { #inner #inner_name(#(#names),*).await }),
     }
     .into()
@@ -93,7 +107,11 @@ impl VisitMut for ElidedLifetimes {
     }
 
     // The lifetimes in `Fn(&T)` and `fn(&T)` are their own.
-    fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
+    fn visit_parenthesized_generic_arguments_mut(
+        &mut self,
+        _: &mut syn::ParenthesizedGenericArguments,
+    ) {
+    }
 
     fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
 }

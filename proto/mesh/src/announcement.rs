@@ -1,4 +1,5 @@
-//! What a node publishes in its [annotation](crate::ANNOTATION). The API server checks it with the parser that the tunnels use.
+//! What a node publishes in its [annotation](crate::ANNOTATION). The API server checks it with the
+//! parser that the tunnels use.
 
 use std::net::IpAddr;
 
@@ -26,11 +27,17 @@ pub struct PublicKey(pub [u8; 32]);
 impl TryFrom<String> for PublicKey {
     type Error = &'static str;
 
-    /// Parses a key in base64, and rejects one with the highest bit set. X25519 ignores that bit (RFC 7748, section 5), so such a
-    /// key would be a second spelling of another node's key.
+    /// Parses a key in base64, and rejects one with the highest bit set. X25519 ignores that bit
+    /// (RFC 7748, section 5), so such a key would be a second spelling of another node's key.
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let bytes = BASE64_STANDARD.decode(text).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
-        bytes.filter(|bytes| bytes[31] < 0x80).map(PublicKey).ok_or("expected a Curve25519 key in base64")
+        let bytes = BASE64_STANDARD
+            .decode(text)
+            .ok()
+            .and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
+        bytes
+            .filter(|bytes| bytes[31] < 0x80)
+            .map(PublicKey)
+            .ok_or("expected a Curve25519 key in base64")
     }
 }
 

@@ -15,16 +15,18 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// The kind of the tunnel process. As the first argument, it makes the agent's binary run that process.
+/// The kind of the tunnel process. As the first argument, it makes the agent's binary run that
+/// process.
 pub const PROCESS: &str = "tunnel";
 /// The name of the WireGuard device, and of the nftables tables around it.
 pub const DEVICE: &str = "keelson-wg";
 /// The device of the unencrypted tunnel.
 pub const VXLAN_DEVICE: &str = "keelson-vxlan";
-/// The prefix of the network links to a node's NFS servers. Each link has an address of the pod network, and is not on the pods'
-/// bridge.
+/// The prefix of the network links to a node's NFS servers. Each link has an address of the pod
+/// network, and is not on the pods' bridge.
 pub const SERVER_LINKS: &str = "keelson-s";
-/// WireGuard's UDP port. It is the port that VXLAN has otherwise, so switching encryption on needs no change to firewalls.
+/// WireGuard's UDP port. It is the port that VXLAN has otherwise, so switching encryption on needs
+/// no change to firewalls.
 pub const PORT: u16 = 4790;
 /// The TCP port on which servers relay WireGuard's packets.
 pub const RELAY_PORT: u16 = 6447;
@@ -33,21 +35,33 @@ pub const OVERHEAD: u32 = 80;
 pub const MAX_MTU: u32 = 1500 - OVERHEAD;
 /// The smallest MTU for IPv6. The kernel disables IPv6 on an interface with less.
 pub const MIN_IPV6_MTU: u32 = 1280;
-/// The protocol number of the tunnel's routes. It is also the number of the tunnel's routing table, and the priority of its rule.
+/// The protocol number of the tunnel's routes. It is also the number of the tunnel's routing table,
+/// and the priority of its rule.
 pub const ROUTING_ID: u8 = 76;
 /// A node publishes its public key and its endpoints in this annotation of its Node.
 pub const ANNOTATION: &str = "keelson.dev/wireguard";
 
 /// Returns the address that a node behind NAT has in the cluster.
 ///
-/// It follows from the node's name, so every machine can check it, and no restore can give it out twice. A join is rejected if two
-/// names collide. The IPv4 range is reserved for benchmarks (RFC 2544), so neither home networks nor carriers use it.
+/// It follows from the node's name, so every machine can check it, and no restore can give it out
+/// twice. A join is rejected if two names collide. The IPv4 range is reserved for benchmarks (RFC
+/// 2544), so neither home networks nor carriers use it.
 pub fn overlay_address(node: &str, is_ipv6: bool) -> IpAddr {
     let digest = Sha256::digest(node);
     let (high, low) = (digest[0], digest[1] % 254 + 1);
     match is_ipv6 {
         false => Ipv4Addr::new(198, 19, high, low).into(),
-        true => Ipv6Addr::new(0xfd6b, 0x6565, 0x6c73, 0x6f6e, 0, 0, high.into(), low.into()).into(),
+        true => Ipv6Addr::new(
+            0xfd6b,
+            0x6565,
+            0x6c73,
+            0x6f6e,
+            0,
+            0,
+            high.into(),
+            low.into(),
+        )
+        .into(),
     }
 }
 
@@ -55,10 +69,14 @@ pub fn is_overlay_address(node: &str, address: IpAddr) -> bool {
     address == overlay_address(node, address.is_ipv6())
 }
 
-/// Returns the address of a tunnel's device in its node's pod CIDR. No pod gets it. The first address of an IPv6 subnet is the anycast
-/// address of its routers.
+/// Returns the address of a tunnel's device in its node's pod CIDR. No pod gets it. The first
+/// address of an IPv6 subnet is the anycast address of its routers.
 pub fn device_address(subnet: &IpNet) -> IpAddr {
-    if subnet.addr().is_ipv4() { subnet.network() } else { subnet.broadcast() }
+    if subnet.addr().is_ipv4() {
+        subnet.network()
+    } else {
+        subnet.broadcast()
+    }
 }
 
 /// Returns the tunnel's directory, which is inside the agent's runtime directory.
@@ -71,12 +89,13 @@ pub fn directory(runtime_dir: &Path) -> PathBuf {
 #[serde(rename_all = "camelCase")]
 pub enum Via {
     Direct(SocketAddr),
-    /// The packets take the TCP connection to this node, which is a server or the destination itself.
+    /// The packets take the TCP connection to this node, which is a server or the destination
+    /// itself.
     Relay(String),
 }
 
-/// The tunnel's state, in a file. The tunnel process writes the file once nothing can leave the node unencrypted, and again
-/// whenever a path changes.
+/// The tunnel's state, in a file. The tunnel process writes the file once nothing can leave the
+/// node unencrypted, and again whenever a path changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -114,12 +133,18 @@ impl PeerReport {
         fmt::from_fn(move |formatter| {
             match &self.via {
                 None => return formatter.write_str("unreachable"),
-                Some(Via::Direct(endpoint)) => write!(formatter, "direct to {endpoint}, MTU {}", self.mtu)?,
+                Some(Via::Direct(endpoint)) => {
+                    write!(formatter, "direct to {endpoint}, MTU {}", self.mtu)?
+                }
                 Some(Via::Relay(relay)) if relay == peer => formatter.write_str("over TCP")?,
                 Some(Via::Relay(relay)) => write!(formatter, "relayed by {relay}")?,
             }
             formatter.write_str(if self.lacks_proof { ", pods only" } else { "" })?;
-            formatter.write_str(if self.has_handshake { "" } else { ", no handshake" })
+            formatter.write_str(if self.has_handshake {
+                ""
+            } else {
+                ", no handshake"
+            })
         })
     }
 }
@@ -129,7 +154,8 @@ mod tests {
     /// Certificates and the settings of machines have these addresses.
     #[test]
     fn the_overlay_addresses_of_a_name_never_change() {
-        let addresses = [false, true].map(|is_ipv6| super::overlay_address("abc", is_ipv6).to_string());
+        let addresses =
+            [false, true].map(|is_ipv6| super::overlay_address("abc", is_ipv6).to_string());
         assert_eq!(addresses, ["198.19.186.121", "fd6b:6565:6c73:6f6e::ba:79"]);
     }
 }

@@ -13,11 +13,16 @@ use rtnetlink::{Error, Handle};
 /// How often a dump is requested before its interruption is reported.
 const ATTEMPTS: usize = 100;
 
-/// Collects a dump. The kernel interrupts one whose table changes, as it does whenever a pod starts, so it is then requested again.
-/// An entry that cannot be decoded is left out, since it is another program's.
-pub async fn dump<T, S: Stream<Item = Result<T, Error>>>(request: impl Fn() -> S) -> Result<Vec<T>, Error> {
+/// Collects a dump. The kernel interrupts one whose table changes, as it does whenever a pod
+/// starts, so it is then requested again. An entry that cannot be decoded is left out, since it is
+/// another program's.
+pub async fn dump<T, S: Stream<Item = Result<T, Error>>>(
+    request: impl Fn() -> S,
+) -> Result<Vec<T>, Error> {
     for _ in 0..ATTEMPTS {
-        let entries = request().map_ok(Some).or_else(|error| future::ready(skip_malformed(error)));
+        let entries = request()
+            .map_ok(Some)
+            .or_else(|error| future::ready(skip_malformed(error)));
         match entries.try_filter_map(future::ok).try_collect().await {
             Err(Error::IncompleteDump) => {}
             outcome => return outcome,
@@ -27,7 +32,9 @@ pub async fn dump<T, S: Stream<Item = Result<T, Error>>>(request: impl Fn() -> S
 }
 
 fn skip_malformed<T>(error: Error) -> Result<Option<T>, Error> {
-    let Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. }) = error else { return Err(error) };
+    let Error::NetlinkProtoError(NetlinkProtoError::MalformedMessage { .. }) = error else {
+        return Err(error);
+    };
     tracing::debug!(%error, "skipping an entry of a netlink dump");
     Ok(None)
 }
@@ -37,13 +44,29 @@ pub async fn links(handle: &Handle) -> Result<Vec<LinkMessage>, Error> {
 }
 
 pub async fn find_link(handle: &Handle, name: &str) -> Result<Option<LinkMessage>, Error> {
-    tolerate(&[libc::ENODEV], handle.link().dump().match_name(name).execute().try_next().await).map(Option::flatten)
+    tolerate(
+        &[libc::ENODEV],
+        handle
+            .link()
+            .dump()
+            .match_name(name)
+            .execute()
+            .try_next()
+            .await,
+    )
+    .map(Option::flatten)
 }
 
 /// Removes the link, and with it its addresses and routes. A link that is not there is no error.
 pub async fn remove_link(handle: &Handle, name: &str) -> Result<(), Error> {
-    let Some(link) = find_link(handle, name).await? else { return Ok(()) };
-    tolerate(&[libc::ENODEV], handle.link().del_ifindex(link.header.index).execute().await).map(drop)
+    let Some(link) = find_link(handle, name).await? else {
+        return Ok(());
+    };
+    tolerate(
+        &[libc::ENODEV],
+        handle.link().del_ifindex(link.header.index).execute().await,
+    )
+    .map(drop)
 }
 
 /// Lists the addresses of the link with this index.
@@ -83,12 +106,26 @@ mod tests {
         let (connection, handle, _) = rtnetlink::new_connection().expect("a socket");
         tokio::spawn(connection);
         let script = "for n in $(seq 40); do ip link add a$n type veth peer name b$n; done";
-        let mut adding = Command::new("sh").args(["-ec", script]).spawn().expect("a shell");
+        let mut adding = Command::new("sh")
+            .args(["-ec", script])
+            .spawn()
+            .expect("a shell");
         while adding.try_wait().expect("a child").is_none() {
             links(&handle).await.expect("a whole dump");
         }
         assert!(adding.wait().expect("a child").success());
-        let last = find_link(&handle, "b40").await.expect("a lookup").expect("the link").header.index;
-        assert!(links(&handle).await.expect("a whole dump").iter().any(|link| link.header.index == last));
+        let last = find_link(&handle, "b40")
+            .await
+            .expect("a lookup")
+            .expect("the link")
+            .header
+            .index;
+        assert!(
+            links(&handle)
+                .await
+                .expect("a whole dump")
+                .iter()
+                .any(|link| link.header.index == last)
+        );
     }
 }

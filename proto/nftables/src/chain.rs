@@ -36,7 +36,10 @@ pub struct Table {
 
 impl Table {
     pub fn new(family: Family, name: impl Into<Cow<'static, str>>) -> Table {
-        Table { family, name: name.into() }
+        Table {
+            family,
+            name: name.into(),
+        }
     }
 }
 
@@ -82,22 +85,48 @@ struct Base {
 impl Chain {
     /// A chain that rules and maps send packets to.
     pub fn regular(name: impl Into<Cow<'static, str>>) -> Chain {
-        Chain { name: name.into(), base: None, comment: String::new() }
+        Chain {
+            name: name.into(),
+            base: None,
+            comment: String::new(),
+        }
     }
 
     /// A base chain that sees every packet. What it does not decide is accepted.
     pub fn filter(name: impl Into<Cow<'static, str>>, hook: Hook, priority: i32) -> Chain {
-        Chain { base: Some(Base { kind: "filter", hook, priority }), ..Chain::regular(name) }
+        Chain {
+            base: Some(Base {
+                kind: "filter",
+                hook,
+                priority,
+            }),
+            ..Chain::regular(name)
+        }
     }
 
     /// A base chain that sees the first packet of each connection and may translate its addresses.
     pub fn nat(name: impl Into<Cow<'static, str>>, hook: Hook, priority: i32) -> Chain {
-        Chain { base: Some(Base { kind: "nat", hook, priority }), ..Chain::regular(name) }
+        Chain {
+            base: Some(Base {
+                kind: "nat",
+                hook,
+                priority,
+            }),
+            ..Chain::regular(name)
+        }
     }
 
-    /// A base chain that may change packets; a local packet whose mark or destination it changes is routed anew.
+    /// A base chain that may change packets; a local packet whose mark or destination it changes is
+    /// routed anew.
     pub fn route(name: impl Into<Cow<'static, str>>, priority: i32) -> Chain {
-        Chain { base: Some(Base { kind: "route", hook: Hook::Output, priority }), ..Chain::regular(name) }
+        Chain {
+            base: Some(Base {
+                kind: "route",
+                hook: Hook::Output,
+                priority,
+            }),
+            ..Chain::regular(name)
+        }
     }
 
     /// Shown by `nft`; at most 127 bytes.
@@ -107,12 +136,20 @@ impl Chain {
     }
 
     pub(crate) fn attributes(&self, table: &Table) -> Attributes {
-        let mut attributes = Attributes::default().text(1, &table.name).text(3, &self.name);
+        let mut attributes = Attributes::default()
+            .text(1, &table.name)
+            .text(3, &self.name);
         if let Some(base) = self.base {
-            let hook = Attributes::default().number(1, base.hook as u32).number(2, base.priority as u32);
+            let hook = Attributes::default()
+                .number(1, base.hook as u32)
+                .number(2, base.priority as u32);
             attributes = attributes.nested(4, hook).text(7, base.kind);
         }
-        if self.comment.is_empty() { attributes } else { attributes.bytes(12, &comment_data(0, &self.comment)) }
+        if self.comment.is_empty() {
+            attributes
+        } else {
+            attributes.bytes(12, &comment_data(0, &self.comment))
+        }
     }
 }
 

@@ -12,7 +12,8 @@ impl Batch {
     }
 }
 
-/// Makes changes, one batch after another. Who listens to changes knows those of a connection by its [port](Self::port).
+/// Makes changes, one batch after another. Who listens to changes knows those of a connection by
+/// its [port](Self::port).
 pub struct Connection {
     socket: Netlink,
     /// The number of the next message.
@@ -21,7 +22,10 @@ pub struct Connection {
 
 impl Connection {
     pub fn open() -> Result<Connection, Error> {
-        Ok(Connection { socket: Netlink::open()?, next: 1 })
+        Ok(Connection {
+            socket: Netlink::open()?,
+            next: 1,
+        })
     }
 
     /// The kernel's number for this end of the connection.
@@ -34,7 +38,8 @@ impl Connection {
         self.send(batch, 0)
     }
 
-    /// Makes the changes if [`generation`](crate::dump::generation) is still what it was; otherwise [`Error::Overtaken`].
+    /// Makes the changes if [`generation`](crate::dump::generation) is still what it was; otherwise
+    /// [`Error::Overtaken`].
     pub fn commit_at(&mut self, batch: &Batch, generation: u32) -> Result<(), Error> {
         self.send(batch, generation)
     }
@@ -49,7 +54,9 @@ impl Connection {
         self.socket.send(&buffer)?;
         loop {
             let datagram = self.socket.receive()?;
-            for message in wire::messages(&datagram).filter(|message| message.kind == wire::TYPE_ERROR) {
+            for message in
+                wire::messages(&datagram).filter(|message| message.kind == wire::TYPE_ERROR)
+            {
                 let index = message.sequence.wrapping_sub(first);
                 if index > last.wrapping_sub(first).wrapping_add(1) {
                     // More of what was refused before.

@@ -2,9 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The bytes of one value or of a concatenation (`ip daddr . tcp dport`). Each part begins at a multiple of four bytes.
+/// The bytes of one value or of a concatenation (`ip daddr . tcp dport`). Each part begins at a
+/// multiple of four bytes.
 ///
-/// Made from addresses, `u8` (a protocol), `u16` (a port), and tuples of these; other parts by the functions below.
+/// Made from addresses, `u8` (a protocol), `u16` (a port), and tuples of these; other parts by the
+/// functions below.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Data(Vec<u8>);
 
@@ -21,7 +23,8 @@ impl Data {
         Data(padded)
     }
 
-    /// A mark, a state, or another number that never stands in a packet: in the machine's own order.
+    /// A mark, a state, or another number that never stands in a packet: in the machine's own
+    /// order.
     pub fn number(number: u32) -> Data {
         Data::bytes(&number.to_ne_bytes())
     }
@@ -43,14 +46,20 @@ impl Data {
     pub fn address_at(&self, at: usize, ipv6: bool) -> Option<IpAddr> {
         let rest = self.0.get(at..)?;
         if ipv6 {
-            return rest.first_chunk::<16>().map(|bytes| Ipv6Addr::from(*bytes).into());
+            return rest
+                .first_chunk::<16>()
+                .map(|bytes| Ipv6Addr::from(*bytes).into());
         }
-        rest.first_chunk::<4>().map(|bytes| Ipv4Addr::from(*bytes).into())
+        rest.first_chunk::<4>()
+            .map(|bytes| Ipv4Addr::from(*bytes).into())
     }
 
     /// A port that stands at byte `at`.
     pub fn port_at(&self, at: usize) -> Option<u16> {
-        self.0.get(at..)?.first_chunk::<2>().map(|bytes| u16::from_be_bytes(*bytes))
+        self.0
+            .get(at..)?
+            .first_chunk::<2>()
+            .map(|bytes| u16::from_be_bytes(*bytes))
     }
 }
 
@@ -125,6 +134,9 @@ mod tests {
         assert_eq!(data.address_at(0, false), Some(IpAddr::from([10, 0, 0, 1])));
         assert_eq!(data.port_at(8), Some(80));
         assert_eq!(data.port_at(12), None);
-        assert_eq!(Data::interface("a-name-that-is-too-long").as_bytes().len(), 16);
+        assert_eq!(
+            Data::interface("a-name-that-is-too-long").as_bytes().len(),
+            16
+        );
     }
 }

@@ -34,7 +34,10 @@ impl DataType {
 
     /// Returns true if values of this type are in host byte order, not network byte order.
     pub fn is_host_endian(self) -> bool {
-        matches!(self, DataType::Interface | DataType::Mark | DataType::Random)
+        matches!(
+            self,
+            DataType::Interface | DataType::Mark | DataType::Random
+        )
     }
 }
 

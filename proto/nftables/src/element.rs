@@ -28,12 +28,18 @@ pub struct Element {
 
 impl Element {
     pub fn new(key: impl Into<Data>) -> Element {
-        Element { key: key.into(), ..Element::default() }
+        Element {
+            key: key.into(),
+            ..Element::default()
+        }
     }
 
     /// From one value to another, both included. Of a concatenation, each part has its own range.
     pub fn range(first: impl Into<Data>, last: impl Into<Data>) -> Element {
-        Element { end: Some(last.into()), ..Element::new(first) }
+        Element {
+            end: Some(last.into()),
+            ..Element::new(first)
+        }
     }
 
     pub fn network(network: IpNet) -> Element {
@@ -71,7 +77,10 @@ impl Element {
                 3 if wire::number(value) & 1 != 0 => return None,
                 4 => element.timeout = Some(Duration::from_millis(wire::number(value))),
                 6 => element.comment = value.get(2..).map(wire::text).unwrap_or_default(),
-                10 => element.end = Some(Data::bytes(wire::attribute(value, 1)?)).filter(|end| *end != element.key),
+                10 => {
+                    element.end = Some(Data::bytes(wire::attribute(value, 1)?))
+                        .filter(|end| *end != element.key)
+                }
                 _ => {}
             }
         }

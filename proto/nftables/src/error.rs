@@ -8,7 +8,11 @@ pub enum Error {
     Socket(#[from] io::Error),
     /// The kernel refused one message of a batch, and so the whole batch.
     #[error("cannot {action}: {source}{}", detail(.explanation))]
-    Refused { action: String, source: io::Error, explanation: String },
+    Refused {
+        action: String,
+        source: io::Error,
+        explanation: String,
+    },
     /// Somebody else changed nftables since the generation that the batch was made for.
     #[error("another process changed nftables meanwhile")]
     Overtaken,
@@ -18,14 +22,20 @@ pub enum Error {
 }
 
 fn detail(explanation: &str) -> String {
-    if explanation.is_empty() { String::new() } else { format!(" ({explanation})") }
+    if explanation.is_empty() {
+        String::new()
+    } else {
+        format!(" ({explanation})")
+    }
 }
 
 impl Error {
     /// Whether the kernel refused with this number (`libc::ENOENT` and the like).
     pub fn is(&self, number: i32) -> bool {
         match self {
-            Error::Socket(source) | Error::Refused { source, .. } => source.raw_os_error() == Some(number),
+            Error::Socket(source) | Error::Refused { source, .. } => {
+                source.raw_os_error() == Some(number)
+            }
             Error::Overtaken | Error::Restless => false,
         }
     }

@@ -50,7 +50,11 @@ pub enum Direction {
 }
 
 const fn payload(base: Base, offset: u32, length: u32) -> Field {
-    Field::Payload { base, offset, length }
+    Field::Payload {
+        base,
+        offset,
+        length,
+    }
 }
 
 pub mod ether {
@@ -70,7 +74,8 @@ pub mod ip {
 /// See [`ip`].
 pub mod ip6 {
     use super::{Base, Field, payload};
-    /// What follows the fixed header, which may be an extension header. [`meta::L4PROTO`](super::meta::L4PROTO) looks past those.
+    /// What follows the fixed header, which may be an extension header.
+    /// [`meta::L4PROTO`](super::meta::L4PROTO) looks past those.
     pub const NEXTHDR: Field = payload(Base::Network, 6, 1);
     pub const HOPLIMIT: Field = payload(Base::Network, 7, 1);
     pub const SADDR: Field = payload(Base::Network, 8, 16);
@@ -105,9 +110,21 @@ pub mod meta {
 
 pub mod ct {
     use super::{Direction, Field};
-    pub const STATE: Field = Field::Connection { key: 0, length: 4, direction: None };
-    pub const STATUS: Field = Field::Connection { key: 2, length: 4, direction: None };
-    pub const MARK: Field = Field::Connection { key: 3, length: 4, direction: None };
+    pub const STATE: Field = Field::Connection {
+        key: 0,
+        length: 4,
+        direction: None,
+    };
+    pub const STATUS: Field = Field::Connection {
+        key: 2,
+        length: 4,
+        direction: None,
+    };
+    pub const MARK: Field = Field::Connection {
+        key: 3,
+        length: 4,
+        direction: None,
+    };
     pub const ORIGINAL_IP_SADDR: Field = original(19, 4);
     pub const ORIGINAL_IP_DADDR: Field = original(20, 4);
     pub const ORIGINAL_IP6_SADDR: Field = original(21, 16);
@@ -126,7 +143,11 @@ pub mod ct {
     pub const DNAT: u32 = 32;
 
     const fn original(key: u32, length: u32) -> Field {
-        Field::Connection { key, length, direction: Some(Direction::Original) }
+        Field::Connection {
+            key,
+            length,
+            direction: Some(Direction::Original),
+        }
     }
 }
 
@@ -147,28 +168,46 @@ pub const fn random(modulus: u32) -> Field {
 impl Field {
     pub fn length(&self) -> usize {
         match self {
-            Field::Payload { length, .. } | Field::Meta { length, .. } | Field::Connection { length, .. } => {
-                *length as usize
-            }
+            Field::Payload { length, .. }
+            | Field::Meta { length, .. }
+            | Field::Connection { length, .. } => *length as usize,
             Field::Route { .. } | Field::Random { .. } | Field::Hash { .. } => 4,
         }
     }
 
-    /// The expressions that bring the value into `register` and after it. A hash needs the registers behind as a scratch.
+    /// The expressions that bring the value into `register` and after it. A hash needs the
+    /// registers behind as a scratch.
     pub(crate) fn load(&self, register: u32) -> Vec<(&'static str, Attributes)> {
         let list = Attributes::default();
         let one = |name, attributes| vec![(name, attributes)];
         match *self {
-            Field::Payload { base, offset, length } => {
-                one("payload", list.number(1, register).number(2, base as u32).number(3, offset).number(4, length))
-            }
+            Field::Payload {
+                base,
+                offset,
+                length,
+            } => one(
+                "payload",
+                list.number(1, register)
+                    .number(2, base as u32)
+                    .number(3, offset)
+                    .number(4, length),
+            ),
             Field::Meta { key, .. } => one("meta", list.number(1, register).number(2, key)),
             Field::Connection { key, direction, .. } => {
                 let list = list.number(1, register).number(2, key);
-                one("ct", direction.map_or(list.clone(), |direction| list.bytes(3, &[direction as u8])))
+                one(
+                    "ct",
+                    direction.map_or(list.clone(), |direction| list.bytes(3, &[direction as u8])),
+                )
             }
-            Field::Route { flags } => one("fib", list.number(1, register).number(2, 3).number(3, flags)),
-            Field::Random { modulus } => one("numgen", list.number(1, register).number(2, modulus).number(3, 1)),
+            Field::Route { flags } => one(
+                "fib",
+                list.number(1, register).number(2, 3).number(3, flags),
+            ),
+            Field::Random { modulus } => one(
+                "numgen",
+                list.number(1, register).number(2, modulus).number(3, 1),
+            ),
             Field::Hash { of, modulus, seed } => {
                 let scratch = register + 1;
                 let mut expressions = Vec::new();
@@ -177,7 +216,10 @@ impl Field {
                     expressions.extend(field.load(next));
                     next += field.length().div_ceil(4) as u32;
                 }
-                let list = list.number(1, scratch).number(2, register).number(3, (next - scratch) * 4);
+                let list = list
+                    .number(1, scratch)
+                    .number(2, register)
+                    .number(3, (next - scratch) * 4);
                 expressions.push(("hash", list.number(4, modulus).number(5, seed).number(7, 0)));
                 expressions
             }

@@ -16,7 +16,11 @@ impl IpVersion {
     pub const BOTH: [IpVersion; 2] = [IpVersion::V4, IpVersion::V6];
 
     pub fn of(address: IpAddr) -> IpVersion {
-        if address.is_ipv4() { IpVersion::V4 } else { IpVersion::V6 }
+        if address.is_ipv4() {
+            IpVersion::V4
+        } else {
+            IpVersion::V6
+        }
     }
 
     pub fn has(self, address: IpAddr) -> bool {
@@ -68,9 +72,13 @@ impl IpVersion {
         self.family().number()
     }
 
-    /// The sysctl by which the tables of this version see what bridges forward. It exists where br_netfilter is loaded.
+    /// The sysctl by which the tables of this version see what bridges forward. It exists where
+    /// br_netfilter is loaded.
     pub fn bridge_sysctl(self) -> &'static str {
-        self.choose("/proc/sys/net/bridge/bridge-nf-call-iptables", "/proc/sys/net/bridge/bridge-nf-call-ip6tables")
+        self.choose(
+            "/proc/sys/net/bridge/bridge-nf-call-iptables",
+            "/proc/sys/net/bridge/bridge-nf-call-ip6tables",
+        )
     }
 
     pub fn sees_bridged_packets(self) -> bool {

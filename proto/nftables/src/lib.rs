@@ -1,9 +1,11 @@
-//! nftables by netlink: what the CNI plugin and the node's proxy write into the kernel, without a program in between.
+//! nftables by netlink: what the CNI plugin and the node's proxy write into the kernel, without a
+//! program in between.
 //!
-//! The names are those of `nft`: a [`Table`] holds [`Chain`]s of [`Rule`]s, and [`Set`]s (which are maps if their elements
-//! have a value) of [`Element`]s. A [`Batch`] collects what is to change and takes effect together or not at all. The
-//! functions in [`dump`] say what is in the kernel now. Everything that is written here can be read by `nft list
-//! ruleset`. What that prints can be loaded again if each rule itself matches the protocols whose fields it reads.
+//! The names are those of `nft`: a [`Table`] holds [`Chain`]s of [`Rule`]s, and [`Set`]s (which are
+//! maps if their elements have a value) of [`Element`]s. A [`Batch`] collects what is to change and
+//! takes effect together or not at all. The functions in [`dump`] say what is in the kernel now.
+//! Everything that is written here can be read by `nft list ruleset`. What that prints can be
+//! loaded again if each rule itself matches the protocols whose fields it reads.
 //!
 //! ```no_run
 //! use keelson_nftables::{Batch, Chain, DataType, Element, Family, Hook, Rule, Set, Table, Verdict, fields::*};

@@ -26,8 +26,8 @@ impl Monitor {
         Ok(Monitor(socket))
     }
 
-    /// Reads all there is to read without waiting, and says whether anybody but the connection with the port `ours` may have
-    /// changed a table of this name, of any family.
+    /// Reads all there is to read without waiting, and says whether anybody but the connection with
+    /// the port `ours` may have changed a table of this name, of any family.
     pub fn changed(&self, table: &str, ours: u32) -> Result<bool, Error> {
         let mut changed = false;
         loop {

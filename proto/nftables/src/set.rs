@@ -62,7 +62,8 @@ impl Set {
         self
     }
 
-    /// Elements may be forgotten after a time: `timeout` if they do not say which, never if that is zero.
+    /// Elements may be forgotten after a time: `timeout` if they do not say which, never if that is
+    /// zero.
     pub fn timeouts(mut self, timeout: Duration) -> Set {
         self.timeout = Some(timeout);
         self
@@ -126,7 +127,11 @@ impl Set {
             attributes = attributes.number(12, interval.as_millis() as u32);
         }
         let user_data = self.user_data();
-        if user_data.is_empty() { attributes } else { attributes.bytes(13, &user_data) }
+        if user_data.is_empty() {
+            attributes
+        } else {
+            attributes.bytes(13, &user_data)
+        }
     }
 
     fn flags(&self) -> u32 {
@@ -137,7 +142,11 @@ impl Set {
             (0x20, self.dynamic),
             (0x80, self.is_concatenated_interval()),
         ];
-        flags.iter().filter(|(_, set)| *set).map(|(flag, _)| flag).sum()
+        flags
+            .iter()
+            .filter(|(_, set)| *set)
+            .map(|(flag, _)| flag)
+            .sum()
     }
 
     pub(crate) fn user_data(&self) -> Vec<u8> {
@@ -165,12 +174,15 @@ impl Set {
         self.interval && self.key.len() > 1
     }
 
-    /// An element as the kernel's message has it. A range in a set of single values is two entries there.
+    /// An element as the kernel's message has it. A range in a set of single values is two entries
+    /// there.
     pub(crate) fn encode(&self, element: &Element) -> Vec<Attributes> {
         const KEY: u16 = 1;
         const KEY_END: u16 = 10;
         let length = concatenated(&self.key).1;
-        let key = |kind, data: &[u8]| Attributes::default().nested(kind, Attributes::default().bytes(1, data));
+        let key = |kind, data: &[u8]| {
+            Attributes::default().nested(kind, Attributes::default().bytes(1, data))
+        };
         let first = cut(&element.key, length);
         let mut entry = key(KEY, first);
         let mut closing = None;
@@ -184,7 +196,9 @@ impl Set {
         }
         entry = match &element.value {
             Value::Nothing => entry,
-            Value::Verdict(verdict) => entry.nested(2, Attributes::default().nested(2, verdict.attributes())),
+            Value::Verdict(verdict) => {
+                entry.nested(2, Attributes::default().nested(2, verdict.attributes()))
+            }
             Value::Data(data) => {
                 let data = cut(data, concatenated(self.value_types()).1);
                 entry.nested(2, Attributes::default().bytes(1, data))
@@ -233,7 +247,9 @@ mod tests {
     #[test]
     fn elements_are_read_as_they_were_written() {
         let ports = Set::new("ports", &[DataType::Ipv4Address, DataType::Port]).to_verdicts();
-        let element = Element::new((Ipv4Addr::LOCALHOST, 80u16)).verdict(Verdict::goto("x")).comment("why");
+        let element = Element::new((Ipv4Addr::LOCALHOST, 80u16))
+            .verdict(Verdict::goto("x"))
+            .comment("why");
         let written = ports.encode(&element);
         assert_eq!(Element::read(written[0].as_slice()), Some(element));
     }

@@ -6,7 +6,9 @@ use netlink_sys::{Socket, SocketAddr};
 use nix::sys::socket::{setsockopt, sockopt};
 
 use crate::Error;
-use crate::wire::{self, Attributes, FLAG_ACK, FLAG_DUMP, FLAG_INTERRUPTED, FLAG_REQUEST, Header, Received};
+use crate::wire::{
+    self, Attributes, FLAG_ACK, FLAG_DUMP, FLAG_INTERRUPTED, FLAG_REQUEST, Header, Received,
+};
 
 /// Room that the kernel counts for its own notes on a message.
 const OVERHEAD: usize = 64 * 1024;
@@ -19,7 +21,8 @@ impl Netlink {
         let socket = Socket::new(libc::NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
-        // Errors then come with a text and without the rejected message. A kernel that lacks this works too.
+        // Errors then come with a text and without the rejected message. A kernel that lacks this
+        // works too.
         let _ = socket.set_cap_ack(true);
         let _ = socket.set_ext_ack(true);
         Ok(Netlink(socket))
@@ -42,12 +45,20 @@ impl Netlink {
 /// One request to which the kernel responds with yes or no.
 pub fn request(socket: &Netlink, kind: u16, family: u8, attributes: &Attributes) -> io::Result<()> {
     let mut buffer = Vec::new();
-    let header = Header { kind, flags: FLAG_REQUEST | FLAG_ACK, sequence: 1, family, resource: 0 };
+    let header = Header {
+        kind,
+        flags: FLAG_REQUEST | FLAG_ACK,
+        sequence: 1,
+        family,
+        resource: 0,
+    };
     wire::write(&mut buffer, header, attributes);
     socket.send(&buffer)?;
     loop {
         let datagram = socket.receive()?;
-        if let Some(response) = wire::messages(&datagram).find(|message| message.kind == wire::TYPE_ERROR) {
+        if let Some(response) =
+            wire::messages(&datagram).find(|message| message.kind == wire::TYPE_ERROR)
+        {
             return match response.error() {
                 0 => Ok(()),
                 number => Err(io::Error::from_raw_os_error(number)),
@@ -56,8 +67,8 @@ pub fn request(socket: &Netlink, kind: u16, family: u8, attributes: &Attributes)
     }
 }
 
-/// All responses to a question, as `read` understands them; nothing where the thing asked for does not exist. A dump that was
-/// not of one moment is asked for again.
+/// All responses to a question, as `read` understands them; nothing where the thing asked for does
+/// not exist. A dump that was not of one moment is asked for again.
 pub fn dump<T>(
     kind: u16,
     family: u8,
@@ -80,7 +91,13 @@ fn attempt<T>(
 ) -> Result<Option<Vec<T>>, Error> {
     let socket = Netlink::open()?;
     let mut buffer = Vec::new();
-    let header = Header { kind, flags: FLAG_REQUEST | FLAG_DUMP, sequence: 1, family, resource: 0 };
+    let header = Header {
+        kind,
+        flags: FLAG_REQUEST | FLAG_DUMP,
+        sequence: 1,
+        family,
+        resource: 0,
+    };
     wire::write(&mut buffer, header, attributes);
     socket.send(&buffer)?;
 

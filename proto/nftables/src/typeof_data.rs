@@ -1,6 +1,7 @@
 //! How `nft` remembers the type of a key by an example (`typeof ip daddr . numgen random mod 2`).
 //!
-//! Entries are kind, length, value; a value is a number in the machine's order or more entries. The numbers are `nft`'s.
+//! Entries are kind, length, value; a value is a number in the machine's order or more entries. The
+//! numbers are `nft`'s.
 
 use crate::data_type::DataType;
 
@@ -11,8 +12,11 @@ const RANDOM: u32 = 23;
 
 /// An entry for parts side by side.
 pub fn of(kind: u8, parts: &[DataType]) -> Vec<u8> {
-    let list =
-        parts.iter().enumerate().flat_map(|(index, part)| entry(index as u8, &example(*part))).collect::<Vec<_>>();
+    let list = parts
+        .iter()
+        .enumerate()
+        .flat_map(|(index, part)| entry(index as u8, &example(*part)))
+        .collect::<Vec<_>>();
     match parts {
         [] => Vec::new(),
         [part] => entry(kind, &example(*part)),
@@ -22,7 +26,8 @@ pub fn of(kind: u8, parts: &[DataType]) -> Vec<u8> {
 
 fn example(part: DataType) -> Vec<u8> {
     // A header by its number, and a field of it.
-    let payload = |header, field| expression(PAYLOAD, &[number(0, header), number(1, field)].concat());
+    let payload =
+        |header, field| expression(PAYLOAD, &[number(0, header), number(1, field)].concat());
     let meta = |key| expression(META, &number(0, key));
     match part {
         DataType::Ipv4Address => payload(12, 12),
@@ -32,7 +37,9 @@ fn example(part: DataType) -> Vec<u8> {
         DataType::Protocol => meta(16),
         DataType::Mark => meta(3),
         DataType::Interface => meta(6),
-        DataType::Random => expression(RANDOM, &[number(0, 1), number(1, 2), number(2, 0)].concat()),
+        DataType::Random => {
+            expression(RANDOM, &[number(0, 1), number(1, 2), number(2, 0)].concat())
+        }
     }
 }
 

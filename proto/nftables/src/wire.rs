@@ -22,7 +22,10 @@ pub struct Attributes(Vec<u8>);
 
 impl Attributes {
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
-        debug_assert!(value.len() + 4 <= u16::MAX as usize, "an attribute's length is 16 bits");
+        debug_assert!(
+            value.len() + 4 <= u16::MAX as usize,
+            "an attribute's length is 16 bits"
+        );
         self.0.extend(((value.len() + 4) as u16).to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
         self.0.extend(value);
@@ -97,7 +100,11 @@ pub struct Received<'a> {
 impl<'a> Received<'a> {
     /// The error number of an error message; 0 is an acknowledgement.
     pub fn error(&self) -> i32 {
-        self.payload.first_chunk::<4>().map_or(libc::EBADMSG, |code| i32::from_ne_bytes(*code).saturating_neg())
+        self.payload
+            .first_chunk::<4>()
+            .map_or(libc::EBADMSG, |code| {
+                i32::from_ne_bytes(*code).saturating_neg()
+            })
     }
 
     /// The kernel's own words on an error, where it has some.
@@ -106,12 +113,18 @@ impl<'a> Received<'a> {
         if self.flags & FLAG_EXPLAINED == 0 {
             return String::new();
         }
-        let original = self.payload.get(4..).and_then(|rest| rest.first_chunk::<4>());
+        let original = self
+            .payload
+            .get(4..)
+            .and_then(|rest| rest.first_chunk::<4>());
         let echoed = match original {
             Some(length) if self.flags & FLAG_CAPPED == 0 => u32::from_ne_bytes(*length) as usize,
             _ => HEADER,
         };
-        let attributes = self.payload.get(4 + echoed.next_multiple_of(4)..).unwrap_or_default();
+        let attributes = self
+            .payload
+            .get(4 + echoed.next_multiple_of(4)..)
+            .unwrap_or_default();
         attribute(attributes, TEXT).map(text).unwrap_or_default()
     }
 
@@ -125,7 +138,9 @@ pub fn messages(datagram: &[u8]) -> impl Iterator<Item = Received<'_>> {
     let mut rest = datagram;
     std::iter::from_fn(move || {
         let header = rest.first_chunk::<HEADER>()?;
-        let number = |at: usize| u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
+        let number = |at: usize| {
+            u32::from_ne_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
+        };
         let length = number(0) as usize;
         let message = Received {
             kind: u16::from_ne_bytes([header[4], header[5]]),
@@ -153,18 +168,26 @@ pub fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 }
 
 pub fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
+    attributes(bytes)
+        .find(|(kind, _)| *kind == wanted)
+        .map(|(_, value)| value)
 }
 
 /// A text attribute without its end mark.
 pub fn text(bytes: &[u8]) -> String {
-    let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
+    let end = bytes
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(bytes.len());
     String::from_utf8_lossy(&bytes[..end]).into_owned()
 }
 
 /// A big-endian number; 0 where there is none.
 pub fn number(bytes: &[u8]) -> u64 {
-    bytes.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
+    bytes
+        .iter()
+        .take(8)
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 /// A comment in the form in which `nft` keeps it: kind, length, text, 0.
@@ -182,11 +205,17 @@ mod tests {
 
     #[test]
     fn attributes_are_aligned_and_found_again() {
-        let attributes = Attributes::default().text(1, "ab").number(2, 7).nested(3, Attributes::default().text(1, "x"));
+        let attributes = Attributes::default()
+            .text(1, "ab")
+            .number(2, 7)
+            .nested(3, Attributes::default().text(1, "x"));
         assert_eq!(attributes.0.len() % 4, 0);
         assert_eq!(attribute(&attributes.0, 1), Some(&b"ab\0"[..]));
         assert_eq!(attribute(&attributes.0, 2).map(number), Some(7));
-        assert_eq!(attribute(attribute(&attributes.0, 3).expect("nested"), 1).map(text), Some("x".to_owned()));
+        assert_eq!(
+            attribute(attribute(&attributes.0, 3).expect("nested"), 1).map(text),
+            Some("x".to_owned())
+        );
         assert_eq!(attribute(&attributes.0, 9), None);
         assert_eq!(attribute(&attributes.0[..3], 1), None);
     }
@@ -195,16 +224,30 @@ mod tests {
     fn a_cut_datagram_ends_the_walk() {
         let mut buffer = Vec::new();
         for sequence in 1..=3 {
-            let header = Header { kind: 1, flags: 0, sequence, family: 2, resource: 0 };
+            let header = Header {
+                kind: 1,
+                flags: 0,
+                sequence,
+                family: 2,
+                resource: 0,
+            };
             write(&mut buffer, header, &Attributes::default().text(1, "t"));
         }
-        assert_eq!(messages(&buffer).map(|message| message.sequence).collect::<Vec<_>>(), [1, 2, 3]);
+        assert_eq!(
+            messages(&buffer)
+                .map(|message| message.sequence)
+                .collect::<Vec<_>>(),
+            [1, 2, 3]
+        );
         assert_eq!(messages(&buffer[..buffer.len() - 1]).count(), 2);
     }
 
     #[test]
     fn comments_are_cut_between_characters() {
         let data = comment_data(0, &"ä".repeat(100));
-        assert_eq!((data.len(), data[1], data.last()), (2 + 126 + 1, 127, Some(&0)));
+        assert_eq!(
+            (data.len(), data[1], data.last()),
+            (2 + 126 + 1, 127, Some(&0))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! When a CronJob runs: cron's five fields, and descriptors such as `@hourly` or `@every 1h30m`.
 //!
-//! Schedules are read as upstream reads them, with the error texts that its users know, and followed by the clock on the
-//! wall: an hour that a change of time skips does not come, and one that it repeats comes twice.
+//! Schedules are read as upstream reads them, with the error texts that its users know, and
+//! followed by the clock on the wall: an hour that a change of time skips does not come, and one
+//! that it repeats comes twice.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan};
@@ -47,15 +48,33 @@ struct Bounds {
     names: &'static [&'static str],
 }
 
-const MINUTES: Bounds = Bounds { least: 0, most: 59, names: &[] };
-const HOURS: Bounds = Bounds { least: 0, most: 23, names: &[] };
-const DAYS: Bounds = Bounds { least: 1, most: 31, names: &[] };
+const MINUTES: Bounds = Bounds {
+    least: 0,
+    most: 59,
+    names: &[],
+};
+const HOURS: Bounds = Bounds {
+    least: 0,
+    most: 23,
+    names: &[],
+};
+const DAYS: Bounds = Bounds {
+    least: 1,
+    most: 31,
+    names: &[],
+};
 const MONTHS: Bounds = Bounds {
     least: 1,
     most: 12,
-    names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
+    names: &[
+        "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
+    ],
 };
-const WEEKDAYS: Bounds = Bounds { least: 0, most: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
+const WEEKDAYS: Bounds = Bounds {
+    least: 0,
+    most: 6,
+    names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"],
+};
 
 /// What stands for five fields.
 const DESCRIPTORS: &[(&str, &str)] = &[
@@ -73,20 +92,29 @@ pub fn time_zone(name: &str) -> Result<TimeZone, Error> {
     let unknown = || Error(format!("unknown time zone {name}"));
     let zone = TimeZone::get(name).map_err(|_| unknown())?;
     // names differ in more than case
-    if zone.iana_name() == Some(name) { Ok(zone) } else { Err(unknown()) }
+    if zone.iana_name() == Some(name) {
+        Ok(zone)
+    } else {
+        Err(unknown())
+    }
 }
 
 impl Schedule {
-    /// A zone in front (`CRON_TZ=Europe/Rome 0 6 * * *`) is checked and left out: whoever follows the schedule brings one.
+    /// A zone in front (`CRON_TZ=Europe/Rome 0 6 * * *`) is checked and left out: whoever follows
+    /// the schedule brings one.
     pub fn parse(text: &str) -> Result<Schedule, Error> {
         if text.is_empty() {
             return Err(Error("empty spec string".to_owned()));
         }
-        let text = match text.strip_prefix("CRON_TZ=").or_else(|| text.strip_prefix("TZ=")) {
+        let text = match text
+            .strip_prefix("CRON_TZ=")
+            .or_else(|| text.strip_prefix("TZ="))
+        {
             None => text,
             Some(rest) => {
                 let (zone, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-                time_zone(zone).map_err(|error| Error(format!("provided bad location {zone}: {error}")))?;
+                time_zone(zone)
+                    .map_err(|error| Error(format!("provided bad location {zone}: {error}")))?;
                 rest.trim()
             }
         };
@@ -94,10 +122,15 @@ impl Schedule {
             let distance = duration(distance)
                 .map_err(|error| Error(format!("failed to parse duration {text}: {error}")))?
                 .max(SignedDuration::from_secs(1));
-            return Ok(Schedule::Every(SignedDuration::from_secs(distance.as_secs())));
+            return Ok(Schedule::Every(SignedDuration::from_secs(
+                distance.as_secs(),
+            )));
         }
         if text.starts_with('@') {
-            let fields = DESCRIPTORS.iter().find(|(name, _)| *name == text).map(|(_, fields)| *fields);
+            let fields = DESCRIPTORS
+                .iter()
+                .find(|(name, _)| *name == text)
+                .map(|(_, fields)| *fields);
             return match fields {
                 Some(fields) => Fields::parse(fields).map(Schedule::Fields),
                 None => Err(Error(format!("unrecognized descriptor: {text}"))),
@@ -109,7 +142,10 @@ impl Schedule {
     /// The first time after `after`, or None where there is none within five years.
     pub fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         match self {
-            Schedule::Every(distance) => Timestamp::from_second(after.as_second()).ok()?.checked_add(*distance).ok(),
+            Schedule::Every(distance) => Timestamp::from_second(after.as_second())
+                .ok()?
+                .checked_add(*distance)
+                .ok(),
             Schedule::Fields(fields) => fields.next(after, zone),
         }
     }
@@ -120,7 +156,10 @@ impl Fields {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields[..] else {
             let found = fields.len();
-            return Err(Error(format!("expected exactly 5 fields, found {found}: [{}]", fields.join(" "))));
+            return Err(Error(format!(
+                "expected exactly 5 fields, found {found}: [{}]",
+                fields.join(" ")
+            )));
         };
         Ok(Fields {
             minutes: Set::parse(minutes, &MINUTES)?,
@@ -133,14 +172,22 @@ impl Fields {
 
     fn next(&self, after: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let minute = after.as_second().div_euclid(MINUTE) + 1;
-        let mut time = Timestamp::from_second(minute * MINUTE).ok()?.to_zoned(zone.clone());
+        let mut time = Timestamp::from_second(minute * MINUTE)
+            .ok()?
+            .to_zoned(zone.clone());
         let last_year = time.year().saturating_add(YEARS);
         while time.year() <= last_year {
             let date = time.date();
-            if !self.is_day(date.month(), date.day(), date.weekday().to_sunday_zero_offset()) {
+            if !self.is_day(
+                date.month(),
+                date.day(),
+                date.weekday().to_sunday_zero_offset(),
+            ) {
                 time = time.tomorrow().ok()?.start_of_day().ok()?;
             } else if !self.hours.has(time.hour()) {
-                time = time.checked_add((60 - i64::from(time.minute())).minutes()).ok()?;
+                time = time
+                    .checked_add((60 - i64::from(time.minute())).minutes())
+                    .ok()?;
             } else if !self.minutes.has(time.minute()) {
                 time = time.checked_add(1.minute()).ok()?;
             } else {
@@ -154,7 +201,11 @@ impl Fields {
     /// week are given, one match is enough.
     fn is_day(&self, month: i8, day: i8, weekday: i8) -> bool {
         let (day, weekday) = (self.days.has(day), self.weekdays.has(weekday));
-        let is_day = if self.days.is_star || self.weekdays.is_star { day && weekday } else { day || weekday };
+        let is_day = if self.days.is_star || self.weekdays.is_star {
+            day && weekday
+        } else {
+            day || weekday
+        };
         self.months.has(month) && is_day
     }
 }
@@ -168,7 +219,10 @@ impl Set {
         let mut set = Set::default();
         for range in field.split(',').filter(|range| !range.is_empty()) {
             let range = Set::range(range, bounds)?;
-            set = Set { bits: set.bits | range.bits, is_star: set.is_star || range.is_star };
+            set = Set {
+                bits: set.bits | range.bits,
+                is_star: set.is_star || range.is_star,
+            };
         }
         Ok(set)
     }
@@ -185,7 +239,9 @@ impl Set {
         } else {
             let from = bounds.number(from)?;
             match (to, step) {
-                _ if ends.next().is_some() => return Err(Error(format!("too many hyphens: {text}"))),
+                _ if ends.next().is_some() => {
+                    return Err(Error(format!("too many hyphens: {text}")));
+                }
                 (Some(to), _) => (from, bounds.number(to)?),
                 (None, Some(_)) => (from, bounds.most),
                 (None, None) => (from, from),
@@ -208,7 +264,10 @@ impl Set {
         } else {
             let numbers = (from..=to).step_by(usize::try_from(step).unwrap_or(usize::MAX));
             let bits = numbers.fold(0, |bits, number| bits | (1 << number));
-            return Ok(Set { bits, is_star: is_star && step == 1 });
+            return Ok(Set {
+                bits,
+                is_star: is_star && step == 1,
+            });
         };
         Err(Error(problem))
     }
@@ -216,25 +275,29 @@ impl Set {
 
 impl Bounds {
     fn number(&self, text: &str) -> Result<u64, Error> {
-        let index = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
+        let index = self
+            .names
+            .iter()
+            .position(|name| name.eq_ignore_ascii_case(text));
         index.map_or_else(|| number(text), |index| Ok(self.least + index as u64))
     }
 }
 
 fn number(text: &str) -> Result<u64, Error> {
     match text.parse::<i64>() {
-        Ok(number) => {
-            u64::try_from(number).map_err(|_| Error(format!("negative number ({number}) not allowed: {text}")))
-        }
-        Err(_) => {
-            Err(Error(format!("failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax")))
-        }
+        Ok(number) => u64::try_from(number)
+            .map_err(|_| Error(format!("negative number ({number}) not allowed: {text}"))),
+        Err(_) => Err(Error(format!(
+            "failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax"
+        ))),
     }
 }
 
 /// A duration as Go writes it: `1h30m`, `1.5h`.
 fn duration(text: &str) -> Result<SignedDuration, Error> {
-    keelson_formats::durations::nanoseconds(text).map(SignedDuration::from_nanos).map_err(Error)
+    keelson_formats::durations::nanoseconds(text)
+        .map(SignedDuration::from_nanos)
+        .map_err(Error)
 }
 
 #[cfg(test)]

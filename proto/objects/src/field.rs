@@ -1,14 +1,16 @@
 //! Validation errors of fields, and how they read.
 //!
-//! The texts are those that kubectl users know from upstream's API machinery: a path, the kind of mistake, the
-//! offending value in JSON and a detail. [`ErrorList`] renders several as upstream's aggregate does.
+//! The texts are those that kubectl users know from upstream's API machinery: a path, the kind of
+//! mistake, the offending value in JSON and a detail. [`ErrorList`] renders several as upstream's
+//! aggregate does.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use serde_json::Value;
 
-/// Where in an object a field lies: `spec.template.spec.containers[0].ports[1]`, `metadata.labels[app]`.
+/// Where in an object a field lies: `spec.template.spec.containers[0].ports[1]`,
+/// `metadata.labels[app]`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Path(Cow<'static, str>);
 
@@ -123,8 +125,18 @@ pub struct FieldError {
 }
 
 impl FieldError {
-    fn new(kind: ErrorKind, path: &Path, bad_value: Option<Value>, detail: impl Into<String>) -> FieldError {
-        FieldError { kind, field: path.to_string(), bad_value, detail: detail.into() }
+    fn new(
+        kind: ErrorKind,
+        path: &Path,
+        bad_value: Option<Value>,
+        detail: impl Into<String>,
+    ) -> FieldError {
+        FieldError {
+            kind,
+            field: path.to_string(),
+            bad_value,
+            detail: detail.into(),
+        }
     }
 
     pub fn not_found(path: &Path, value: impl Into<Value>) -> FieldError {
@@ -143,13 +155,24 @@ impl FieldError {
         FieldError::new(ErrorKind::Invalid, path, Some(value.into()), detail)
     }
 
-    pub fn type_invalid(path: &Path, value: impl Into<Value>, detail: impl Into<String>) -> FieldError {
+    pub fn type_invalid(
+        path: &Path,
+        value: impl Into<Value>,
+        detail: impl Into<String>,
+    ) -> FieldError {
         FieldError::new(ErrorKind::TypeInvalid, path, Some(value.into()), detail)
     }
 
     /// `supported` in the order in which the text names them.
-    pub fn not_supported<S: AsRef<str>>(path: &Path, value: impl Into<Value>, supported: &[S]) -> FieldError {
-        let quoted: Vec<String> = supported.iter().map(|value| quote(value.as_ref())).collect();
+    pub fn not_supported<S: AsRef<str>>(
+        path: &Path,
+        value: impl Into<Value>,
+        supported: &[S],
+    ) -> FieldError {
+        let quoted: Vec<String> = supported
+            .iter()
+            .map(|value| quote(value.as_ref()))
+            .collect();
         let detail = match quoted.is_empty() {
             true => String::new(),
             false => format!("supported values: {}", quoted.join(", ")),
@@ -164,12 +187,22 @@ impl FieldError {
     /// A value of more than `limit` bytes.
     pub fn too_long(path: &Path, limit: usize) -> FieldError {
         let unit = if limit == 1 { "byte" } else { "bytes" };
-        FieldError::new(ErrorKind::TooLong, path, None, format!("may not be more than {limit} {unit}"))
+        FieldError::new(
+            ErrorKind::TooLong,
+            path,
+            None,
+            format!("may not be more than {limit} {unit}"),
+        )
     }
 
     pub fn too_many(path: &Path, actual: usize, limit: usize) -> FieldError {
         let unit = if limit == 1 { "item" } else { "items" };
-        FieldError::new(ErrorKind::TooMany, path, Some(actual.into()), format!("must have at most {limit} {unit}"))
+        FieldError::new(
+            ErrorKind::TooMany,
+            path,
+            Some(actual.into()),
+            format!("must have at most {limit} {unit}"),
+        )
     }
 
     pub fn internal(path: &Path, detail: impl Into<String>) -> FieldError {
@@ -263,22 +296,45 @@ mod tests {
                 FieldError::invalid(&replicas, -1, "must be greater than or equal to 0"),
                 "spec.replicas: Invalid value: -1: must be greater than or equal to 0",
             ),
-            (FieldError::required(&Path::new("spec").child("selector"), ""), "spec.selector: Required value"),
             (
-                FieldError::not_supported(&Path::new("spec").child("restartPolicy"), "x", &["Always", "Never"]),
+                FieldError::required(&Path::new("spec").child("selector"), ""),
+                "spec.selector: Required value",
+            ),
+            (
+                FieldError::not_supported(
+                    &Path::new("spec").child("restartPolicy"),
+                    "x",
+                    &["Always", "Never"],
+                ),
                 "spec.restartPolicy: Unsupported value: \"x\": supported values: \"Always\", \"Never\"",
             ),
             (
-                FieldError::duplicate(&Path::new("spec").child("containers").index(1).child("name"), "a"),
+                FieldError::duplicate(
+                    &Path::new("spec").child("containers").index(1).child("name"),
+                    "a",
+                ),
                 "spec.containers[1].name: Duplicate value: \"a\"",
             ),
             (
-                FieldError::invalid(&Path::new("metadata").child("labels").key("a"), json!({"b": 1}), "bad"),
+                FieldError::invalid(
+                    &Path::new("metadata").child("labels").key("a"),
+                    json!({"b": 1}),
+                    "bad",
+                ),
                 "metadata.labels[a]: Invalid value: {\"b\":1}: bad",
             ),
-            (FieldError::too_long(&Path::new("data"), 10), "data: Too long: may not be more than 10 bytes"),
-            (FieldError::too_many(&Path::new("x"), 3, 1), "x: Too many: 3: must have at most 1 item"),
-            (FieldError::invalid(&Path::new("x"), Value::Null, "d"), "x: Invalid value: null: d"),
+            (
+                FieldError::too_long(&Path::new("data"), 10),
+                "data: Too long: may not be more than 10 bytes",
+            ),
+            (
+                FieldError::too_many(&Path::new("x"), 3, 1),
+                "x: Too many: 3: must have at most 1 item",
+            ),
+            (
+                FieldError::invalid(&Path::new("x"), Value::Null, "d"),
+                "x: Invalid value: null: d",
+            ),
         ];
         for (error, text) in table {
             assert_eq!(error.to_string(), text);
@@ -290,6 +346,9 @@ mod tests {
         let first = FieldError::required(&Path::new("a"), "");
         let second = FieldError::required(&Path::new("b"), "");
         assert_eq!(aggregate(std::slice::from_ref(&first)), "a: Required value");
-        assert_eq!(aggregate(&[first.clone(), second, first]), "[a: Required value, b: Required value]");
+        assert_eq!(
+            aggregate(&[first.clone(), second, first]),
+            "[a: Required value, b: Required value]"
+        );
     }
 }

@@ -41,7 +41,9 @@ impl IntOrString {
             IntOrString::Int(count) => Ok(*count),
             IntOrString::String(text) => {
                 let digits = text.strip_suffix('%').ok_or(Error::NotAPercentage)?;
-                let percent: i32 = digits.parse().map_err(|_| Error::NotANumber(text.clone()))?;
+                let percent: i32 = digits
+                    .parse()
+                    .map_err(|_| Error::NotANumber(text.clone()))?;
                 let product = i64::from(percent) * i64::from(total);
                 let share = match rounding {
                     Rounding::Down => product.div_euclid(100),
@@ -83,10 +85,19 @@ mod tests {
             (share("50%"), 10, Rounding::Up, Ok(5)),
             (share("100%"), 0, Rounding::Up, Ok(0)),
             (share("5"), 10, Rounding::Up, Err(Error::NotAPercentage)),
-            (share("x%"), 10, Rounding::Up, Err(Error::NotANumber("x%".to_owned()))),
+            (
+                share("x%"),
+                10,
+                Rounding::Up,
+                Err(Error::NotANumber("x%".to_owned())),
+            ),
         ];
         for (value, total, rounding, expected) in table {
-            assert_eq!(value.scaled(total, rounding), expected, "{value} of {total}");
+            assert_eq!(
+                value.scaled(total, rounding),
+                expected,
+                "{value} of {total}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! The object model of Kubernetes as Keelson speaks it: what a name, a quantity, a selector, a patch and an error are.
+//! The object model of Kubernetes as Keelson speaks it: what a name, a quantity, a selector, a
+//! patch and an error are.
 //!
-//! Objects themselves are `serde_json::Value` where they must survive untouched (the API server) and k8s-openapi's
-//! types where a component acts on them. Everything here is pure: no I/O, no clocks except [`time::now`].
+//! Objects themselves are `serde_json::Value` where they must survive untouched (the API server)
+//! and k8s-openapi's types where a component acts on them. Everything here is pure: no I/O, no
+//! clocks except [`time::now`].
 
 #![forbid(unsafe_code)]
 

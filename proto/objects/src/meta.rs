@@ -14,15 +14,24 @@ pub const FOREGROUND_DELETION: &str = "foregroundDeletion";
 pub const ORPHAN_DEPENDENTS: &str = "orphan";
 
 fn text<'a>(object: &'a Value, field: &str) -> &'a str {
-    member(object, "metadata").and_then(|metadata| member(metadata, field)).and_then(Value::as_str).unwrap_or_default()
+    member(object, "metadata")
+        .and_then(|metadata| member(metadata, field))
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 pub fn kind(object: &Value) -> &str {
-    object.get("kind").and_then(Value::as_str).unwrap_or_default()
+    object
+        .get("kind")
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 pub fn api_version(object: &Value) -> &str {
-    object.get("apiVersion").and_then(Value::as_str).unwrap_or_default()
+    object
+        .get("apiVersion")
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 /// The empty string stands for an absent text, here and below.
@@ -55,7 +64,9 @@ pub fn deletion_timestamp(object: &Value) -> Option<&str> {
 }
 
 pub fn deletion_grace_period_seconds(object: &Value) -> Option<i64> {
-    member(object, "metadata")?.get("deletionGracePeriodSeconds")?.as_i64()
+    member(object, "metadata")?
+        .get("deletionGracePeriodSeconds")?
+        .as_i64()
 }
 
 pub fn generation(object: &Value) -> i64 {
@@ -82,7 +93,9 @@ pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
 }
 
 pub fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
-    let list = member(object, "metadata").and_then(|metadata| member(metadata, "finalizers")).and_then(Value::as_array);
+    let list = member(object, "metadata")
+        .and_then(|metadata| member(metadata, "finalizers"))
+        .and_then(Value::as_array);
     list.into_iter().flatten().filter_map(Value::as_str)
 }
 
@@ -96,9 +109,12 @@ pub fn owner_references(object: &Value) -> &[Value] {
 
 /// The one owner that manages the object.
 pub fn controller(object: &Value) -> Option<&Value> {
-    owner_references(object)
-        .iter()
-        .find(|reference| reference.get("controller").and_then(Value::as_bool).unwrap_or(false))
+    owner_references(object).iter().find(|reference| {
+        reference
+            .get("controller")
+            .and_then(Value::as_bool)
+            .unwrap_or(false)
+    })
 }
 
 /// The owner reference of a controller to what it makes.
@@ -115,7 +131,9 @@ pub fn controller_reference(owner: &Value, api_version: &str, kind: &str) -> Val
 
 pub fn add_finalizer(object: &mut Value, finalizer: &str) {
     if !finalizers(object).any(|known| known == finalizer) {
-        let list = metadata_mut(object).entry("finalizers").or_insert(Value::Null);
+        let list = metadata_mut(object)
+            .entry("finalizers")
+            .or_insert(Value::Null);
         match list {
             Value::Array(list) => list.push(finalizer.into()),
             other => *other = json!([finalizer]),
@@ -125,7 +143,9 @@ pub fn add_finalizer(object: &mut Value, finalizer: &str) {
 
 pub fn remove_finalizer(object: &mut Value, finalizer: &str) {
     let metadata = metadata_mut(object);
-    let Some(Value::Array(list)) = metadata.get_mut("finalizers") else { return };
+    let Some(Value::Array(list)) = metadata.get_mut("finalizers") else {
+        return;
+    };
     list.retain(|known| known != finalizer);
     if list.is_empty() {
         metadata.shift_remove("finalizers");
@@ -137,11 +157,17 @@ pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = json!({});
     }
-    child_map(object.as_object_mut().expect("made an object above"), "metadata")
+    child_map(
+        object.as_object_mut().expect("made an object above"),
+        "metadata",
+    )
 }
 
 /// The map under `field`, made if it is absent or no map.
-pub fn child_map<'a>(parent: &'a mut Map<String, Value>, field: &str) -> &'a mut Map<String, Value> {
+pub fn child_map<'a>(
+    parent: &'a mut Map<String, Value>,
+    field: &str,
+) -> &'a mut Map<String, Value> {
     let child = parent.entry(field).or_insert_with(|| json!({}));
     if !child.is_object() {
         *child = json!({});
@@ -174,8 +200,15 @@ pub fn set_annotation(object: &mut Value, key: &str, value: &str) {
 
 /// Removes an annotation, and the map with the last one.
 pub fn remove_annotation(object: &mut Value, key: &str) {
-    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
-    let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) else { return };
+    let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else {
+        return;
+    };
+    let Some(annotations) = metadata
+        .get_mut("annotations")
+        .and_then(Value::as_object_mut)
+    else {
+        return;
+    };
     annotations.shift_remove(key);
     if annotations.is_empty() {
         metadata.shift_remove("annotations");

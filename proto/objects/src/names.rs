@@ -1,7 +1,8 @@
 //! What names may look like, each rule with the text that upstream responds with when it is broken.
 //!
-//! Every function returns the broken rules' texts, none if the value is good. The checks walk bytes: these rules run on
-//! every label of every object, and the patterns are part of the texts only.
+//! Every function returns the broken rules' texts, none if the value is good. The checks walk
+//! bytes: these rules run on every label of every object, and the patterns are part of the texts
+//! only.
 
 const ALPHANUMERIC_LABEL: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const SUBDOMAIN: &str = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
@@ -9,8 +10,7 @@ const DNS1035: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
 const QUALIFIED: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 const LABEL_VALUE: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
 
-const QUALIFIED_TEXT: &str =
-    "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
+const QUALIFIED_TEXT: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
 pub const DNS1123_LABEL_MAX: usize = 63;
 pub const DNS1123_SUBDOMAIN_MAX: usize = 253;
@@ -21,8 +21,14 @@ pub fn pattern_text(rule: &str, pattern: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
         return format!("{rule} (regex used for validation is '{pattern}')");
     }
-    let quoted: Vec<String> = examples.iter().map(|example| format!("'{example}', ")).collect();
-    format!("{rule} (e.g. {}regex used for validation is '{pattern}')", quoted.join(" or "))
+    let quoted: Vec<String> = examples
+        .iter()
+        .map(|example| format!("'{example}', "))
+        .collect();
+    format!(
+        "{rule} (e.g. {}regex used for validation is '{pattern}')",
+        quoted.join(" or ")
+    )
 }
 
 fn too_many_characters(limit: usize) -> String {
@@ -42,16 +48,28 @@ fn lower_alphanumeric(byte: u8) -> bool {
 }
 
 /// Whether `bytes` starts with `first`, ends with `last` and consists of `inner`.
-fn shaped(bytes: &[u8], first: fn(u8) -> bool, inner: fn(u8) -> bool, last: fn(u8) -> bool) -> bool {
+fn shaped(
+    bytes: &[u8],
+    first: fn(u8) -> bool,
+    inner: fn(u8) -> bool,
+    last: fn(u8) -> bool,
+) -> bool {
     match bytes {
         [] => false,
         [only] => first(*only),
-        [head, middle @ .., tail] => first(*head) && last(*tail) && middle.iter().all(|byte| inner(*byte)),
+        [head, middle @ .., tail] => {
+            first(*head) && last(*tail) && middle.iter().all(|byte| inner(*byte))
+        }
     }
 }
 
 fn is_label(value: &str) -> bool {
-    shaped(value.as_bytes(), lower_alphanumeric, |byte| lower_alphanumeric(byte) || byte == b'-', lower_alphanumeric)
+    shaped(
+        value.as_bytes(),
+        lower_alphanumeric,
+        |byte| lower_alphanumeric(byte) || byte == b'-',
+        lower_alphanumeric,
+    )
 }
 
 fn is_subdomain(value: &str) -> bool {
@@ -107,7 +125,12 @@ pub fn dns1035_label(value: &str) -> Vec<String> {
         broken.push(too_many_characters(DNS1123_LABEL_MAX));
     }
     let inner = |byte: u8| lower_alphanumeric(byte) || byte == b'-';
-    if !shaped(value.as_bytes(), |byte| byte.is_ascii_lowercase(), inner, lower_alphanumeric) {
+    if !shaped(
+        value.as_bytes(),
+        |byte| byte.is_ascii_lowercase(),
+        inner,
+        lower_alphanumeric,
+    ) {
         broken.push(pattern_text(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
             DNS1035,
@@ -120,7 +143,8 @@ pub fn dns1035_label(value: &str) -> Vec<String> {
 /// What `generateName` adds a suffix to: the rule `rule` validates it as if the suffix were there.
 pub fn generated(rule: fn(&str) -> Vec<String>, prefix: &str) -> Vec<String> {
     match prefix.strip_suffix('-') {
-        // A trailing dash is fine: more follows. The replacement keeps the length that the rule sees.
+        // A trailing dash is fine: more follows. The replacement keeps the length that the rule
+        // sees.
         Some(stem) if !stem.is_empty() => rule(&format!("{stem}a")),
         _ => rule(prefix),
     }
@@ -149,7 +173,11 @@ pub fn qualified_name(value: &str) -> Vec<String> {
             if prefix.is_empty() {
                 broken.push("prefix part must be non-empty".to_owned());
             } else {
-                broken.extend(dns1123_subdomain(prefix).into_iter().map(|text| format!("prefix part {text}")));
+                broken.extend(
+                    dns1123_subdomain(prefix)
+                        .into_iter()
+                        .map(|text| format!("prefix part {text}")),
+                );
             }
             name
         }
@@ -166,7 +194,10 @@ pub fn qualified_name(value: &str) -> Vec<String> {
         broken.push(format!("name part {}", too_many_bytes(LABEL_VALUE_MAX)));
     }
     if !is_qualified_part(name) {
-        broken.push(format!("name part {}", pattern_text(QUALIFIED_TEXT, QUALIFIED, &examples)));
+        broken.push(format!(
+            "name part {}",
+            pattern_text(QUALIFIED_TEXT, QUALIFIED, &examples)
+        ));
     }
     broken
 }
@@ -192,7 +223,10 @@ pub fn env_var_name(value: &str) -> Vec<String> {
     if value.is_empty() {
         broken.push("environment variable name must be non-empty".to_owned());
     }
-    if !value.bytes().all(|byte| (0x20..0x7f).contains(&byte) && byte != b'=') {
+    if !value
+        .bytes()
+        .all(|byte| (0x20..0x7f).contains(&byte) && byte != b'=')
+    {
         broken.push(
             "a valid environment variable name must consist only of printable ASCII characters other than '='"
                 .to_owned(),
@@ -207,7 +241,9 @@ pub fn config_map_key(value: &str) -> Vec<String> {
     if value.len() > DNS1123_SUBDOMAIN_MAX {
         broken.push(too_many_characters(DNS1123_SUBDOMAIN_MAX));
     }
-    let good = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
+    let good = value
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
     if value.is_empty() || !good {
         broken.push(pattern_text(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
@@ -237,8 +273,14 @@ pub fn port_name(value: &str) -> Vec<String> {
     if value.len() > 15 {
         broken.push(too_many_characters(15));
     }
-    if value.is_empty() || !value.bytes().all(|byte| lower_alphanumeric(byte) || byte == b'-') {
-        broken.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
+    if value.is_empty()
+        || !value
+            .bytes()
+            .all(|byte| lower_alphanumeric(byte) || byte == b'-')
+    {
+        broken.push(
+            "must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned(),
+        );
     }
     if !value.bytes().any(|byte| byte.is_ascii_lowercase()) {
         broken.push("must contain at least one letter (a-z)".to_owned());
@@ -265,7 +307,11 @@ pub fn percent(value: &str) -> Vec<String> {
 }
 
 pub fn http_header_name(value: &str) -> Vec<String> {
-    if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+    if !value.is_empty()
+        && value
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    {
         return Vec::new();
     }
     vec![pattern_text(
@@ -282,10 +328,13 @@ const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 pub fn random_suffix(length: usize) -> String {
     use rand::RngExt;
     let mut random = rand::rng();
-    (0..length).map(|_| SUFFIX_ALPHABET[random.random_range(0..SUFFIX_ALPHABET.len())] as char).collect()
+    (0..length)
+        .map(|_| SUFFIX_ALPHABET[random.random_range(0..SUFFIX_ALPHABET.len())] as char)
+        .collect()
 }
 
-/// `generateName` made into a name: the prefix, cut so that the whole has at most 63 characters, and five random ones.
+/// `generateName` made into a name: the prefix, cut so that the whole has at most 63 characters,
+/// and five random ones.
 pub fn generate(prefix: &str) -> String {
     const SUFFIX: usize = 5;
     let mut end = prefix.len().min(DNS1123_LABEL_MAX - SUFFIX);
@@ -297,7 +346,9 @@ pub fn generate(prefix: &str) -> String {
 
 /// A hash's digits as a name's part without vowels: how a pod template's hash becomes a label.
 pub fn safe_encode(text: &str) -> String {
-    text.bytes().map(|byte| SUFFIX_ALPHABET[byte as usize % SUFFIX_ALPHABET.len()] as char).collect()
+    text.bytes()
+        .map(|byte| SUFFIX_ALPHABET[byte as usize % SUFFIX_ALPHABET.len()] as char)
+        .collect()
 }
 
 #[cfg(test)]
@@ -329,7 +380,10 @@ mod tests {
         let label_text = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')";
         assert_eq!(dns1123_label("Bad_Name"), [label_text]);
         assert_eq!(dns1123_label("a.b"), ["must not contain dots"]);
-        assert_eq!(dns1123_label(&"a".repeat(64)), ["must be no more than 63 characters"]);
+        assert_eq!(
+            dns1123_label(&"a".repeat(64)),
+            ["must be no more than 63 characters"]
+        );
         assert_eq!(dns1123_subdomain("-x").len(), 1);
         assert_eq!(qualified_name("/x"), ["prefix part must be non-empty"]);
         assert_eq!(qualified_name("a/b/c").len(), 1);
@@ -337,7 +391,10 @@ mod tests {
         assert_eq!(env_var_name("a=b").len(), 1);
         assert_eq!(config_map_key(".."), ["must not be '..'"]);
         assert_eq!(port_number(0), ["must be between 1 and 65535, inclusive"]);
-        assert_eq!(path_segment("a/b%"), ["may not contain '/'", "may not contain '%'"]);
+        assert_eq!(
+            path_segment("a/b%"),
+            ["may not contain '/'", "may not contain '%'"]
+        );
     }
 
     #[test]

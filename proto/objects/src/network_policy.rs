@@ -1,5 +1,5 @@
-//! What a NetworkPolicy says: who is selected, and what is admitted in each direction. The node proxy enforces it, and the API server
-//! explains it.
+//! What a NetworkPolicy says: who is selected, and what is admitted in each direction. The node
+//! proxy enforces it, and the API server explains it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -62,7 +62,8 @@ pub struct Rules {
     pub egress: Option<Vec<Admission>>,
 }
 
-/// Traffic that a policy lets pass: with any of the peers at any of the ports. `None` means all there are.
+/// Traffic that a policy lets pass: with any of the peers at any of the ports. `None` means all
+/// there are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
     pub peers: Option<Vec<Peer>>,
@@ -71,7 +72,10 @@ pub struct Admission {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Peer {
-    Pods { namespaces: Namespaces, pods: Selector },
+    Pods {
+        namespaces: Namespaces,
+        pods: Selector,
+    },
     Block(Block),
 }
 
@@ -99,16 +103,25 @@ impl Rules {
     /// The API server has validated the spec. What cannot be read all the same admits nothing.
     pub fn new(namespace: &str, spec: &Value) -> Rules {
         let types = items(&spec["policyTypes"]);
-        let isolates =
-            |name: &str, implied: bool| if types.is_empty() { implied } else { types.contains(&name.into()) };
+        let isolates = |name: &str, implied: bool| {
+            if types.is_empty() {
+                implied
+            } else {
+                types.contains(&name.into())
+            }
+        };
         let admissions = |direction: &str, peers: &str| {
-            items(&spec[direction]).iter().map(|rule| Admission::new(namespace, &rule[peers], &rule["ports"])).collect()
+            items(&spec[direction])
+                .iter()
+                .map(|rule| Admission::new(namespace, &rule[peers], &rule["ports"]))
+                .collect()
         };
         Rules {
             // Absent and empty are the same here: all pods of the namespace.
             pods: selector(&spec["podSelector"]).unwrap_or_else(Selector::everything),
             ingress: isolates("Ingress", true).then(|| admissions("ingress", "from")),
-            egress: isolates("Egress", !items(&spec["egress"]).is_empty()).then(|| admissions("egress", "to")),
+            egress: isolates("Egress", !items(&spec["egress"]).is_empty())
+                .then(|| admissions("egress", "to")),
         }
     }
 
@@ -124,7 +137,8 @@ impl Admission {
     fn new(namespace: &str, peers: &Value, ports: &Value) -> Admission {
         let listed = |list| Some(items(list)).filter(|all| !all.is_empty());
         Admission {
-            peers: listed(peers).map(|all| all.iter().filter_map(|one| peer(namespace, one)).collect()),
+            peers: listed(peers)
+                .map(|all| all.iter().filter_map(|one| peer(namespace, one)).collect()),
             ports: listed(ports).map(|all| all.iter().filter_map(port).collect()),
         }
     }
@@ -162,19 +176,31 @@ fn port(port: &Value) -> Option<Port> {
 
 /// None if it is absent. One that does not parse selects nothing.
 fn selector(labels: &Value) -> Option<Selector> {
-    (!labels.is_null()).then(|| Selector::from_value(labels).unwrap_or_else(|_| Selector::nothing()))
+    (!labels.is_null())
+        .then(|| Selector::from_value(labels).unwrap_or_else(|_| Selector::nothing()))
 }
 
 impl Block {
     fn new(block: &Value) -> Option<Block> {
-        let except = items(&block["except"]).iter().map(|text| network(text.as_str()?)).collect::<Option<_>>()?;
-        Some(Block { cidr: network(block["cidr"].as_str()?)?, except })
+        let except = items(&block["except"])
+            .iter()
+            .map(|text| network(text.as_str()?))
+            .collect::<Option<_>>()?;
+        Some(Block {
+            cidr: network(block["cidr"].as_str()?)?,
+            except,
+        })
     }
 
-    /// The addresses of the block without its exceptions: ranges whose ends belong to them, in order, apart.
+    /// The addresses of the block without its exceptions: ranges whose ends belong to them, in
+    /// order, apart.
     pub fn ranges(&self) -> Vec<(IpAddr, IpAddr)> {
-        let mut except: Vec<(u128, u128)> =
-            self.except.iter().filter(|one| self.cidr.contains(*one)).map(ends).collect();
+        let mut except: Vec<(u128, u128)> = self
+            .except
+            .iter()
+            .filter(|one| self.cidr.contains(*one))
+            .map(ends)
+            .collect();
         except.sort_unstable();
         let (mut first, last) = ends(&self.cidr);
         let address = |number: u128| match self.cidr {
@@ -223,30 +249,68 @@ mod tests {
             (json!({}), (true, false)),
             (json!({"egress": [{}]}), (true, true)),
             (json!({"policyTypes": ["Egress"]}), (false, true)),
-            (json!({"policyTypes": ["Ingress"], "egress": [{}]}), (true, false)),
+            (
+                json!({"policyTypes": ["Ingress"], "egress": [{}]}),
+                (true, false),
+            ),
             (json!({"policyTypes": ["Ingress", "Egress"]}), (true, true)),
         ];
         for (spec, expected) in table {
             let policy = policy(spec.clone());
-            assert_eq!((policy.ingress.is_some(), policy.egress.is_some()), expected, "{spec}");
+            assert_eq!(
+                (policy.ingress.is_some(), policy.egress.is_some()),
+                expected,
+                "{spec}"
+            );
         }
     }
 
     #[test]
     fn nobody_is_not_everybody() {
-        let read = |rule: serde_json::Value| policy(json!({"ingress": [rule]})).ingress.expect("isolates").remove(0);
-        assert_eq!(read(json!({})), Admission { peers: None, ports: None });
-        assert_eq!(read(json!({"from": [], "ports": []})), Admission { peers: None, ports: None });
+        let read = |rule: serde_json::Value| {
+            policy(json!({"ingress": [rule]}))
+                .ingress
+                .expect("isolates")
+                .remove(0)
+        };
+        assert_eq!(
+            read(json!({})),
+            Admission {
+                peers: None,
+                ports: None
+            }
+        );
+        assert_eq!(
+            read(json!({"from": [], "ports": []})),
+            Admission {
+                peers: None,
+                ports: None
+            }
+        );
         // What the API server would have refused admits nobody.
         let broken = json!({"from": [{"ipBlock": {"cidr": "x"}}, {}], "ports": [{"port": 70000}]});
-        assert_eq!(read(broken), Admission { peers: Some(Vec::new()), ports: Some(Vec::new()) });
+        assert_eq!(
+            read(broken),
+            Admission {
+                peers: Some(Vec::new()),
+                ports: Some(Vec::new())
+            }
+        );
         let own = Namespaces::One("ns".into());
-        let peers = read(json!({"from": [{"podSelector": {}}, {"namespaceSelector": {}}]})).peers.expect("peers");
+        let peers = read(json!({"from": [{"podSelector": {}}, {"namespaceSelector": {}}]}))
+            .peers
+            .expect("peers");
         assert_eq!(
             peers,
             [
-                Peer::Pods { namespaces: own, pods: Selector::everything() },
-                Peer::Pods { namespaces: Namespaces::Selected(Selector::everything()), pods: Selector::everything() },
+                Peer::Pods {
+                    namespaces: own,
+                    pods: Selector::everything()
+                },
+                Peer::Pods {
+                    namespaces: Namespaces::Selected(Selector::everything()),
+                    pods: Selector::everything()
+                },
             ]
         );
     }
@@ -257,12 +321,21 @@ mod tests {
             (json!({}), Port::Any(Protocol::Tcp)),
             (json!({"protocol": "UDP"}), Port::Any(Protocol::Udp)),
             (json!({"port": 80}), Port::Range(Protocol::Tcp, 80, 80)),
-            (json!({"port": 80, "endPort": 90, "protocol": "SCTP"}), Port::Range(Protocol::Sctp, 80, 90)),
-            (json!({"port": "http"}), Port::Named(Protocol::Tcp, "http".into())),
+            (
+                json!({"port": 80, "endPort": 90, "protocol": "SCTP"}),
+                Port::Range(Protocol::Sctp, 80, 90),
+            ),
+            (
+                json!({"port": "http"}),
+                Port::Named(Protocol::Tcp, "http".into()),
+            ),
         ];
         for (port, expected) in table {
             let policy = policy(json!({"ingress": [{"ports": [port]}]}));
-            assert_eq!(policy.ingress.expect("isolates")[0].ports, Some(vec![expected]));
+            assert_eq!(
+                policy.ingress.expect("isolates")[0].ports,
+                Some(vec![expected])
+            );
         }
     }
 
@@ -270,16 +343,32 @@ mod tests {
     fn blocks_leave_out_their_exceptions() {
         let table: [(&str, &[&str], &[&str]); 7] = [
             ("10.0.0.0/8", &[], &["10.0.0.0-10.255.255.255"]),
-            ("10.1.2.3/8", &["10.1.0.0/16"], &["10.0.0.0-10.0.255.255", "10.2.0.0-10.255.255.255"]),
-            ("10.0.0.0/30", &["10.0.0.0/32", "10.0.0.3/32"], &["10.0.0.1-10.0.0.2"]),
-            ("10.0.0.0/30", &["10.0.0.2/32", "10.0.0.0/31", "10.0.0.1/32"], &["10.0.0.3-10.0.0.3"]),
+            (
+                "10.1.2.3/8",
+                &["10.1.0.0/16"],
+                &["10.0.0.0-10.0.255.255", "10.2.0.0-10.255.255.255"],
+            ),
+            (
+                "10.0.0.0/30",
+                &["10.0.0.0/32", "10.0.0.3/32"],
+                &["10.0.0.1-10.0.0.2"],
+            ),
+            (
+                "10.0.0.0/30",
+                &["10.0.0.2/32", "10.0.0.0/31", "10.0.0.1/32"],
+                &["10.0.0.3-10.0.0.3"],
+            ),
             ("10.0.0.0/30", &["10.0.0.0/30"], &[]),
             ("0.0.0.0/0", &["128.0.0.0/1"], &["0.0.0.0-127.255.255.255"]),
             ("fd00::/126", &["fd00::/127"], &["fd00::2-fd00::3"]),
         ];
         for (cidr, except, expected) in table {
             let block = Block::new(&json!({"cidr": cidr, "except": except})).expect("a block");
-            let ranges: Vec<String> = block.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect();
+            let ranges: Vec<String> = block
+                .ranges()
+                .iter()
+                .map(|(first, last)| format!("{first}-{last}"))
+                .collect();
             assert_eq!(ranges, expected, "{cidr}");
         }
     }

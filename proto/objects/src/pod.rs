@@ -1,5 +1,5 @@
-//! Rules about pods on which the API server, the scheduler and the node agent must agree. Each of them holds pods in a type of its
-//! own, so the rules take what they need of the containers.
+//! Rules about pods on which the API server, the scheduler and the node agent must agree. Each of
+//! them holds pods in a type of its own, so the rules take what they need of the containers.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,11 @@ impl<A: Amount> Amount for BTreeMap<String, A> {
     }
 }
 
-fn combine<A: Clone>(into: &mut BTreeMap<String, A>, more: &BTreeMap<String, A>, with: fn(&mut A, &A)) {
+fn combine<A: Clone>(
+    into: &mut BTreeMap<String, A>,
+    more: &BTreeMap<String, A>,
+    with: fn(&mut A, &A),
+) {
     for (name, amount) in more {
         match into.get_mut(name) {
             Some(present) => with(present, amount),
@@ -53,8 +57,9 @@ fn combine<A: Clone>(into: &mut BTreeMap<String, A>, more: &BTreeMap<String, A>,
     }
 }
 
-/// The most that a pod's containers have at one time: all containers and sidecars together, or an init container beside the sidecars
-/// before it (KEP-753). `init` gives each init container's amount and `restartPolicy`.
+/// The most that a pod's containers have at one time: all containers and sidecars together, or an
+/// init container beside the sidecars before it (KEP-753). `init` gives each init container's
+/// amount and `restartPolicy`.
 pub fn peak<'a, A: Amount>(
     init: impl IntoIterator<Item = (A, Option<&'a str>)>,
     containers: impl IntoIterator<Item = A>,
@@ -68,14 +73,20 @@ pub fn peak<'a, A: Amount>(
             starting.raise_to(&amount);
         }
     }
-    containers.into_iter().for_each(|amount| running.increase(&amount));
+    containers
+        .into_iter()
+        .for_each(|amount| running.increase(&amount));
     running.raise_to(&starting);
     running
 }
 
-/// What a pod requests, from the [`peak`] of its containers. Requests of the pod as a whole count instead of theirs (KEP-2837), and the
-/// runtime's overhead comes on top (KEP-688).
-pub fn effective_requests<A: Amount>(mut peak: ByName<A>, whole: ByName<A>, overhead: &ByName<A>) -> ByName<A> {
+/// What a pod requests, from the [`peak`] of its containers. Requests of the pod as a whole count
+/// instead of theirs (KEP-2837), and the runtime's overhead comes on top (KEP-688).
+pub fn effective_requests<A: Amount>(
+    mut peak: ByName<A>,
+    whole: ByName<A>,
+    overhead: &ByName<A>,
+) -> ByName<A> {
     peak.extend(whole);
     peak.increase(overhead);
     peak
@@ -87,7 +98,12 @@ pub fn effective_limits(
     whole: ByName<Quantity>,
     mut overhead: ByName<Quantity>,
 ) -> ByName<Quantity> {
-    overhead.retain(|name, _| whole.get(name).or(peak.get(name)).is_some_and(|limit| !limit.is_zero()));
+    overhead.retain(|name, _| {
+        whole
+            .get(name)
+            .or(peak.get(name))
+            .is_some_and(|limit| !limit.is_zero())
+    });
     effective_requests(peak, whole, &overhead)
 }
 
@@ -110,21 +126,38 @@ impl QosClass {
     /// The resources that decide it.
     pub const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-    /// Guaranteed when every container, init containers too, limits both [`Self::RESOURCES`] and requests just that. BestEffort when
-    /// nothing is asked for. What is said of the pod as a whole counts instead of its containers (KEP-2837).
+    /// Guaranteed when every container, init containers too, limits both [`Self::RESOURCES`] and
+    /// requests just that. BestEffort when nothing is asked for. What is said of the pod as a whole
+    /// counts instead of its containers (KEP-2837).
     pub fn of(whole: [Demand; 2], containers: impl IntoIterator<Item = [Demand; 2]>) -> QosClass {
         let class = |demands: [Demand; 2]| {
-            if demands.iter().all(|demand| demand.request.is_zero() && demand.limit.is_zero()) {
+            if demands
+                .iter()
+                .all(|demand| demand.request.is_zero() && demand.limit.is_zero())
+            {
                 QosClass::BestEffort
-            } else if demands.iter().all(|demand| !demand.limit.is_zero() && demand.request == demand.limit) {
+            } else if demands
+                .iter()
+                .all(|demand| !demand.limit.is_zero() && demand.request == demand.limit)
+            {
                 QosClass::Guaranteed
             } else {
                 QosClass::Burstable
             }
         };
-        let common = |one, other| if one == other { one } else { QosClass::Burstable };
+        let common = |one, other| {
+            if one == other {
+                one
+            } else {
+                QosClass::Burstable
+            }
+        };
         match class(whole) {
-            QosClass::BestEffort => containers.into_iter().map(class).reduce(common).unwrap_or(QosClass::BestEffort),
+            QosClass::BestEffort => containers
+                .into_iter()
+                .map(class)
+                .reduce(common)
+                .unwrap_or(QosClass::BestEffort),
             class => class,
         }
     }

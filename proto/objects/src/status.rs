@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::field::{self, FieldError, quote};
 
-/// The detail of a write that lost against another: what follows "Operation cannot be fulfilled on ...: ".
+/// The detail of a write that lost against another: what follows "Operation cannot be fulfilled on
+/// ...: ".
 pub const OPTIMISTIC_LOCK: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
@@ -114,7 +115,12 @@ fn empty_object() -> Value {
 }
 
 impl Status {
-    fn failure(code: u16, reason: Reason, message: impl Into<String>, details: Option<Details>) -> Status {
+    fn failure(
+        code: u16,
+        reason: Reason,
+        message: impl Into<String>,
+        details: Option<Details>,
+    ) -> Status {
         Status {
             kind: status_kind(),
             api_version: status_version(),
@@ -129,14 +135,23 @@ impl Status {
 
     /// What a delete returns when the object is gone: its group, resource, name and uid.
     pub fn deleted(resource: &GroupResource<'_>, name: &str, uid: &str) -> Status {
-        let details = Details { uid: uid.to_owned(), ..details_of(resource, name) };
-        Status { status: "Success".to_owned(), ..Status::failure(200, Reason::Unknown, "", Some(details)) }
-            .without_code()
+        let details = Details {
+            uid: uid.to_owned(),
+            ..details_of(resource, name)
+        };
+        Status {
+            status: "Success".to_owned(),
+            ..Status::failure(200, Reason::Unknown, "", Some(details))
+        }
+        .without_code()
     }
 
     /// A plain success.
     pub fn success() -> Status {
-        Status { status: "Success".to_owned(), ..Status::failure(200, Reason::Unknown, "", None) }
+        Status {
+            status: "Success".to_owned(),
+            ..Status::failure(200, Reason::Unknown, "", None)
+        }
     }
 
     fn without_code(mut self) -> Status {
@@ -209,7 +224,12 @@ impl fmt::Display for StatusError {
 impl std::error::Error for StatusError {}
 
 impl StatusError {
-    fn new(code: u16, reason: Reason, message: impl Into<String>, details: Option<Details>) -> StatusError {
+    fn new(
+        code: u16,
+        reason: Reason,
+        message: impl Into<String>,
+        details: Option<Details>,
+    ) -> StatusError {
         Status::failure(code, reason, message, details).into()
     }
 
@@ -236,7 +256,12 @@ impl StatusError {
 
     pub fn not_found(resource: &GroupResource<'_>, name: &str) -> StatusError {
         let message = format!("{resource} {} not found", quote(name));
-        StatusError::new(404, Reason::NotFound, message, Some(details_of(resource, name)))
+        StatusError::new(
+            404,
+            Reason::NotFound,
+            message,
+            Some(details_of(resource, name)),
+        )
     }
 
     /// A path that nothing serves.
@@ -251,38 +276,75 @@ impl StatusError {
 
     pub fn already_exists(resource: &GroupResource<'_>, name: &str) -> StatusError {
         let message = format!("{resource} {} already exists", quote(name));
-        StatusError::new(409, Reason::AlreadyExists, message, Some(details_of(resource, name)))
+        StatusError::new(
+            409,
+            Reason::AlreadyExists,
+            message,
+            Some(details_of(resource, name)),
+        )
     }
 
     /// `generateName` met a name that exists; the client may simply try again.
-    pub fn generate_name_conflict(resource: &GroupResource<'_>, name: &str, retry_after_seconds: i32) -> StatusError {
+    pub fn generate_name_conflict(
+        resource: &GroupResource<'_>,
+        name: &str,
+        retry_after_seconds: i32,
+    ) -> StatusError {
         let message = format!(
             "{resource} {} already exists, the server was not able to generate a unique name for the object",
             quote(name)
         );
-        let details = Details { retry_after_seconds, ..details_of(resource, name) };
+        let details = Details {
+            retry_after_seconds,
+            ..details_of(resource, name)
+        };
         StatusError::new(409, Reason::AlreadyExists, message, Some(details))
     }
 
     /// An empty text means upstream's "Unauthorized".
     pub fn unauthorized(message: &str) -> StatusError {
-        let message = if message.is_empty() { "Unauthorized" } else { message };
+        let message = if message.is_empty() {
+            "Unauthorized"
+        } else {
+            message
+        };
         StatusError::new(401, Reason::Unauthorized, message, None)
     }
 
     /// `why` reads like `User "x" cannot get resource "pods" in API group "" in the namespace "y"`.
-    pub fn forbidden(resource: &GroupResource<'_>, name: &str, why: impl fmt::Display) -> StatusError {
+    pub fn forbidden(
+        resource: &GroupResource<'_>,
+        name: &str,
+        why: impl fmt::Display,
+    ) -> StatusError {
         let message = match (resource.resource.is_empty(), name.is_empty()) {
             (true, _) => format!("forbidden: {why}"),
             (false, true) => format!("{resource} is forbidden: {why}"),
             (false, false) => format!("{resource} {} is forbidden: {why}", quote(name)),
         };
-        StatusError::new(403, Reason::Forbidden, message, Some(details_of(resource, name)))
+        StatusError::new(
+            403,
+            Reason::Forbidden,
+            message,
+            Some(details_of(resource, name)),
+        )
     }
 
-    pub fn conflict(resource: &GroupResource<'_>, name: &str, why: impl fmt::Display) -> StatusError {
-        let message = format!("Operation cannot be fulfilled on {resource} {}: {why}", quote(name));
-        StatusError::new(409, Reason::Conflict, message, Some(details_of(resource, name)))
+    pub fn conflict(
+        resource: &GroupResource<'_>,
+        name: &str,
+        why: impl fmt::Display,
+    ) -> StatusError {
+        let message = format!(
+            "Operation cannot be fulfilled on {resource} {}: {why}",
+            quote(name)
+        );
+        StatusError::new(
+            409,
+            Reason::Conflict,
+            message,
+            Some(details_of(resource, name)),
+        )
     }
 
     /// A write against a resourceVersion that is no longer the latest.
@@ -333,8 +395,16 @@ impl StatusError {
     }
 
     pub fn method_not_supported(resource: &GroupResource<'_>, action: &str) -> StatusError {
-        let message = format!("{action} is not supported on resources of kind {}", quote(&resource.to_string()));
-        StatusError::new(405, Reason::MethodNotAllowed, message, Some(details_of(resource, "")))
+        let message = format!(
+            "{action} is not supported on resources of kind {}",
+            quote(&resource.to_string())
+        );
+        StatusError::new(
+            405,
+            Reason::MethodNotAllowed,
+            message,
+            Some(details_of(resource, "")),
+        )
     }
 
     /// A method that no route takes, with the words that upstream's generic response has.
@@ -348,7 +418,10 @@ impl StatusError {
     }
 
     pub fn not_acceptable(accepted: &[&str]) -> StatusError {
-        let message = format!("only the following media types are accepted: {}", accepted.join(", "));
+        let message = format!(
+            "only the following media types are accepted: {}",
+            accepted.join(", ")
+        );
         StatusError::new(406, Reason::NotAcceptable, message, None)
     }
 
@@ -362,11 +435,19 @@ impl StatusError {
 
     /// `why` reads like `limit is 3145728`.
     pub fn request_entity_too_large(why: impl fmt::Display) -> StatusError {
-        StatusError::new(413, Reason::RequestEntityTooLarge, format!("Request entity too large: {why}"), None)
+        StatusError::new(
+            413,
+            Reason::RequestEntityTooLarge,
+            format!("Request entity too large: {why}"),
+            None,
+        )
     }
 
     pub fn too_many_requests(message: impl Into<String>, retry_after_seconds: i32) -> StatusError {
-        let details = Details { retry_after_seconds, ..Details::default() };
+        let details = Details {
+            retry_after_seconds,
+            ..Details::default()
+        };
         StatusError::new(429, Reason::TooManyRequests, message, Some(details))
     }
 
@@ -374,44 +455,91 @@ impl StatusError {
         StatusError::new(503, Reason::ServiceUnavailable, message, None)
     }
 
-    pub fn server_timeout(resource: &GroupResource<'_>, operation: &str, retry_after_seconds: i32) -> StatusError {
+    pub fn server_timeout(
+        resource: &GroupResource<'_>,
+        operation: &str,
+        retry_after_seconds: i32,
+    ) -> StatusError {
         let message = format!(
             "The {operation} operation against {resource} could not be completed at this time, please try again."
         );
-        let details = Details { retry_after_seconds, ..details_of(resource, operation) };
+        let details = Details {
+            retry_after_seconds,
+            ..details_of(resource, operation)
+        };
         StatusError::new(500, Reason::ServerTimeout, message, Some(details))
     }
 
     pub fn timeout(message: impl fmt::Display, retry_after_seconds: i32) -> StatusError {
-        let details = Details { retry_after_seconds, ..Details::default() };
-        StatusError::new(504, Reason::Timeout, format!("Timeout: {message}"), Some(details))
+        let details = Details {
+            retry_after_seconds,
+            ..Details::default()
+        };
+        StatusError::new(
+            504,
+            Reason::Timeout,
+            format!("Timeout: {message}"),
+            Some(details),
+        )
     }
 
     /// The request asks for a resourceVersion that is not there yet.
-    pub fn too_large_resource_version(asked: u64, present: u64, retry_after_seconds: i32) -> StatusError {
+    pub fn too_large_resource_version(
+        asked: u64,
+        present: u64,
+        retry_after_seconds: i32,
+    ) -> StatusError {
         let message = format!("Too large resource version: {asked}, current: {present}");
         let cause = Cause {
             reason: "ResourceVersionTooLarge".to_owned(),
             message: "Too large resource version".to_owned(),
             field: String::new(),
         };
-        let details = Details { causes: vec![cause], retry_after_seconds, ..Details::default() };
-        StatusError::new(504, Reason::Timeout, format!("Timeout: {message}"), Some(details))
+        let details = Details {
+            causes: vec![cause],
+            retry_after_seconds,
+            ..Details::default()
+        };
+        StatusError::new(
+            504,
+            Reason::Timeout,
+            format!("Timeout: {message}"),
+            Some(details),
+        )
     }
 
     pub fn internal(error: impl fmt::Display) -> StatusError {
         let text = error.to_string();
         let message = format!("Internal error occurred: {text}");
-        let cause = Cause { message: text, ..Cause::default() };
-        let details = Details { causes: vec![cause], ..Details::default() };
+        let cause = Cause {
+            message: text,
+            ..Cause::default()
+        };
+        let details = Details {
+            causes: vec![cause],
+            ..Details::default()
+        };
         StatusError::new(500, Reason::InternalError, message, Some(details))
     }
 
     /// Adds a cause, as an eviction or a precondition does.
     #[must_use]
-    pub fn with_cause(mut self, reason: &str, message: impl Into<String>, field: &str) -> StatusError {
-        let cause = Cause { reason: reason.to_owned(), message: message.into(), field: field.to_owned() };
-        self.0.details.get_or_insert_with(Details::default).causes.push(cause);
+    pub fn with_cause(
+        mut self,
+        reason: &str,
+        message: impl Into<String>,
+        field: &str,
+    ) -> StatusError {
+        let cause = Cause {
+            reason: reason.to_owned(),
+            message: message.into(),
+            field: field.to_owned(),
+        };
+        self.0
+            .details
+            .get_or_insert_with(Details::default)
+            .causes
+            .push(cause);
         self
     }
 
@@ -432,7 +560,8 @@ impl StatusError {
     }
 }
 
-/// Ends the message with which an API server rejects a revoked certificate. The reason is only `Unauthorized`, so machines go by this.
+/// Ends the message with which an API server rejects a revoked certificate. The reason is only
+/// `Unauthorized`, so machines go by this.
 pub const REVOKED: &str = "has been revoked";
 
 #[cfg(test)]
@@ -440,17 +569,39 @@ mod tests {
     use super::*;
     use crate::field::Path;
 
-    const DEPLOYMENTS: GroupResource<'static> = GroupResource { group: "apps", resource: "deployments" };
-    const PODS: GroupResource<'static> = GroupResource { group: "", resource: "pods" };
+    const DEPLOYMENTS: GroupResource<'static> = GroupResource {
+        group: "apps",
+        resource: "deployments",
+    };
+    const PODS: GroupResource<'static> = GroupResource {
+        group: "",
+        resource: "pods",
+    };
 
     #[test]
     fn messages_are_upstreams() {
         let replicas = Path::new("spec").child("replicas");
-        let errors = [FieldError::invalid(&replicas, -1, "must be greater than or equal to 0")];
+        let errors = [FieldError::invalid(
+            &replicas,
+            -1,
+            "must be greater than or equal to 0",
+        )];
         let table = [
-            (StatusError::not_found(&PODS, "x"), 404, "pods \"x\" not found"),
-            (StatusError::not_found(&DEPLOYMENTS, "x"), 404, "deployments.apps \"x\" not found"),
-            (StatusError::already_exists(&PODS, "x"), 409, "pods \"x\" already exists"),
+            (
+                StatusError::not_found(&PODS, "x"),
+                404,
+                "pods \"x\" not found",
+            ),
+            (
+                StatusError::not_found(&DEPLOYMENTS, "x"),
+                404,
+                "deployments.apps \"x\" not found",
+            ),
+            (
+                StatusError::already_exists(&PODS, "x"),
+                409,
+                "pods \"x\" already exists",
+            ),
             (
                 StatusError::stale(&PODS, "x"),
                 409,
@@ -461,13 +612,21 @@ mod tests {
                 422,
                 "Deployment.apps \"x\" is invalid: spec.replicas: Invalid value: -1: must be greater than or equal to 0",
             ),
-            (StatusError::forbidden(&PODS, "x", "no"), 403, "pods \"x\" is forbidden: no"),
+            (
+                StatusError::forbidden(&PODS, "x", "no"),
+                403,
+                "pods \"x\" is forbidden: no",
+            ),
             (
                 StatusError::method_not_supported(&PODS, "patch"),
                 405,
                 "patch is not supported on resources of kind \"pods\"",
             ),
-            (StatusError::internal("boom"), 500, "Internal error occurred: boom"),
+            (
+                StatusError::internal("boom"),
+                500,
+                "Internal error occurred: boom",
+            ),
         ];
         for (error, code, message) in table {
             assert_eq!((error.code(), error.to_string().as_str()), (code, message));
@@ -488,7 +647,8 @@ mod tests {
 
     #[test]
     fn an_unknown_reason_is_kept_as_other() {
-        let read: Status = serde_json::from_str(r#"{"status":"Failure","reason":"Brewing","code":418}"#).unwrap();
+        let read: Status =
+            serde_json::from_str(r#"{"status":"Failure","reason":"Brewing","code":418}"#).unwrap();
         assert_eq!(read.reason, Reason::Other);
     }
 }

@@ -1,7 +1,8 @@
 //! Surge on eviction: a Deployment's pod is evicted only when its replacement is Ready.
 //!
-//! The eviction API marks the pod with a condition and responds 429. The ReplicaSet controller creates one more pod for each marked
-//! one, so `spec.replicas` stays as its owner wrote it. The mark expires when nobody asks for the eviction any more.
+//! The eviction API marks the pod with a condition and responds 429. The ReplicaSet controller
+//! creates one more pod for each marked one, so `spec.replicas` stays as its owner wrote it. The
+//! mark expires when nobody asks for the eviction any more.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use jiff::Timestamp;
 
 /// With the value `"true"`, on a Deployment, its pod template or an Eviction.
 pub const ANNOTATION: &str = "keelson.dev/surge-on-eviction";
-/// The type of the pod condition. Its `lastTransitionTime` is renewed while evictions are requested.
+/// The type of the pod condition. Its `lastTransitionTime` is renewed while evictions are
+/// requested.
 pub const CONDITION: &str = "keelson.dev/AwaitingReplacement";
 pub const LIFETIME: Duration = Duration::from_secs(120);
 

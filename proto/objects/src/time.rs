@@ -1,4 +1,5 @@
-//! Times as objects carry them: RFC 3339 in UTC, to the second (`metav1.Time`) or the microsecond (`MicroTime`).
+//! Times as objects carry them: RFC 3339 in UTC, to the second (`metav1.Time`) or the microsecond
+//! (`MicroTime`).
 
 use jiff::{Timestamp, fmt::temporal::DateTimePrinter};
 

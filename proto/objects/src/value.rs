@@ -1,4 +1,5 @@
-//! Operations on JSON values: merge patches, and lookups and comparisons that are faster than the library's because they hash no names.
+//! Operations on JSON values: merge patches, and lookups and comparisons that are faster than the
+//! library's because they hash no names.
 
 use serde_json::{Map, Value};
 
@@ -15,7 +16,10 @@ pub fn find<'a>(members: &'a Map<String, Value>, name: &str) -> Option<&'a Value
     if members.len() > FEW {
         return members.get(name);
     }
-    members.iter().find(|(own, _)| *own == name).map(|(_, member)| member)
+    members
+        .iter()
+        .find(|(own, _)| *own == name)
+        .map(|(_, member)| member)
 }
 
 /// As `left == right`. Two states of an object mostly have their members in one order.
@@ -23,13 +27,17 @@ pub fn equal(left: &Value, right: &Value) -> bool {
     match (left, right) {
         (Value::Object(left), Value::Object(right)) => {
             left.len() == right.len()
-                && left.iter().zip(right).all(|((name, own), (beside, other))| match name == beside {
-                    true => equal(own, other),
-                    false => right.get(name).is_some_and(|other| equal(own, other)),
-                })
+                && left
+                    .iter()
+                    .zip(right)
+                    .all(|((name, own), (beside, other))| match name == beside {
+                        true => equal(own, other),
+                        false => right.get(name).is_some_and(|other| equal(own, other)),
+                    })
         }
         (Value::Array(left), Value::Array(right)) => {
-            left.len() == right.len() && left.iter().zip(right).all(|(own, other)| equal(own, other))
+            left.len() == right.len()
+                && left.iter().zip(right).all(|(own, other)| equal(own, other))
         }
         _ => left == right,
     }
@@ -62,7 +70,9 @@ mod tests {
 
     #[test]
     fn the_results_are_the_librarys() {
-        let many: Value = (0..=FEW).map(|number| (number.to_string(), number)).collect();
+        let many: Value = (0..=FEW)
+            .map(|number| (number.to_string(), number))
+            .collect();
         let values = json!([null, 1, "a", [], [1], [1, 2], [2, 1], {}, {"a": null}, {"b": null}, many,
             {"a": 1, "b": [{"c": 1, "d": 2}]}, {"b": [{"d": 2, "c": 1}], "a": 1}, {"b": [{"d": 1, "c": 2}], "a": 1}]);
         let values = values.as_array().expect("a list");
@@ -80,12 +90,28 @@ mod tests {
     fn the_rfcs_examples_hold() {
         let table = [
             (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
-            (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),
+            (
+                json!({"a": "b"}),
+                json!({"b": "c"}),
+                json!({"a": "b", "b": "c"}),
+            ),
             (json!({"a": "b"}), json!({"a": null}), json!({})),
             (json!({"a": ["b"]}), json!({"a": "c"}), json!({"a": "c"})),
-            (json!({"a": {"b": "c"}}), json!({"a": {"b": "d", "c": null}}), json!({"a": {"b": "d"}})),
-            (json!({"a": "foo"}), json!({"a": {"bb": {"ccc": null}}}), json!({"a": {"bb": {}}})),
-            (json!({"e": null}), json!({"a": 1}), json!({"e": null, "a": 1})),
+            (
+                json!({"a": {"b": "c"}}),
+                json!({"a": {"b": "d", "c": null}}),
+                json!({"a": {"b": "d"}}),
+            ),
+            (
+                json!({"a": "foo"}),
+                json!({"a": {"bb": {"ccc": null}}}),
+                json!({"a": {"bb": {}}}),
+            ),
+            (
+                json!({"e": null}),
+                json!({"a": 1}),
+                json!({"e": null, "a": 1}),
+            ),
         ];
         for (mut object, patch, expected) in table {
             merge_patch(&mut object, &patch);

@@ -2,7 +2,8 @@
 
 use std::cmp::{Ordering, Reverse};
 
-/// Preferred versions first: `v2`, `v1`, `v1beta2`, `v1beta1`, `v1alpha1`, and what else is called a version by its name.
+/// Preferred versions first: `v2`, `v1`, `v1beta2`, `v1beta1`, `v1alpha1`, and what else is called
+/// a version by its name.
 pub fn by_preference(left: &str, right: &str) -> Ordering {
     rank(left).cmp(&rank(right))
 }
@@ -28,7 +29,10 @@ fn stages(version: &str) -> Option<(u8, u64, u64)> {
 }
 
 fn number(digits: &str) -> Option<u64> {
-    digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse().ok())?
+    digits
+        .bytes()
+        .all(|digit| digit.is_ascii_digit())
+        .then(|| digits.parse().ok())?
 }
 
 #[cfg(test)]
@@ -37,8 +41,19 @@ mod tests {
 
     #[test]
     fn mature_and_new_versions_come_first() {
-        let order =
-            ["v11", "v2", "v1", "v11beta2", "v10beta3", "v3beta1", "v12alpha1", "v11alpha2", "foo1", "foo10", "v"];
+        let order = [
+            "v11",
+            "v2",
+            "v1",
+            "v11beta2",
+            "v10beta3",
+            "v3beta1",
+            "v12alpha1",
+            "v11alpha2",
+            "foo1",
+            "foo10",
+            "v",
+        ];
         let mut shuffled = order;
         shuffled.reverse();
         shuffled.sort_by(|left, right| by_preference(left, right));

@@ -1,23 +1,28 @@
-//! Which allocator a process has: its `main` names one, since it can be chosen only when a binary is linked.
+//! Which allocator a process has: its `main` names one, since it can be chosen only when a binary
+//! is linked.
 //!
-//! [`Fast`] is for processes that make and drop many small buffers on many threads: each thread has a few of every size at
-//! hand, so little is contended. The agent is one process on every node, mostly waits, and its bursts are short: it has
-//! the system's allocator with [`one_heap`], which holds little more than what is in use.
+//! [`Fast`] is for processes that make and drop many small buffers on many threads: each thread has
+//! a few of every size at hand, so little is contended. The agent is one process on every node,
+//! mostly waits, and its bursts are short: it has the system's allocator with [`one_heap`], which
+//! holds little more than what is in use.
 
 use std::ffi::{CStr, c_char, c_int};
 
 /// The jemalloc allocator.
 pub use tikv_jemallocator::Jemalloc as Fast;
 
-/// Configures jemalloc for a busy process: four arenas, and a background thread that returns memory to the kernel once it has
-/// been free for half a second. Without that thread, a process that has become idle would keep all of its free memory.
+/// Configures jemalloc for a busy process: four arenas, and a background thread that returns memory
+/// to the kernel once it has been free for half a second. Without that thread, a process that has
+/// become idle would keep all of its free memory.
 pub const BUSY: Configuration = Configuration::new(
     c"narenas:4,background_thread:true,max_background_threads:1,dirty_decay_ms:500,muzzy_decay_ms:0",
 );
-/// Configures jemalloc for a mostly idle process: one arena, which returns free memory to the kernel at once.
+/// Configures jemalloc for a mostly idle process: one arena, which returns free memory to the
+/// kernel at once.
 pub const QUIET: Configuration = Configuration::new(c"narenas:1,dirty_decay_ms:0,muzzy_decay_ms:0");
 
-/// A string of jemalloc options in the syntax of `MALLOC_CONF`. jemalloc reads it before `main` runs.
+/// A string of jemalloc options in the syntax of `MALLOC_CONF`. jemalloc reads it before `main`
+/// runs.
 #[repr(transparent)]
 pub struct Configuration(*const c_char);
 
@@ -30,21 +35,24 @@ impl Configuration {
     }
 }
 
-/// Makes jemalloc the binary's allocator, with the given [`Configuration`]. The variable `_RJEM_MALLOC_CONF` overrides it.
+/// Makes jemalloc the binary's allocator, with the given [`Configuration`]. The variable
+/// `_RJEM_MALLOC_CONF` overrides it.
 #[macro_export]
 macro_rules! fast_allocator {
     ($configuration:path) => {
         #[global_allocator]
         static ALLOCATOR: $crate::allocator::Fast = $crate::allocator::Fast;
 
-        // SAFETY: it is the name under which jemalloc looks for a pointer to its options, and nobody else has it.
+        // SAFETY: it is the name under which jemalloc looks for a pointer to its options, and
+        // nobody else has it.
         #[unsafe(export_name = "_rjem_malloc_conf")]
         pub static ALLOCATOR_CONFIGURATION: $crate::allocator::Configuration = $configuration;
     };
 }
 
-/// Tunes glibc's allocator to hold little memory: it uses one arena for all threads, maps buffers of 64 KiB or more separately,
-/// and trims the heap when that much is free. Call this before the process starts a second thread.
+/// Tunes glibc's allocator to hold little memory: it uses one arena for all threads, maps buffers
+/// of 64 KiB or more separately, and trims the heap when that much is free. Call this before the
+/// process starts a second thread.
 pub fn one_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the calls take plain numbers. One that is refused leaves the default.

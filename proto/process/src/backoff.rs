@@ -1,6 +1,7 @@
 //! Exponential back-off, for every retry loop and queue.
 //!
-//! `backon` has one too, but as an iterator that can neither start over nor give the delay for a count of failures that a queue keeps.
+//! `backon` has one too, but as an iterator that can neither start over nor give the delay for a
+//! count of failures that a queue keeps.
 
 use std::time::Duration;
 
@@ -14,12 +15,19 @@ pub struct Backoff {
 
 impl Backoff {
     pub const fn new(first: Duration, limit: Duration) -> Backoff {
-        Backoff { first, limit, failures: 0 }
+        Backoff {
+            first,
+            limit,
+            failures: 0,
+        }
     }
 
-    /// Returns the delay after this many consecutive failures. For zero or one, that is the first delay.
+    /// Returns the delay after this many consecutive failures. For zero or one, that is the first
+    /// delay.
     pub fn after(&self, failures: u32) -> Duration {
-        self.first.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(self.limit)
+        self.first
+            .saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1)))
+            .min(self.limit)
     }
 
     /// Counts a failure, and returns the delay that follows it.
@@ -37,7 +45,13 @@ impl Backoff {
 #[test]
 fn the_delay_doubles_up_to_its_limit_and_starts_over() {
     let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(30));
-    assert_eq!([(); 5].map(|()| backoff.fail().as_millis()), [5, 10, 20, 30, 30]);
+    assert_eq!(
+        [(); 5].map(|()| backoff.fail().as_millis()),
+        [5, 10, 20, 30, 30]
+    );
     backoff.reset();
-    assert_eq!([backoff.fail(), backoff.after(0), backoff.after(u32::MAX)].map(|it| it.as_millis()), [5, 5, 30]);
+    assert_eq!(
+        [backoff.fail(), backoff.after(0), backoff.after(u32::MAX)].map(|it| it.as_millis()),
+        [5, 5, 30]
+    );
 }

@@ -1,8 +1,9 @@
 //! Which of several equal servers a client speaks with.
 //!
-//! A server that has died refuses connections, and whoever meets that [passes on](Choice::pass_on). One that hangs, or is cut off,
-//! says nothing. No time-out tells that from a cluster that is slow as a whole, so a server is left for its silence only when
-//! another one responds to the same probe and it still does not ([`Choice::look`]).
+//! A server that has died refuses connections, and whoever meets that [passes on](Choice::pass_on).
+//! One that hangs, or is cut off, says nothing. No time-out tells that from a cluster that is slow
+//! as a whole, so a server is left for its silence only when another one responds to the same probe
+//! and it still does not ([`Choice::look`]).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,7 +18,8 @@ use tokio::time::{sleep, timeout};
 
 /// The other servers are probed once the current one has not responded for this long.
 const PROBE_OTHERS_AFTER: Duration = Duration::from_millis(500);
-/// The current server may respond this much later than another one, because after an election all respond at about the same time.
+/// The current server may respond this much later than another one, because after an election all
+/// respond at about the same time.
 const TOLERATED_LAG: Duration = Duration::from_millis(250);
 /// A round of probes ends without a failover if no other server responds within this time.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,7 +31,8 @@ const PROBES_TO_FAIL_BACK: u32 = 10;
 /// A health probe. It takes a server's URL, and resolves to true if that server works.
 pub type Question<'a> = dyn Fn(Arc<str>) -> BoxFuture<'a, bool> + Send + Sync + 'a;
 
-/// A list of server URLs, the nearest first, together with the server that the client currently uses.
+/// A list of server URLs, the nearest first, together with the server that the client currently
+/// uses.
 pub struct Choice {
     /// The list is never empty.
     all: Mutex<Vec<Arc<str>>>,
@@ -41,12 +44,17 @@ impl Choice {
     /// Starts with the first URL as the current server. Returns `None` if there are no URLs.
     pub fn new(urls: &[String]) -> Option<Choice> {
         let current = watch::Sender::new(urls.first()?.as_str().into());
-        let choice = Choice { all: Mutex::default(), current, responses_of_first: AtomicU32::new(0) };
+        let choice = Choice {
+            all: Mutex::default(),
+            current,
+            responses_of_first: AtomicU32::new(0),
+        };
         choice.replace(urls);
         Some(choice)
     }
 
-    /// Replaces the list of servers, unless the new one is empty. The current server stays in use if it is still listed.
+    /// Replaces the list of servers, unless the new one is empty. The current server stays in use
+    /// if it is still listed.
     pub fn replace(&self, urls: &[String]) {
         let Some(first) = urls.first() else { return };
         let mut all = self.all.lock();
@@ -76,11 +84,14 @@ impl Choice {
         self.current.borrow().clone()
     }
 
-    /// Fails over from `failed` to the next server in the list. If several callers report the same failure, only the first has an
-    /// effect.
+    /// Fails over from `failed` to the next server in the list. If several callers report the same
+    /// failure, only the first has an effect.
     pub fn pass_on(&self, failed: &str) {
         let all = self.all();
-        let next = all.iter().position(|url| **url == *failed).map_or(0, |index| (index + 1) % all.len());
+        let next = all
+            .iter()
+            .position(|url| **url == *failed)
+            .map_or(0, |index| (index + 1) % all.len());
         self.change(failed, &all[next]);
     }
 
@@ -95,7 +106,8 @@ impl Choice {
         });
     }
 
-    /// Resolves shortly after the client has failed over from `url`, when requests to that server should be abandoned.
+    /// Resolves shortly after the client has failed over from `url`, when requests to that server
+    /// should be abandoned.
     pub async fn left(&self, url: &str) {
         let mut changes = self.current.subscribe();
         loop {
@@ -108,26 +120,43 @@ impl Choice {
         }
     }
 
-    /// Runs one round of probes: fails over if the current server hangs, and returns to the first server once that is healthy
-    /// again. Call it periodically.
+    /// Runs one round of probes: fails over if the current server hangs, and returns to the first
+    /// server once that is healthy again. Call it periodically.
     pub async fn look(&self, responds: &Question<'_>) {
         let (current, first) = (self.current(), self.first());
         if let Some(other) = self.find_failover_target(&current, responds).await {
-            tracing::warn!(from = &*current, to = &*other, "a server does not respond, failing over to another");
+            tracing::warn!(
+                from = &*current,
+                to = &*other,
+                "a server does not respond, failing over to another"
+            );
             self.change(&current, &other);
-        } else if current == first || timeout(PROBE_OTHERS_AFTER, responds(first.clone())).await != Ok(true) {
+        } else if current == first
+            || timeout(PROBE_OTHERS_AFTER, responds(first.clone())).await != Ok(true)
+        {
             self.responses_of_first.store(0, Ordering::Relaxed);
-        } else if self.responses_of_first.fetch_add(1, Ordering::Relaxed) + 1 >= PROBES_TO_FAIL_BACK {
+        } else if self.responses_of_first.fetch_add(1, Ordering::Relaxed) + 1 >= PROBES_TO_FAIL_BACK
+        {
             tracing::info!(to = &*first, "going back to the nearest server");
             self.responses_of_first.store(0, Ordering::Relaxed);
             self.change(&current, &first);
         }
     }
 
-    /// Returns another server that passes the probe while the current one does not, if there is one.
-    async fn find_failover_target(&self, current: &Arc<str>, responds: &Question<'_>) -> Option<Arc<str>> {
-        let response_of =
-            |url: Arc<str>| async move { if responds(url.clone()).await { url } else { std::future::pending().await } };
+    /// Returns another server that passes the probe while the current one does not, if there is
+    /// one.
+    async fn find_failover_target(
+        &self,
+        current: &Arc<str>,
+        responds: &Question<'_>,
+    ) -> Option<Arc<str>> {
+        let response_of = |url: Arc<str>| async move {
+            if responds(url.clone()).await {
+                url
+            } else {
+                std::future::pending().await
+            }
+        };
         let own = async {
             if !responds(current.clone()).await {
                 // The server may be just starting, so it is probed again together with the others.
@@ -166,7 +195,10 @@ mod tests {
     /// Where the client is after a probe of servers that respond after so many milliseconds.
     async fn after_a_probe(choice: &Choice, delays: [u64; 3]) -> Arc<str> {
         let response = |url: Arc<str>| async move {
-            sleep(Duration::from_millis(delays[url.parse::<usize>().expect("a number")])).await;
+            sleep(Duration::from_millis(
+                delays[url.parse::<usize>().expect("a number")],
+            ))
+            .await;
             true
         };
         choice.look(&|url| Box::pin(response(url))).await;
@@ -177,9 +209,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_server_is_left_when_it_alone_is_silent() {
-        let table = [([1, 0, 0], "0"), ([NEVER, NEVER, 1], "2"), ([1500; 3], "0"), ([NEVER; 3], "0")];
+        let table = [
+            ([1, 0, 0], "0"),
+            ([NEVER, NEVER, 1], "2"),
+            ([1500; 3], "0"),
+            ([NEVER; 3], "0"),
+        ];
         for (delays, expected) in table {
-            assert_eq!(&*after_a_probe(&three(), delays).await, expected, "{delays:?}");
+            assert_eq!(
+                &*after_a_probe(&three(), delays).await,
+                expected,
+                "{delays:?}"
+            );
         }
     }
 
@@ -211,7 +252,13 @@ mod tests {
         for (starts_after, expected) in [(PROBE_OTHERS_AFTER / 2, "near"), (ROUND_TIMEOUT, "far")] {
             let choice = Choice::new(&["near".to_owned(), "far".to_owned()]).expect("two");
             let started = tokio::time::Instant::now() + starts_after;
-            choice.look(&|url| Box::pin(async move { &*url == "far" || tokio::time::Instant::now() >= started })).await;
+            choice
+                .look(&|url| {
+                    Box::pin(
+                        async move { &*url == "far" || tokio::time::Instant::now() >= started },
+                    )
+                })
+                .await;
             assert_eq!(&*choice.current(), expected);
         }
     }

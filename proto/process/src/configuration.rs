@@ -1,8 +1,9 @@
-//! Configuration files: `--config FILE` names a YAML mapping that says the same things as the flags.
+//! Configuration files: `--config FILE` names a YAML mapping that says the same things as the
+//! flags.
 //!
-//! `etcd-servers: [https://127.0.0.1:2379]` means `--etcd-servers=https://127.0.0.1:2379`; a list is joined with commas
-//! as Kubernetes' flags are; for a flag without a value, `true` sets it and `false` leaves it out.
-//! What stands on the command line wins, since it comes later.
+//! `etcd-servers: [https://127.0.0.1:2379]` means `--etcd-servers=https://127.0.0.1:2379`; a list
+//! is joined with commas as Kubernetes' flags are; for a flag without a value, `true` sets it and
+//! `false` leaves it out. What stands on the command line wins, since it comes later.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -15,12 +16,18 @@ use serde_json::Value;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the configuration file {path}: {source}")]
-    Read { path: PathBuf, source: std::io::Error },
-    #[error("the configuration file {path} is not a YAML mapping of flag names to values: {reason}")]
+    Read {
+        path: PathBuf,
+        source: std::io::Error,
+    },
+    #[error(
+        "the configuration file {path} is not a YAML mapping of flag names to values: {reason}"
+    )]
     Form { path: PathBuf, reason: String },
 }
 
-/// Parses the flags of the `--config` file and then the command line. On a usage error, prints it and exits.
+/// Parses the flags of the `--config` file and then the command line. On a usage error, prints it
+/// and exits.
 pub fn parse<Options: Parser>() -> Options {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     match parse_from(arguments) {
@@ -40,7 +47,10 @@ pub fn parse_from<Options: Parser>(arguments: Vec<OsString>) -> Result<Options, 
         match read_flags(&path, &command) {
             Ok(flags) => all.extend(flags),
             Err(error) => {
-                return Err(clap::Error::raw(clap::error::ErrorKind::ValueValidation, format!("{error}\n")));
+                return Err(clap::Error::raw(
+                    clap::error::ErrorKind::ValueValidation,
+                    format!("{error}\n"),
+                ));
             }
         }
     }
@@ -64,11 +74,19 @@ fn find_config_path(arguments: &[OsString]) -> Option<PathBuf> {
     None
 }
 
-/// Reads a configuration file and converts each key to a command-line flag. A key that `command` lacks is an error.
+/// Reads a configuration file and converts each key to a command-line flag. A key that `command`
+/// lacks is an error.
 fn read_flags(path: &Path, command: &clap::Command) -> Result<Vec<OsString>, Error> {
-    let text = std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })?;
-    let form = |reason: String| Error::Form { path: path.to_owned(), reason };
-    let value: Value = yaml::from_slice_strict(&text, &Limits::default()).map_err(|error| form(error.to_string()))?;
+    let text = std::fs::read(path).map_err(|source| Error::Read {
+        path: path.to_owned(),
+        source,
+    })?;
+    let form = |reason: String| Error::Form {
+        path: path.to_owned(),
+        reason,
+    };
+    let value: Value = yaml::from_slice_strict(&text, &Limits::default())
+        .map_err(|error| form(error.to_string()))?;
     let mapping = match value {
         Value::Null => return Ok(Vec::new()),
         Value::Object(mapping) => mapping,
@@ -76,7 +94,10 @@ fn read_flags(path: &Path, command: &clap::Command) -> Result<Vec<OsString>, Err
     };
     let mut flags = Vec::new();
     for (name, value) in mapping {
-        let Some(argument) = command.get_arguments().find(|argument| argument.get_long() == Some(&name)) else {
+        let Some(argument) = command
+            .get_arguments()
+            .find(|argument| argument.get_long() == Some(&name))
+        else {
             return Err(form(format!("there is no flag --{name}")));
         };
         let takes_value = argument.get_action().takes_values();
@@ -88,8 +109,12 @@ fn read_flags(path: &Path, command: &clap::Command) -> Result<Vec<OsString>, Err
                 }
             }
             value => flags.push(
-                format!("--{name}={}", format_flag_value(&value).map_err(|reason| form(format!("{name}: {reason}")))?)
-                    .into(),
+                format!(
+                    "--{name}={}",
+                    format_flag_value(&value)
+                        .map_err(|reason| form(format!("{name}: {reason}")))?
+                )
+                .into(),
             ),
         }
     }
@@ -102,12 +127,20 @@ fn format_flag_value(value: &Value) -> Result<String, String> {
         Value::Bool(value) => Ok(value.to_string()),
         Value::Number(value) => Ok(value.to_string()),
         Value::String(value) => Ok(value.clone()),
-        Value::Array(items) => Ok(items.iter().map(format_flag_value).collect::<Result<Vec<_>, _>>()?.join(",")),
+        Value::Array(items) => Ok(items
+            .iter()
+            .map(format_flag_value)
+            .collect::<Result<Vec<_>, _>>()?
+            .join(",")),
         Value::Object(entries) => {
-            let pairs = entries.iter().map(|(key, value)| Ok(format!("{key}={}", format_flag_value(value)?)));
+            let pairs = entries
+                .iter()
+                .map(|(key, value)| Ok(format!("{key}={}", format_flag_value(value)?)));
             Ok(pairs.collect::<Result<Vec<_>, String>>()?.join(","))
         }
-        Value::Null => Err("a flag's value is a string, a number, a boolean, a list or a mapping".to_owned()),
+        Value::Null => {
+            Err("a flag's value is a string, a number, a boolean, a list or a mapping".to_owned())
+        }
     }
 }
 
@@ -130,7 +163,10 @@ mod tests {
     fn file(text: &str) -> (tempfile::NamedTempFile, Vec<OsString>) {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(file.path(), text).expect("written");
-        let arguments = vec!["example".into(), format!("--config={}", file.path().display()).into()];
+        let arguments = vec![
+            "example".into(),
+            format!("--config={}", file.path().display()).into(),
+        ];
         (file, arguments)
     }
 
@@ -149,6 +185,9 @@ mod tests {
     fn an_unknown_key_is_refused_by_name() {
         let (_file, arguments) = file("sevrers: a\n");
         let error = parse_from::<Example>(arguments).expect_err("refused");
-        assert!(error.to_string().contains("there is no flag --sevrers"), "{error}");
+        assert!(
+            error.to_string().contains("there is no flag --sevrers"),
+            "{error}"
+        );
     }
 }

@@ -1,10 +1,12 @@
-//! Waiting eagerly: what is about to come is polled for, a moment long, before the thread goes to sleep.
+//! Waiting eagerly: what is about to come is polled for, a moment long, before the thread goes to
+//! sleep.
 //!
-//! Waking a thread that sleeps on an idle CPU costs some 0.04 ms on a virtual machine (the CPU is halted, and
-//! its host wakes it), which is more than most of a request's work. So whoever waits for a response that is mostly there
-//! soon polls a few times before it sleeps. As in the kernel's haltpoll governor, the habit pays for itself: a wait that
-//! took longer than the longest spin makes the next wait sleep at once, so an idle process does not spin at all; and the
-//! CPU is given to any other thread that wants it, which ends the spin.
+//! Waking a thread that sleeps on an idle CPU costs some 0.04 ms on a virtual machine (the CPU is
+//! halted, and its host wakes it), which is more than most of a request's work. So whoever waits
+//! for a response that is mostly there soon polls a few times before it sleeps. As in the kernel's
+//! haltpoll governor, the habit pays for itself: a wait that took longer than the longest spin
+//! makes the next wait sleep at once, so an idle process does not spin at all; and the CPU is given
+//! to any other thread that wants it, which ends the spin.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,7 +16,8 @@ use std::time::{Duration, Instant};
 /// A yield that takes longer than this shows that other threads want the CPU, and ends the spin.
 const SLOW_YIELD: Duration = Duration::from_micros(20);
 
-/// Decides whether a wait busy-polls before it sleeps. All tasks that wait at one call site share it, and only one of them spins.
+/// Decides whether a wait busy-polls before it sleeps. All tasks that wait at one call site share
+/// it, and only one of them spins.
 #[derive(Debug)]
 pub struct Eagerness {
     longest: Duration,
@@ -26,17 +29,23 @@ pub struct Eagerness {
 impl Eagerness {
     /// A wait spins for at most `longest`, and only if the previous wait took no longer than that.
     pub const fn new(longest: Duration) -> Self {
-        Self { longest, is_worthwhile: AtomicBool::new(false), is_spinning: AtomicBool::new(false) }
+        Self {
+            longest,
+            is_worthwhile: AtomicBool::new(false),
+            is_spinning: AtomicBool::new(false),
+        }
     }
 
-    /// Awaits the future, and busy-polls it at first if that has lately paid off. This thread's other tasks run between the
-    /// polls.
+    /// Awaits the future, and busy-polls it at first if that has lately paid off. This thread's
+    /// other tasks run between the polls.
     pub async fn wait<Awaited: Future>(&self, future: Awaited) -> Awaited::Output {
         let mut future = pin!(future);
         if let std::task::Poll::Ready(output) = futures::poll!(future.as_mut()) {
             return output;
         }
-        let Some(spin) = self.begin() else { return future.await };
+        let Some(spin) = self.begin() else {
+            return future.await;
+        };
         while spin.should_continue() {
             // The runtime asks the kernel for events, without sleeping, before it comes back here.
             tokio::task::yield_now().await;
@@ -58,7 +67,8 @@ impl Eagerness {
     }
 }
 
-/// Holds the right to spin. Dropping it records whether the wait was short enough for the next one to spin.
+/// Holds the right to spin. Dropping it records whether the wait was short enough for the next one
+/// to spin.
 struct Spin<'e> {
     eagerness: &'e Eagerness,
     begun: Instant,
@@ -66,7 +76,8 @@ struct Spin<'e> {
 }
 
 impl Spin<'_> {
-    /// Yields the CPU to other threads, and returns true if the caller should poll again instead of sleeping.
+    /// Yields the CPU to other threads, and returns true if the caller should poll again instead of
+    /// sleeping.
     fn should_continue(&self) -> bool {
         if !self.is_worthwhile || self.begun.elapsed() >= self.eagerness.longest {
             return false;
@@ -80,7 +91,9 @@ impl Spin<'_> {
 impl Drop for Spin<'_> {
     fn drop(&mut self) {
         let is_worthwhile = self.begun.elapsed() <= self.eagerness.longest;
-        self.eagerness.is_worthwhile.store(is_worthwhile, Ordering::Relaxed);
+        self.eagerness
+            .is_worthwhile
+            .store(is_worthwhile, Ordering::Relaxed);
         self.eagerness.is_spinning.store(false, Ordering::Release);
     }
 }

@@ -1,9 +1,11 @@
-//! A connection over a socket in the file system, of which the runtime hears only what it waits for.
+//! A connection over a socket in the file system, of which the runtime hears only what it waits
+//! for.
 //!
-//! The kernel tells whoever watches such a socket for room to write each time that the peer has read, and tokio's own
-//! stream always watches for that: a request and its response woke both sides once more for nothing, on CPUs that
-//! others needed (over TCP there is word only if there was no room before). So this one watches for what can be read, and
-//! for room only while a write waits for it.
+//! The kernel tells whoever watches such a socket for room to write each time that the peer has
+//! read, and tokio's own stream always watches for that: a request and its response woke both sides
+//! once more for nothing, on CPUs that others needed (over TCP there is word only if there was no
+//! room before). So this one watches for what can be read, and for room only while a write waits
+//! for it.
 
 use std::io::{self, IoSlice, Write as _};
 use std::mem::MaybeUninit;
@@ -17,7 +19,8 @@ use socket2::SockRef;
 use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
-/// An asynchronous Unix stream socket that watches for writability only while a write is blocked, which saves wake-ups.
+/// An asynchronous Unix stream socket that watches for writability only while a write is blocked,
+/// which saves wake-ups.
 #[derive(Debug)]
 pub struct FileStream {
     stream: AsyncFd<UnixStream>,
@@ -32,7 +35,10 @@ impl FileStream {
     /// If the socket cannot be told not to block, or the runtime cannot watch it.
     pub fn new(stream: UnixStream) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
-        Ok(Self { stream: register(stream, Interest::READABLE)?, room: None })
+        Ok(Self {
+            stream: register(stream, Interest::READABLE)?,
+            room: None,
+        })
     }
 
     /// Connects to the Unix socket at `path`.
@@ -48,7 +54,8 @@ impl FileStream {
         self.stream.into_inner()
     }
 
-    /// Waits for the next byte and returns it without consuming it. Returns `None` if the peer has closed the connection.
+    /// Waits for the next byte and returns it without consuming it. Returns `None` if the peer has
+    /// closed the connection.
     ///
     /// # Errors
     /// Returns the errors of recv(2).
@@ -62,7 +69,8 @@ impl FileStream {
         self.stream.async_io(Interest::READABLE, peek).await
     }
 
-    /// Calls `write` on the socket. If that would block, arranges for the task to be woken when the socket is writable.
+    /// Calls `write` on the socket. If that would block, arranges for the task to be woken when the
+    /// socket is writable.
     fn poll_write_with(
         &mut self,
         context: &mut Context<'_>,
@@ -83,7 +91,8 @@ impl FileStream {
                     self.room.insert(register(second, Interest::WRITABLE)?)
                 }
             };
-            // The write has just blocked, so any earlier readiness is stale. tokio keeps an event that arrives later.
+            // The write has just blocked, so any earlier readiness is stale. tokio keeps an event
+            // that arrives later.
             ready!(room.poll_write_ready(context))?.clear_ready();
         }
     }
@@ -96,14 +105,20 @@ fn register(stream: UnixStream, interest: Interest) -> io::Result<AsyncFd<UnixSt
 }
 
 impl AsyncRead for FileStream {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         loop {
             let mut ready = ready!(self.stream.poll_read_ready(context))?;
-            // SAFETY: nothing but the kernel writes there. Zeroes for it to write over would cost more than most messages.
+            // SAFETY: nothing but the kernel writes there. Zeroes for it to write over would cost
+            // more than most messages.
             let unfilled = unsafe { into.unfilled_mut() };
             match SockRef::from(ready.get_inner()).recv(unfilled) {
                 Ok(count) => {
-                    // A short read has drained the socket, and the kernel sends an event when more arrives.
+                    // A short read has drained the socket, and the kernel sends an event when more
+                    // arrives.
                     if 0 < count && count < unfilled.len() {
                         ready.clear_ready();
                     }
@@ -121,8 +136,13 @@ impl AsyncRead for FileStream {
 }
 
 impl AsyncWrite for FileStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_write_with(context, |mut stream| stream.write(bytes))
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.get_mut()
+            .poll_write_with(context, |mut stream| stream.write(bytes))
     }
 
     fn poll_write_vectored(
@@ -130,7 +150,8 @@ impl AsyncWrite for FileStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_write_with(context, |mut stream| stream.write_vectored(slices))
+        self.get_mut()
+            .poll_write_with(context, |mut stream| stream.write_vectored(slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -158,7 +179,10 @@ mod tests {
 
     fn pair() -> (FileStream, FileStream) {
         let (one, other) = UnixStream::pair().expect("a pair");
-        (FileStream::new(one).expect("a stream"), FileStream::new(other).expect("a stream"))
+        (
+            FileStream::new(one).expect("a stream"),
+            FileStream::new(other).expect("a stream"),
+        )
     }
 
     #[tokio::test]
@@ -206,20 +230,29 @@ mod tests {
         one.write_all(b"word").await.expect("written");
         let mut room = [MaybeUninit::uninit(); 4096];
         let mut buffer = ReadBuf::uninit(&mut room);
-        poll_fn(|context| Pin::new(&mut other).poll_read(context, &mut buffer)).await.expect("read");
-        assert_eq!((buffer.filled(), buffer.initialized().len()), (&b"word"[..], 4));
+        poll_fn(|context| Pin::new(&mut other).poll_read(context, &mut buffer))
+            .await
+            .expect("read");
+        assert_eq!(
+            (buffer.filled(), buffer.initialized().len()),
+            (&b"word"[..], 4)
+        );
     }
 
     /// What the kernel watches this descriptor for, by all epoll instances of the process.
     fn watched_for(stream: &FileStream) -> Vec<i32> {
         let descriptor = stream.stream.get_ref().as_raw_fd().to_string();
         let instances = std::fs::read_dir("/proc/self/fdinfo").expect("descriptors");
-        let told = instances.flatten().filter_map(|entry| std::fs::read_to_string(entry.path()).ok());
+        let told = instances
+            .flatten()
+            .filter_map(|entry| std::fs::read_to_string(entry.path()).ok());
         let told: String = told.collect();
         let watches = told.lines().filter_map(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words.as_slice() {
-                ["tfd:", of, "events:", events, ..] if *of == descriptor => i64::from_str_radix(events, 16).ok(),
+                ["tfd:", of, "events:", events, ..] if *of == descriptor => {
+                    i64::from_str_radix(events, 16).ok()
+                }
                 _ => None,
             }
         });
@@ -232,7 +265,11 @@ mod tests {
         let events = watched_for(&one);
         assert!(!events.is_empty());
         for events in events {
-            assert_eq!(events & (libc::EPOLLIN | libc::EPOLLOUT), libc::EPOLLIN, "{events:x}");
+            assert_eq!(
+                events & (libc::EPOLLIN | libc::EPOLLOUT),
+                libc::EPOLLIN,
+                "{events:x}"
+            );
         }
     }
 

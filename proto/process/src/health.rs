@@ -1,7 +1,8 @@
 //! `/healthz`, `/livez`, `/readyz`, `/metrics` and `/metrics/slis`.
 //!
-//! A process is live while the work that waits in it makes progress; it is ready when each of its named checks is, too. A check starts as
-//! failed ("not started yet"), so that nothing is ready by having been forgotten.
+//! A process is live while the work that waits in it makes progress; it is ready when each of its
+//! named checks is, too. A check starts as failed ("not started yet"), so that nothing is ready by
+//! having been forgotten.
 
 mod indicators;
 
@@ -23,12 +24,14 @@ use tokio_rustls::TlsAcceptor;
 use crate::metrics::Metrics;
 use crate::{Shutdown, liveness};
 
-/// The health listener serves this many connections at once. Further ones wait in the kernel's backlog.
+/// The health listener serves this many connections at once. Further ones wait in the kernel's
+/// backlog.
 const MAX_CONNECTIONS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection to the health listener is closed after this time.
 const MAX_CONNECTION_TIME: Duration = Duration::from_secs(60);
-/// The name of the check for stalled work. All three endpoints have it, and list it only while it fails.
+/// The name of the check for stalled work. All three endpoints have it, and list it only while it
+/// fails.
 const PROGRESS: &str = "progress";
 
 /// The state of each readiness check by its name. An error holds the reason for the failure.
@@ -42,7 +45,8 @@ pub struct Health {
     tally: Arc<parking_lot::Mutex<indicators::Tally>>,
 }
 
-/// A handle that sets the state of one readiness check. The check keeps its last state when the handle is dropped.
+/// A handle that sets the state of one readiness check. The check keeps its last state when the
+/// handle is dropped.
 #[derive(Clone)]
 pub struct HealthCheck {
     name: String,
@@ -51,47 +55,71 @@ pub struct HealthCheck {
 
 impl Health {
     pub fn new(metrics: Metrics) -> Self {
-        Self { checks: Checks::default(), metrics, tally: Arc::default() }
+        Self {
+            checks: Checks::default(),
+            metrics,
+            tally: Arc::default(),
+        }
     }
 
     /// Adds a check by name; it fails until it is set.
     pub fn check(&self, name: impl Into<String>) -> HealthCheck {
         let name = name.into();
-        self.checks.write().insert(name.clone(), Err("not started yet".to_owned()));
-        HealthCheck { name, checks: self.checks.clone() }
+        self.checks
+            .write()
+            .insert(name.clone(), Err("not started yet".to_owned()));
+        HealthCheck {
+            name,
+            checks: self.checks.clone(),
+        }
     }
 
     /// Returns the name and the reason of each failing check.
     pub fn failures(&self) -> Vec<(String, String)> {
         let checks = self.checks.read();
-        checks.iter().filter_map(|(name, state)| Some((name.clone(), state.as_ref().err()?.clone()))).collect()
+        checks
+            .iter()
+            .filter_map(|(name, state)| Some((name.clone(), state.as_ref().err()?.clone())))
+            .collect()
     }
 
     pub fn is_ready(&self) -> bool {
         self.checks.read().values().all(Result::is_ok)
     }
 
-    /// Returns the response of `readyz`, `healthz` or `livez` in upstream's format. It lists the checks if `verbose` is set or
-    /// one fails.
+    /// Returns the response of `readyz`, `healthz` or `livez` in upstream's format. It lists the
+    /// checks if `verbose` is set or one fails.
     pub fn report(&self, endpoint: &str, verbose: bool) -> (StatusCode, String) {
         self.report_without(endpoint, verbose, &[])
     }
 
     /// Works like [`Health::report`], but ignores the checks named in `excluded`.
-    pub fn report_without(&self, endpoint: &str, verbose: bool, excluded: &[String]) -> (StatusCode, String) {
+    pub fn report_without(
+        &self,
+        endpoint: &str,
+        verbose: bool,
+        excluded: &[String],
+    ) -> (StatusCode, String) {
         self.count(endpoint, excluded);
         let checks_progress = !excluded.iter().any(|name| name == PROGRESS);
         let stall = liveness::stall().filter(|stall| checks_progress && stall.is_failure());
         let checks = self.checks.read();
         let live_only = endpoint != "readyz";
-        let ready = live_only || checks.iter().all(|(name, state)| state.is_ok() || excluded.contains(name));
+        let ready = live_only
+            || checks
+                .iter()
+                .all(|(name, state)| state.is_ok() || excluded.contains(name));
         let ready = ready && stall.is_none();
         if ready && !verbose {
             return (StatusCode::OK, "ok".to_owned());
         }
-        let mut text = stall.map(|stall| format!("[-]{PROGRESS} failed: {stall}\n")).unwrap_or_default();
+        let mut text = stall
+            .map(|stall| format!("[-]{PROGRESS} failed: {stall}\n"))
+            .unwrap_or_default();
         let ping = "ping".to_owned();
-        let shown = checks.iter().filter(|(name, _)| !live_only || excluded.contains(name));
+        let shown = checks
+            .iter()
+            .filter(|(name, _)| !live_only || excluded.contains(name));
         for (name, state) in [(&ping, &Ok(()))].into_iter().chain(shown) {
             let _ = match state {
                 _ if excluded.contains(name) => writeln!(text, "[+]{name} excluded: ok"),
@@ -99,28 +127,49 @@ impl Health {
                 Err(reason) => writeln!(text, "[-]{name} failed: {reason}"),
             };
         }
-        let unknown = excluded.iter().filter(|name| **name != ping && *name != PROGRESS && !checks.contains_key(*name));
+        let unknown = excluded
+            .iter()
+            .filter(|name| **name != ping && *name != PROGRESS && !checks.contains_key(*name));
         let unknown: Vec<String> = unknown.map(|name| format!("{name:?}")).collect();
         if !unknown.is_empty() {
-            let _ = writeln!(text, "warn: some health checks cannot be excluded: no matches for {}", unknown.join(","));
+            let _ = writeln!(
+                text,
+                "warn: some health checks cannot be excluded: no matches for {}",
+                unknown.join(",")
+            );
         }
-        let _ = writeln!(text, "{endpoint} check {}", if ready { "passed" } else { "failed" });
-        (if ready { StatusCode::OK } else { StatusCode::INTERNAL_SERVER_ERROR }, text)
+        let _ = writeln!(
+            text,
+            "{endpoint} check {}",
+            if ready { "passed" } else { "failed" }
+        );
+        (
+            if ready {
+                StatusCode::OK
+            } else {
+                StatusCode::INTERNAL_SERVER_ERROR
+            },
+            text,
+        )
     }
 
-    /// Returns the response for a single check, as for `/readyz/NAME`, or `None` if there is no such check.
+    /// Returns the response for a single check, as for `/readyz/NAME`, or `None` if there is no
+    /// such check.
     pub fn report_one(&self, name: &str) -> Option<(StatusCode, String)> {
         if name == "ping" {
             return Some((StatusCode::OK, "ok".to_owned()));
         }
         Some(match self.checks.read().get(name)? {
             Ok(()) => (StatusCode::OK, "ok".to_owned()),
-            Err(reason) => (StatusCode::INTERNAL_SERVER_ERROR, format!("internal server error: {reason}\n")),
+            Err(reason) => (
+                StatusCode::INTERNAL_SERVER_ERROR,
+                format!("internal server error: {reason}\n"),
+            ),
         })
     }
 
-    /// Serves the endpoints at `address` until the shutdown, over TLS if a configuration is given. Returns the bound
-    /// address at once; serving goes on in the background.
+    /// Serves the endpoints at `address` until the shutdown, over TLS if a configuration is given.
+    /// Returns the bound address at once; serving goes on in the background.
     #[crate::boxed]
     pub async fn serve(
         &self,
@@ -134,12 +183,17 @@ impl Health {
         let health = self.clone();
         crate::spawn(async move {
             let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-            crate::supervised!("health-listener", health.accept(&listener, acceptor.as_ref(), &slots, &shutdown)).await
+            crate::supervised!(
+                "health-listener",
+                health.accept(&listener, acceptor.as_ref(), &slots, &shutdown)
+            )
+            .await
         });
         Ok(bound)
     }
 
-    /// Accepts connections until the shutdown, and serves each in a task that holds one of the slots.
+    /// Accepts connections until the shutdown, and serves each in a task that holds one of the
+    /// slots.
     async fn accept(
         &self,
         listener: &TcpListener,
@@ -148,7 +202,11 @@ impl Health {
         shutdown: &Shutdown,
     ) {
         loop {
-            let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let slot = slots
+                .clone()
+                .acquire_owned()
+                .await
+                .expect("the semaphore is never closed");
             let stream = tokio::select! {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => stream,
@@ -165,7 +223,11 @@ impl Health {
             crate::spawn(async move {
                 let _slot = slot;
                 // A client that disconnects is no error of this process.
-                let _ = tokio::time::timeout(MAX_CONNECTION_TIME, health.serve_connection(stream, acceptor)).await;
+                let _ = tokio::time::timeout(
+                    MAX_CONNECTION_TIME,
+                    health.serve_connection(stream, acceptor),
+                )
+                .await;
             });
         }
     }
@@ -181,9 +243,14 @@ impl Health {
             async move { Ok::<_, !>(response) }
         });
         let mut http = hyper::server::conn::http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(16 * 1024);
+        http.timer(TokioTimer::new())
+            .header_read_timeout(HEADER_TIMEOUT)
+            .max_buf_size(16 * 1024);
         match acceptor {
-            Some(acceptor) => http.serve_connection(TokioIo::new(acceptor.accept(stream).await?), service).await?,
+            Some(acceptor) => {
+                http.serve_connection(TokioIo::new(acceptor.accept(stream).await?), service)
+                    .await?
+            }
             None => http.serve_connection(TokioIo::new(stream), service).await?,
         }
         Ok(())
@@ -191,17 +258,21 @@ impl Health {
 
     /// Routes a request to the health or metrics page that its path names.
     fn respond(&self, request: &Request<Incoming>) -> Response<String> {
-        let verbose = request
-            .uri()
-            .query()
-            .is_some_and(|query| query.split('&').any(|part| part == "verbose" || part.starts_with("verbose=")));
+        let verbose = request.uri().query().is_some_and(|query| {
+            query
+                .split('&')
+                .any(|part| part == "verbose" || part.starts_with("verbose="))
+        });
         let (code, text) = match (request.method(), request.uri().path()) {
             (&Method::GET | &Method::HEAD, "/healthz") => self.report("healthz", verbose),
             (&Method::GET | &Method::HEAD, "/livez") => self.report("livez", verbose),
             (&Method::GET | &Method::HEAD, "/readyz") => self.report("readyz", verbose),
             (&Method::GET | &Method::HEAD, "/metrics") => (StatusCode::OK, self.metrics.text()),
             (&Method::GET | &Method::HEAD, "/metrics/slis") => (StatusCode::OK, self.indicators()),
-            _ => (StatusCode::NOT_FOUND, "not found: try /healthz, /livez, /readyz or /metrics\n".to_owned()),
+            _ => (
+                StatusCode::NOT_FOUND,
+                "not found: try /healthz, /livez, /readyz or /metrics\n".to_owned(),
+            ),
         };
         Response::builder()
             .status(code)
@@ -233,12 +304,34 @@ mod tests {
     fn ready_means_every_check_and_live_means_any_response() {
         let health = Health::new(Metrics::new("test"));
         let store = health.check("store");
-        assert_eq!(health.report("readyz", false).0, StatusCode::INTERNAL_SERVER_ERROR);
-        assert!(health.report("readyz", false).1.contains("[-]store failed: not started yet"));
-        assert_eq!(health.report("livez", false), (StatusCode::OK, "ok".to_owned()));
-        assert_eq!(health.report_without("readyz", false, &["store".to_owned()]).0, StatusCode::OK);
+        assert_eq!(
+            health.report("readyz", false).0,
+            StatusCode::INTERNAL_SERVER_ERROR
+        );
+        assert!(
+            health
+                .report("readyz", false)
+                .1
+                .contains("[-]store failed: not started yet")
+        );
+        assert_eq!(
+            health.report("livez", false),
+            (StatusCode::OK, "ok".to_owned())
+        );
+        assert_eq!(
+            health
+                .report_without("readyz", false, &["store".to_owned()])
+                .0,
+            StatusCode::OK
+        );
         store.set_ok();
-        assert_eq!(health.report("readyz", false), (StatusCode::OK, "ok".to_owned()));
-        assert_eq!(health.report("readyz", true).1, "[+]ping ok\n[+]store ok\nreadyz check passed\n");
+        assert_eq!(
+            health.report("readyz", false),
+            (StatusCode::OK, "ok".to_owned())
+        );
+        assert_eq!(
+            health.report("readyz", true).1,
+            "[+]ping ok\n[+]store ok\nreadyz check passed\n"
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! What every Keelson process is made of.
 //!
-//! A component is a library with `run(options, process)` and a `main` of a few lines. This crate is the frame around
-//! it: the actor system and its arbiters, supervision that survives panics, mutual TLS and identities, health and
-//! metrics, logs and traces, configuration files, and an orderly end.
+//! A component is a library with `run(options, process)` and a `main` of a few lines. This crate is
+//! the frame around it: the actor system and its arbiters, supervision that survives panics, mutual
+//! TLS and identities, health and metrics, logs and traces, configuration files, and an orderly
+//! end.
 
 pub mod allocator;
 mod backoff;
@@ -46,7 +47,8 @@ pub use task::{spawn, spawn_blocking, spawn_on, spawn_thread};
 pub use telemetry::Options as TelemetryOptions;
 pub use token_bucket::TokenBucket;
 
-/// The error of a component's `run`: printed once, with its causes, before the process ends non-zero.
+/// The error of a component's `run`: printed once, with its causes, before the process ends
+/// non-zero.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
 /// The version that every Keelson binary reports.

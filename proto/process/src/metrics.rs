@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::registry::{Metric, Registry};
 
-pub use vector::{Buckets, Counter, Counters, Gauge, Gauges, Held, Histogram, Histograms, Series, Vector};
+pub use vector::{
+    Buckets, Counter, Counters, Gauge, Gauges, Held, Histogram, Histograms, Series, Vector,
+};
 
 /// The `Content-Type` of every page of metrics.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -28,7 +30,10 @@ impl Metrics {
     /// Creates an empty registry, whose metrics are named `keelson_<component>_<name>`.
     pub fn new(component: &str) -> Self {
         let registry = Registry::with_prefix(format!("keelson_{}", component.replace('-', "_")));
-        Self { registry: Arc::new(Mutex::new(registry)), refreshes: Arc::default() }
+        Self {
+            registry: Arc::new(Mutex::new(registry)),
+            refreshes: Arc::default(),
+        }
     }
 
     /// Registers a metric and hands it back, so that it can be made and kept in one line.
@@ -37,12 +42,14 @@ impl Metrics {
         metric
     }
 
-    /// Calls `refresh` before each page is written, to set gauges that would cost something to keep current.
+    /// Calls `refresh` before each page is written, to set gauges that would cost something to keep
+    /// current.
     pub fn on_scrape(&self, refresh: impl Fn() + Send + 'static) {
         self.refreshes.lock().push(Box::new(refresh));
     }
 
-    /// Renders `/metrics`: the metrics with upstream's names ([`Vector`]), `process_*`, and those that are registered here.
+    /// Renders `/metrics`: the metrics with upstream's names ([`Vector`]), `process_*`, and those
+    /// that are registered here.
     pub fn text(&self) -> String {
         // The lock is held to the end, or another scrape could clear what this one has set.
         let refreshes = self.refreshes.lock();

@@ -16,8 +16,8 @@ use crate::{BoxError, Shutdown, liveness, telemetry};
 /// The process exits this long after a shutdown began, even if its component has not finished.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
-/// The handle that a component gets: its name, and the process's shutdown signal, health checks, metrics and actor threads. It is
-/// cheap to clone.
+/// The handle that a component gets: its name, and the process's shutdown signal, health checks,
+/// metrics and actor threads. It is cheap to clone.
 #[derive(Clone)]
 pub struct Process {
     pub name: &'static str,
@@ -29,18 +29,23 @@ pub struct Process {
 }
 
 impl Process {
-    /// Creates a `Process` inside a running actix system, which lets tests host several components in one. Call it on a thread of
-    /// that system.
+    /// Creates a `Process` inside a running actix system, which lets tests host several components
+    /// in one. Call it on a thread of that system.
     pub fn within_system(name: &'static str, shutdown: Shutdown) -> Self {
         Self::with_arbiters(name, shutdown, Arbiters::start)
     }
 
-    /// Creates a `Process` whose actors run on the calling thread. It is internal, for `tests/simulation`.
+    /// Creates a `Process` whose actors run on the calling thread. It is internal, for
+    /// `tests/simulation`.
     pub fn on_this_thread(name: &'static str, shutdown: Shutdown) -> Self {
         Self::with_arbiters(name, shutdown, |_| Arbiters::of_this_thread())
     }
 
-    fn with_arbiters(name: &'static str, shutdown: Shutdown, arbiters: fn(&Metrics) -> Arbiters) -> Self {
+    fn with_arbiters(
+        name: &'static str,
+        shutdown: Shutdown,
+        arbiters: fn(&Metrics) -> Arbiters,
+    ) -> Self {
         let metrics = Metrics::new(name);
         Self {
             name,
@@ -55,15 +60,23 @@ impl Process {
 
 /// Runs a component to its end: `main` calls this and nothing else.
 ///
-/// SIGTERM and SIGINT begin the shutdown; a second one ends the process at once. Exit code 0 after a shutdown that was
-/// asked for, 1 after an error or a failed supervision.
-pub fn main<Run, Ending, Failure>(name: &'static str, telemetry: &telemetry::Options, run: Run) -> ExitCode
+/// SIGTERM and SIGINT begin the shutdown; a second one ends the process at once. Exit code 0 after
+/// a shutdown that was asked for, 1 after an error or a failed supervision.
+pub fn main<Run, Ending, Failure>(
+    name: &'static str,
+    telemetry: &telemetry::Options,
+    run: Run,
+) -> ExitCode
 where
     Run: FnOnce(Process) -> Ending,
     Ending: Future<Output = Result<(), Failure>>,
     Failure: Into<BoxError>,
 {
-    run_component(name, telemetry, Box::new(|process| Box::pin(run(process).map_err(Into::into))))
+    run_component(
+        name,
+        telemetry,
+        Box::new(|process| Box::pin(run(process).map_err(Into::into))),
+    )
 }
 
 type Component<'a> = LocalBoxFuture<'a, Result<(), BoxError>>;
@@ -106,18 +119,22 @@ fn run_component<'a>(
     })
 }
 
-/// Turns off transparent huge pages for this process. Caches and databases touch their buffers sparsely, and each touch would
-/// keep two megabytes resident.
+/// Turns off transparent huge pages for this process. Caches and databases touch their buffers
+/// sparsely, and each touch would keep two megabytes resident.
 fn use_small_pages() {
-    // SAFETY: the call takes plain numbers and concerns this process alone. If the kernel refuses, memory is larger.
+    // SAFETY: the call takes plain numbers and concerns this process alone. If the kernel refuses,
+    // memory is larger.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
 
-/// Builds the multi-thread runtime, with one worker for every two cores and at most eight. The control plane's processes share
-/// the machine, and fewer workers wake each other less often.
+/// Builds the multi-thread runtime, with one worker for every two cores and at most eight. The
+/// control plane's processes share the machine, and fewer workers wake each other less often.
 fn runtime() -> tokio::runtime::Runtime {
-    // Tests ask for the threads of a larger machine, on which one that blocks does not stop the others.
-    let pretended = std::env::var("KEELSON_TEST_CORES").ok().and_then(|cores| cores.parse().ok());
+    // Tests ask for the threads of a larger machine, on which one that blocks does not stop the
+    // others.
+    let pretended = std::env::var("KEELSON_TEST_CORES")
+        .ok()
+        .and_then(|cores| cores.parse().ok());
     let cores = pretended.or_else(|| std::thread::available_parallelism().ok());
     let workers = cores.map_or(1, |cores| (cores.get() / 2).clamp(1, 8));
     tokio::runtime::Builder::new_multi_thread()
@@ -151,7 +168,10 @@ fn listen_for_signals(shutdown: &Shutdown) -> Result<(), BoxError> {
 }
 
 /// Awaits the component's result, but gives up once a shutdown has lasted for the grace period.
-async fn run_with_shutdown_deadline(run: Component<'_>, shutdown: &Shutdown) -> Result<(), BoxError> {
+async fn run_with_shutdown_deadline(
+    run: Component<'_>,
+    shutdown: &Shutdown,
+) -> Result<(), BoxError> {
     let late = async {
         shutdown.begun().await;
         tokio::time::sleep(SHUTDOWN_GRACE).await;
@@ -165,12 +185,15 @@ async fn run_with_shutdown_deadline(run: Component<'_>, shutdown: &Shutdown) -> 
     }
 }
 
-/// Starts monitoring the worker threads, and serves the supervisor's liveness socket if there is one. The socket has its own task
-/// on the main thread, because the component's future would poll it at each of its own wake-ups.
+/// Starts monitoring the worker threads, and serves the supervisor's liveness socket if there is
+/// one. The socket has its own task on the main thread, because the component's future would poll
+/// it at each of its own wake-ups.
 async fn report_liveness() {
     liveness::watch_workers();
     if let Some(socket) = std::env::var_os(liveness::SOCKET) {
-        tokio::task::spawn_local(async move { crate::supervised!("liveness", liveness::serve(socket.as_ref())).await });
+        tokio::task::spawn_local(async move {
+            crate::supervised!("liveness", liveness::serve(socket.as_ref())).await
+        });
         // The socket is open before the component can block this thread.
         tokio::task::yield_now().await;
     }

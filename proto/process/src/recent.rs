@@ -1,6 +1,8 @@
-//! A bounded account of what has lately happened, in memory alone: how often, and when last. It has no task of its own.
+//! A bounded account of what has lately happened, in memory alone: how often, and when last. It has
+//! no task of its own.
 //!
-//! Entries have owners, such as pods or namespaces. An owner that floods it displaces only its own entries.
+//! Entries have owners, such as pods or namespaces. An owner that floods it displaces only its own
+//! entries.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -13,7 +15,8 @@ use tokio::time::Instant;
 /// `keelson why` reports a failure for this long after it last occurred.
 pub const RETENTION: Duration = Duration::from_secs(600);
 
-/// A bounded table that counts recent events by owner and key, and forgets them after a retention time.
+/// A bounded table that counts recent events by owner and key, and forgets them after a retention
+/// time.
 pub struct Recent<Owner, Key, Detail> {
     max_per_owner: usize,
     max_total: usize,
@@ -46,12 +49,21 @@ impl<Detail> Entry<Detail> {
 impl<Owner: Hash + Eq + Clone, Key: Hash + Eq + Clone, Detail: Clone> Recent<Owner, Key, Detail> {
     /// Creates an empty table with the given limits on the number of entries.
     pub fn new(max_per_owner: usize, max_total: usize, retention: Duration) -> Self {
-        let state = State { owners: HashMap::new(), length: 0, pruned: Instant::now() };
-        Recent { max_per_owner, max_total, retention, state: Mutex::new(state) }
+        let state = State {
+            owners: HashMap::new(),
+            length: 0,
+            pruned: Instant::now(),
+        };
+        Recent {
+            max_per_owner,
+            max_total,
+            retention,
+            state: Mutex::new(state),
+        }
     }
 
-    /// Counts one occurrence of `key` for `owner`, and evicts an old entry if a limit is reached. A known key costs no
-    /// allocation.
+    /// Counts one occurrence of `key` for `owner`, and evicts an old entry if a limit is reached. A
+    /// known key costs no allocation.
     pub fn note<O, K>(&self, owner: &O, key: &K, detail: Detail)
     where
         O: Hash + Eq + ToOwned<Owned = Owner> + ?Sized,
@@ -64,9 +76,15 @@ impl<Owner: Hash + Eq + Clone, Key: Hash + Eq + Clone, Detail: Clone> Recent<Own
             state.prune(now, self.retention);
         }
         let own = state.owners.get_mut(owner);
-        let is_full = own.as_ref().is_some_and(|own| own.len() >= self.max_per_owner);
+        let is_full = own
+            .as_ref()
+            .is_some_and(|own| own.len() >= self.max_per_owner);
         if let Some(entry) = own.and_then(|own| own.get_mut(key)) {
-            *entry = Entry { count: entry.count + 1, detail, last: now };
+            *entry = Entry {
+                count: entry.count + 1,
+                detail,
+                last: now,
+            };
             return;
         }
         if is_full {
@@ -76,7 +94,14 @@ impl<Owner: Hash + Eq + Clone, Key: Hash + Eq + Clone, Detail: Clone> Recent<Own
         {
             state.evict(largest.clone());
         }
-        state.owners.entry(owner.to_owned()).or_default().insert(key.to_owned(), Entry { count: 1, detail, last: now });
+        state.owners.entry(owner.to_owned()).or_default().insert(
+            key.to_owned(),
+            Entry {
+                count: 1,
+                detail,
+                last: now,
+            },
+        );
         state.length += 1;
     }
 
@@ -86,7 +111,10 @@ impl<Owner: Hash + Eq + Clone, Key: Hash + Eq + Clone, Detail: Clone> Recent<Own
         state.prune(Instant::now(), self.retention);
         let owners = state.owners.iter().filter(|(owner, _)| is_wanted(owner));
         owners
-            .flat_map(|(owner, own)| own.iter().map(|(key, entry)| (owner.clone(), key.clone(), entry.clone())))
+            .flat_map(|(owner, own)| {
+                own.iter()
+                    .map(|(key, entry)| (owner.clone(), key.clone(), entry.clone()))
+            })
             .collect()
     }
 }
@@ -103,8 +131,14 @@ impl<Owner: Hash + Eq, Key: Hash + Eq + Clone, Detail> State<Owner, Key, Detail>
 
     /// Removes the owner's oldest entry.
     fn evict(&mut self, owner: Owner) {
-        let Some(own) = self.owners.get_mut(&owner) else { return };
-        if let Some(oldest) = own.iter().min_by_key(|(_, entry)| entry.last).map(|(key, _)| key.clone()) {
+        let Some(own) = self.owners.get_mut(&owner) else {
+            return;
+        };
+        if let Some(oldest) = own
+            .iter()
+            .min_by_key(|(_, entry)| entry.last)
+            .map(|(key, _)| key.clone())
+        {
             own.remove(&oldest);
             self.length -= 1;
         }
@@ -125,12 +159,22 @@ mod tests {
         recent.note("quiet", &7, "second");
         for key in 0..100 {
             tokio::time::advance(Duration::from_secs(1)).await;
-            ["a", "b", "c"].into_iter().for_each(|owner| recent.note(owner, &key, ""));
+            ["a", "b", "c"]
+                .into_iter()
+                .for_each(|owner| recent.note(owner, &key, ""));
         }
         assert_eq!(recent.entries(|_| true).len(), 10);
-        assert!(recent.entries(|owner| owner == "a").iter().all(|(_, key, _)| *key >= 96));
+        assert!(
+            recent
+                .entries(|owner| owner == "a")
+                .iter()
+                .all(|(_, key, _)| *key >= 96)
+        );
         let quiet = recent.entries(|owner| owner == "quiet").remove(0).2;
-        assert_eq!((quiet.count, quiet.detail, quiet.seconds_ago()), (2, "second", 100));
+        assert_eq!(
+            (quiet.count, quiet.detail, quiet.seconds_ago()),
+            (2, "second", 100)
+        );
         tokio::time::advance(RETENTION + Duration::from_secs(1)).await;
         assert!(recent.entries(|_| true).is_empty() && recent.state.lock().owners.is_empty());
     }

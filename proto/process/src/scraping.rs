@@ -1,4 +1,5 @@
-//! A port at which Prometheus, from anywhere in the cluster, reads `/metrics` and `/metrics/slis` with a bearer token.
+//! A port at which Prometheus, from anywhere in the cluster, reads `/metrics` and `/metrics/slis`
+//! with a bearer token.
 //!
 //! Health ports ask for no credentials, and so stay on loopback.
 
@@ -31,7 +32,11 @@ pub type Rejection = (StatusCode, String);
 /// Authorizes scrapes of a metrics port, and renders its pages.
 pub trait Target: Sync {
     /// Returns the page at `path`, if the owner of the token may `get` that non-resource URL.
-    fn page(&self, path: &'static str, token: &str) -> impl Future<Output = Result<String, Rejection>> + Send;
+    fn page(
+        &self,
+        path: &'static str,
+        token: &str,
+    ) -> impl Future<Output = Result<String, Rejection>> + Send;
 
     /// Returns a path that this target serves in addition to the usual two.
     fn own_path(&self) -> Option<&'static str> {
@@ -44,11 +49,18 @@ pub fn unauthorized() -> Rejection {
 }
 
 pub fn forbidden(user: &str, path: &str) -> Rejection {
-    (StatusCode::FORBIDDEN, format!("forbidden: User {user:?} cannot get path {path:?}"))
+    (
+        StatusCode::FORBIDDEN,
+        format!("forbidden: User {user:?} cannot get path {path:?}"),
+    )
 }
 
 /// Accepts connections and serves the target's metrics on them, until the future is dropped.
-pub async fn serve(listener: &TcpListener, tls: Option<Arc<rustls::ServerConfig>>, target: &impl Target) {
+pub async fn serve(
+    listener: &TcpListener,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    target: &impl Target,
+) {
     let acceptor = tls.map(TlsAcceptor::from);
     let (mut open, mut of_peer) = (FuturesUnordered::new(), HashMap::<IpAddr, usize>::new());
     loop {
@@ -69,13 +81,16 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<rustls::ServerConfig>
             }
         };
         if open.len() >= MAX_CONNECTIONS
-            || of_peer.get(&peer).is_some_and(|count| *count >= MAX_CONNECTIONS_PER_ADDRESS)
+            || of_peer
+                .get(&peer)
+                .is_some_and(|count| *count >= MAX_CONNECTIONS_PER_ADDRESS)
         {
             tracing::debug!(%peer, "too many connections to a metrics port");
             continue;
         }
         *of_peer.entry(peer).or_default() += 1;
-        let served = tokio::time::timeout(TIMEOUT, serve_connection(stream, acceptor.clone(), target));
+        let served =
+            tokio::time::timeout(TIMEOUT, serve_connection(stream, acceptor.clone(), target));
         open.push(async move {
             if let Ok(Err(error)) = served.await {
                 tracing::debug!(%error, %peer, "a scrape broke off");
@@ -85,19 +100,34 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<rustls::ServerConfig>
     }
 }
 
-async fn serve_connection(stream: TcpStream, tls: Option<TlsAcceptor>, target: &impl Target) -> Result<(), BoxError> {
+async fn serve_connection(
+    stream: TcpStream,
+    tls: Option<TlsAcceptor>,
+    target: &impl Target,
+) -> Result<(), BoxError> {
     let service = service_fn(|request| async move {
         let (code, text) = match page(request, target).await {
             Ok(page) => (StatusCode::OK, page),
             Err((code, why)) => (code, why + "\n"),
         };
-        let response = Response::builder().status(code).header(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE);
-        Ok::<_, !>(response.body(text).expect("a status and a constant header make a response"))
+        let response = Response::builder()
+            .status(code)
+            .header(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE);
+        Ok::<_, !>(
+            response
+                .body(text)
+                .expect("a status and a constant header make a response"),
+        )
     });
     let mut http = hyper::server::conn::http1::Builder::new();
-    http.keep_alive(false).header_read_timeout(None).max_buf_size(16 * 1024);
+    http.keep_alive(false)
+        .header_read_timeout(None)
+        .max_buf_size(16 * 1024);
     match tls {
-        Some(tls) => http.serve_connection(TokioIo::new(tls.accept(stream).await?), service).await?,
+        Some(tls) => {
+            http.serve_connection(TokioIo::new(tls.accept(stream).await?), service)
+                .await?
+        }
         None => http.serve_connection(TokioIo::new(stream), service).await?,
     }
     Ok(())
@@ -108,8 +138,25 @@ async fn page(request: Request<Incoming>, target: &impl Target) -> Result<String
     let (head, _) = request.into_parts();
     let mut paths = PATHS.into_iter().chain(target.own_path());
     let path = paths.find(|path| *path == head.uri.path() && head.method == Method::GET);
-    let path = path.ok_or_else(|| (StatusCode::NOT_FOUND, "not found: try /metrics or /metrics/slis".to_owned()))?;
-    let credentials = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
-    let token = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer")).map(|(_, token)| token.trim());
-    target.page(path, token.filter(|token| !token.is_empty()).ok_or_else(unauthorized)?).await
+    let path = path.ok_or_else(|| {
+        (
+            StatusCode::NOT_FOUND,
+            "not found: try /metrics or /metrics/slis".to_owned(),
+        )
+    })?;
+    let credentials = head
+        .headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.split_once(' '));
+    let token = credentials
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("Bearer"))
+        .map(|(_, token)| token.trim());
+    target
+        .page(
+            path,
+            token
+                .filter(|token| !token.is_empty())
+                .ok_or_else(unauthorized)?,
+        )
+        .await
 }

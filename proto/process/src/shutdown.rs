@@ -23,7 +23,8 @@ impl Shutdown {
         self.token.cancel();
     }
 
-    /// Begins the shutdown because of a fatal error. The process logs the first such cause, and exits with a non-zero code.
+    /// Begins the shutdown because of a fatal error. The process logs the first such cause, and
+    /// exits with a non-zero code.
     pub fn fail(&self, cause: impl Into<String>) {
         let _ = self.failure.set(cause.into());
         self.token.cancel();
@@ -43,14 +44,18 @@ impl Shutdown {
         self.token.cancelled().await;
     }
 
-    /// Like [`begun`](Self::begun), for what must own its future (`serve_with_shutdown` and the like).
+    /// Like [`begun`](Self::begun), for what must own its future (`serve_with_shutdown` and the
+    /// like).
     pub fn begun_owned(&self) -> impl Future<Output = ()> + Send + 'static {
         self.token.clone().cancelled_owned()
     }
 
     /// Returns a signal that fires with this one, and can also be fired without affecting this one.
     pub fn child(&self) -> Self {
-        Self { token: self.token.child_token(), failure: self.failure.clone() }
+        Self {
+            token: self.token.child_token(),
+            failure: self.failure.clone(),
+        }
     }
 
     /// Returns the underlying cancellation token.

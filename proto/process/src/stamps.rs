@@ -1,4 +1,5 @@
-//! Tells a poll whether its files have changed, by one system call for each and without reading them.
+//! Tells a poll whether its files have changed, by one system call for each and without reading
+//! them.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -14,8 +15,9 @@ pub struct Stamps {
 }
 
 impl Stamps {
-    /// Returns true if the files need to be read again. Call it before reading them. Each change is reported twice, because the
-    /// file system's clock is coarse and a write just after the first read may leave the stamp as it is. Links are followed.
+    /// Returns true if the files need to be read again. Call it before reading them. Each change is
+    /// reported twice, because the file system's clock is coarse and a write just after the first
+    /// read may leave the stamp as it is. Links are followed.
     pub fn may_have_changed(&mut self, paths: impl IntoIterator<Item = impl AsRef<Path>>) -> bool {
         let now = Some(paths.into_iter().map(|path| stamp(path.as_ref())).collect());
         let is_same = self.seen == now;
@@ -33,7 +35,13 @@ impl Stamps {
 /// Reads the metadata by which a change is detected. Returns `None` if the file is inaccessible.
 fn stamp(path: &Path) -> Option<Stamp> {
     let file = path.metadata().ok()?;
-    Some((file.dev(), file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
+    Some((
+        file.dev(),
+        file.ino(),
+        file.len(),
+        file.ctime(),
+        file.ctime_nsec(),
+    ))
 }
 
 #[cfg(test)]
@@ -43,9 +51,11 @@ mod tests {
     #[test]
     fn each_change_is_reported_twice() -> std::io::Result<()> {
         let directory = tempfile::tempdir()?;
-        let [link, first, second] = ["link", "first", "second"].map(|name| directory.path().join(name));
+        let [link, first, second] =
+            ["link", "first", "second"].map(|name| directory.path().join(name));
         let mut stamps = Stamps::default();
-        let polls = |stamps: &mut Stamps| (0..4).filter(|_| stamps.may_have_changed([&link])).count();
+        let polls =
+            |stamps: &mut Stamps| (0..4).filter(|_| stamps.may_have_changed([&link])).count();
         std::os::unix::fs::symlink(&first, &link)?;
         assert_eq!([polls(&mut stamps), polls(&mut stamps)], [2, 0]);
         std::fs::write(&first, "one")?;

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 
-/// Boxes the future and spawns it on tokio. This compiles faster than `tokio::spawn`, because tokio's task code, some hundred
-/// functions, is compiled anew for each type of future.
+/// Boxes the future and spawns it on tokio. This compiles faster than `tokio::spawn`, because
+/// tokio's task code, some hundred functions, is compiled anew for each type of future.
 pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     spawn_boxed(Box::pin(future))
 }
@@ -26,7 +26,9 @@ pub fn spawn_on<T: Send + 'static>(
 
 /// Crates share the copy of a generic function that is never inlined, at any level of optimization.
 #[inline(never)]
-fn spawn_boxed<T: Send + 'static>(future: Pin<Box<dyn Future<Output = T> + Send>>) -> JoinHandle<T> {
+fn spawn_boxed<T: Send + 'static>(
+    future: Pin<Box<dyn Future<Output = T> + Send>>,
+) -> JoinHandle<T> {
     tokio::spawn(future)
 }
 
@@ -34,7 +36,10 @@ fn spawn_boxed<T: Send + 'static>(future: Pin<Box<dyn Future<Output = T> + Send>
 ///
 /// The types of the work and of its result are erased, for the same reason as in [`spawn`].
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Blocking<T> {
-    Blocking { task: spawn_erased(Box::new(|| Box::new(work()))), result: PhantomData }
+    Blocking {
+        task: spawn_erased(Box::new(|| Box::new(work()))),
+        result: PhantomData,
+    }
 }
 
 fn spawn_erased(work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
@@ -58,21 +63,34 @@ impl<T: 'static> Future for Blocking<T> {
     }
 }
 
-/// Runs a task that may block, or must outlive its caller's runtime, on a thread and a runtime of its own.
-pub fn spawn_thread(name: &str, task: impl Future<Output = ()> + Send + 'static) -> std::io::Result<()> {
+/// Runs a task that may block, or must outlive its caller's runtime, on a thread and a runtime of
+/// its own.
+pub fn spawn_thread(
+    name: &str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> std::io::Result<()> {
     spawn_boxed_thread(name, Box::pin(task))
 }
 
-fn spawn_boxed_thread(name: &str, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> std::io::Result<()> {
+fn spawn_boxed_thread(
+    name: &str,
+    task: Pin<Box<dyn Future<Output = ()> + Send>>,
+) -> std::io::Result<()> {
     let (report, started) = std::sync::mpsc::channel();
-    // The runtime is made on the thread, because it must not be dropped in a task, as it would be if there were no thread.
-    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    // The runtime is made on the thread, because it must not be dropped in a task, as it would be
+    // if there were no thread.
+    let run = move || match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => {
             drop(report);
             runtime.block_on(task);
         }
         Err(error) => drop(report.send(error)),
     };
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(run)?;
     started.recv().map_or(Ok(()), Err)
 }

@@ -11,7 +11,9 @@ pub fn write_tar(archive: &Path, output: &mut dyn Write) -> io::Result<()> {
     if archive.is_dir() {
         let mut builder = tar::Builder::new(output);
         builder.sparse(false);
-        return builder.append_dir_all(".", archive).and_then(|()| builder.finish());
+        return builder
+            .append_dir_all(".", archive)
+            .and_then(|()| builder.finish());
     }
     decompress(File::open(archive)?, output)
 }

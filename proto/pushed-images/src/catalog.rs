@@ -1,5 +1,6 @@
-//! The list of pushed images. It is one ConfigMap, so that its limits are checked in the write that changes it, and an agent needs one
-//! watch. Only API servers write it, and it does not exist before the first push.
+//! The list of pushed images. It is one ConfigMap, so that its limits are checked in the write that
+//! changes it, and an agent needs one watch. Only API servers write it, and it does not exist
+//! before the first push.
 
 use serde::{Deserialize, Serialize};
 
@@ -50,38 +51,60 @@ pub struct Catalog {
 
 impl Catalog {
     pub fn parse(text: &str) -> Result<Catalog, String> {
-        serde_json::from_str(text).map_err(|error| format!("the ConfigMap {NAMESPACE}/{NAME} is not valid: {error}"))
+        serde_json::from_str(text)
+            .map_err(|error| format!("the ConfigMap {NAMESPACE}/{NAME} is not valid: {error}"))
     }
 
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a catalog is JSON")
     }
 
-    /// Returns the image that a pod of `namespace` gets for a whole name, which ends in a tag or in a digest. Its own comes first.
+    /// Returns the image that a pod of `namespace` gets for a whole name, which ends in a tag or in
+    /// a digest. Its own comes first.
     pub fn resolve(&self, namespace: &str, name: &str) -> Option<&Image> {
         let is_meant = |image: &Image| match name.split_once('@') {
             None => image.name == name,
             Some((repository, digest)) => {
                 image.content.top.digest.as_str() == digest
-                    && image.name.rsplit_once(':').is_some_and(|(own, _)| own == repository)
+                    && image
+                        .name
+                        .rsplit_once(':')
+                        .is_some_and(|(own, _)| own == repository)
             }
         };
-        let of = |owner: &str| self.images.iter().find(|image| image.namespace == owner && is_meant(image));
+        let of = |owner: &str| {
+            self.images
+                .iter()
+                .find(|image| image.namespace == owner && is_meant(image))
+        };
         of(namespace).or_else(|| of(""))
     }
 
     /// Adds an image, in the place of any that has its name.
     pub fn insert(&mut self, image: Image) -> Result<(), String> {
-        if let Some(earlier) = self.images.iter_mut().find(|it| it.is_named(&image.namespace, &image.name)) {
+        if let Some(earlier) = self
+            .images
+            .iter_mut()
+            .find(|it| it.is_named(&image.namespace, &image.name))
+        {
             *earlier = image;
             return Ok(());
         }
-        let of_namespace = self.images.iter().filter(|other| other.namespace == image.namespace).count();
+        let of_namespace = self
+            .images
+            .iter()
+            .filter(|other| other.namespace == image.namespace)
+            .count();
         if !image.namespace.is_empty() && of_namespace >= MAX_IMAGES_OF_NAMESPACE {
-            return Err(format!("the namespace has its limit of {of_namespace} pushed images; remove some"));
+            return Err(format!(
+                "the namespace has its limit of {of_namespace} pushed images; remove some"
+            ));
         }
         if self.images.len() >= MAX_IMAGES || self.to_json().len() > MAX_BYTES {
-            return Err(format!("the cluster has its limit of {} pushed images; remove some", self.images.len()));
+            return Err(format!(
+                "the cluster has its limit of {} pushed images; remove some",
+                self.images.len()
+            ));
         }
         self.images.push(image);
         Ok(())

@@ -18,7 +18,10 @@ pub struct Blob {
 
 impl Blob {
     pub fn of(content: &[u8]) -> Blob {
-        Blob { digest: Digest::of(content), size: content.len() as u64 }
+        Blob {
+            digest: Digest::of(content),
+            size: content.len() as u64,
+        }
     }
 }
 
@@ -53,15 +56,26 @@ impl Walk {
     pub fn read(&mut self, content: &[u8]) -> Result<(), String> {
         let wanted = self.wanted().filter(|wanted| *wanted == Blob::of(content));
         let digest = wanted.ok_or("a manifest does not match its digest")?.digest;
-        let Document { manifests, config, layers } = serde_json::from_slice(content)
+        let Document {
+            manifests,
+            config,
+            layers,
+        } = serde_json::from_slice(content)
             .map_err(|error| format!("manifest {digest}: {:.200}", error.to_string()))?;
         let manifests = manifests.unwrap_or_default();
         if manifests.is_empty() == config.is_none() {
-            return Err(format!("{digest} is neither an index nor the manifest of an image"));
+            return Err(format!(
+                "{digest} is neither an index nor the manifest of an image"
+            ));
         }
         self.documents_read += 1;
-        manifests.into_iter().try_for_each(|manifest| self.add_document(manifest))?;
-        config.into_iter().chain(layers.unwrap_or_default()).try_for_each(|blob| self.add(blob))
+        manifests
+            .into_iter()
+            .try_for_each(|manifest| self.add_document(manifest))?;
+        config
+            .into_iter()
+            .chain(layers.unwrap_or_default())
+            .try_for_each(|blob| self.add(blob))
     }
 
     pub fn bytes(&self) -> u64 {
@@ -73,7 +87,10 @@ impl Walk {
             return Ok(());
         }
         if self.documents.len() == MAX_DOCUMENTS || document.size > MAX_DOCUMENT_BYTES {
-            return Err(format!("an image may have {MAX_DOCUMENTS} manifests of {} KiB", MAX_DOCUMENT_BYTES >> 10));
+            return Err(format!(
+                "an image may have {MAX_DOCUMENTS} manifests of {} KiB",
+                MAX_DOCUMENT_BYTES >> 10
+            ));
         }
         self.documents.push(document.clone());
         self.add(document)
@@ -84,7 +101,10 @@ impl Walk {
             return Ok(());
         }
         if self.blobs.len() == MAX_BLOBS || blob.size > MAX_IMAGE_BYTES - self.bytes() {
-            return Err(format!("an image may have {MAX_BLOBS} blobs and {} GiB", MAX_IMAGE_BYTES >> 30));
+            return Err(format!(
+                "an image may have {MAX_BLOBS} blobs and {} GiB",
+                MAX_IMAGE_BYTES >> 30
+            ));
         }
         self.blobs.push(blob);
         Ok(())

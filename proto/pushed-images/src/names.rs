@@ -1,4 +1,5 @@
-//! Digests, scopes and the names of images. The first two become parts of paths and URLs, so only valid ones exist.
+//! Digests, scopes and the names of images. The first two become parts of paths and URLs, so only
+//! valid ones exist.
 
 use std::fmt;
 
@@ -34,7 +35,12 @@ impl TryFrom<String> for Digest {
     type Error = String;
 
     fn try_from(text: String) -> Result<Digest, String> {
-        let is_hex = |hex: &str| hex.len() == 64 && hex.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        let is_hex = |hex: &str| {
+            hex.len() == 64
+                && hex
+                    .bytes()
+                    .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        };
         match text.strip_prefix(ALGORITHM).is_some_and(is_hex) {
             true => Ok(Digest(text)),
             false => Err(format!("\"{text:.80}\" is not a SHA-256 digest")),
@@ -78,7 +84,8 @@ impl std::io::Write for Hasher {
     }
 }
 
-/// The owner of blobs: the whole cluster, or a namespace by its UID. A later namespace of the same name inherits nothing.
+/// The owner of blobs: the whole cluster, or a namespace by its UID. A later namespace of the same
+/// name inherits nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Scope(String);
@@ -113,7 +120,9 @@ fn is_word(text: &str, separators: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     text.starts_with(is_plain)
         && text.ends_with(is_plain)
-        && text.chars().all(|letter| is_plain(letter) || separators.contains(letter))
+        && text
+            .chars()
+            .all(|letter| is_plain(letter) || separators.contains(letter))
 }
 
 /// Adds the registry and the tag that a short name implies.
@@ -123,11 +132,19 @@ pub fn whole_name(name: &str) -> String {
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
         _ => ("docker.io", name),
     };
-    let library = if registry == "docker.io" && !path.contains('/') { "library/" } else { "" };
-    format!("{registry}/{library}{path}{}", if path.contains(':') { "" } else { ":latest" })
+    let library = if registry == "docker.io" && !path.contains('/') {
+        "library/"
+    } else {
+        ""
+    };
+    format!(
+        "{registry}/{library}{path}{}",
+        if path.contains(':') { "" } else { ":latest" }
+    )
 }
 
-/// Returns the [`whole_name`] of what a user has typed, if Podman or Buildah have made this name of it: they call `app:1` `localhost/app:1`.
+/// Returns the [`whole_name`] of what a user has typed, if Podman or Buildah have made this name of
+/// it: they call `app:1` `localhost/app:1`.
 pub fn typed_name(name: &str) -> Option<String> {
     let typed = name.strip_prefix("localhost/")?;
     let whole = whole_name(typed);
@@ -141,12 +158,15 @@ pub fn pushed_name(name: &str) -> Result<String, String> {
     let (path, tag) = rest.split_once(':').unwrap_or_default();
     let is_tag = (1..=128).contains(&tag.len())
         && !tag.starts_with(['.', '-'])
-        && tag.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    let is_repository = is_word(registry, ".-:") && path.split('/').all(|part| is_word(part, "._-"));
+        && tag
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    let is_repository =
+        is_word(registry, ".-:") && path.split('/').all(|part| is_word(part, "._-"));
     match is_tag && is_repository && whole.len() <= MAX_NAME_LENGTH {
         true => Ok(whole),
-        false => {
-            Err(format!("invalid image name \"{name:.300}\": expected a name and a tag, such as example.org/web:1"))
-        }
+        false => Err(format!(
+            "invalid image name \"{name:.300}\": expected a name and a tag, such as example.org/web:1"
+        )),
     }
 }

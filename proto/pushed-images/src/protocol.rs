@@ -6,13 +6,15 @@ use crate::catalog::Content;
 use crate::documents::Blob;
 use crate::names::{Digest, Scope};
 
-/// A blob passes the API server in requests of up to this size, so its ordinary limits, timeouts and fairness apply.
+/// A blob passes the API server in requests of up to this size, so its ordinary limits, timeouts
+/// and fairness apply.
 pub const CHUNK_BYTES: u64 = 2 << 20;
 pub const PREFIX: &str = "/images/v1/";
 /// The annotation of a Node whose agent knows pushed images.
 pub const CAPABLE: &str = "keelson.dev/runs-pushed-images";
 
-/// The API server's response to the blobs of an image: the node that takes them, and those that it lacks.
+/// The API server's response to the blobs of an image: the node that takes them, and those that it
+/// lacks.
 #[derive(Serialize, Deserialize)]
 pub struct Destination {
     pub node: String,
@@ -41,7 +43,8 @@ pub enum Route {
     Hold,
     /// Takes a list of [`Content`], and returns those of which the node has all blobs.
     Survey,
-    /// Returns a blob of a pushed image. With `Range: bytes=OFFSET-` it returns the rest, which an earlier release does not.
+    /// Returns a blob of a pushed image. With `Range: bytes=OFFSET-` it returns the rest, which an
+    /// earlier release does not.
     Pushed(Scope, Digest),
     /// Returns a layer of the image `repository@digest`, which the node has pulled from a registry.
     Pulled(Digest, String),
@@ -54,7 +57,9 @@ impl Route {
             Route::Write(scope, Blob { digest, size }, at) => {
                 format!("{PREFIX}write/{}/{digest}/{size}/{at}", scope.as_str())
             }
-            Route::Read(scope, digest, at) => format!("{PREFIX}read/{}/{digest}/{at}", scope.as_str()),
+            Route::Read(scope, digest, at) => {
+                format!("{PREFIX}read/{}/{digest}/{at}", scope.as_str())
+            }
             Route::Hold => format!("{PREFIX}hold"),
             Route::Survey => format!("{PREFIX}survey"),
             Route::Pushed(scope, digest) => format!("{PREFIX}pushed/{}/{digest}", scope.as_str()),
@@ -66,17 +71,26 @@ impl Route {
         fn valid<T: TryFrom<String>>(text: &str) -> Option<T> {
             text.to_owned().try_into().ok()
         }
-        Some(match Vec::from_iter(path.strip_prefix(PREFIX)?.split('/'))[..] {
-            ["missing", scope] => Route::Missing(valid(scope)?),
-            ["write", scope, digest, size, at] => {
-                Route::Write(valid(scope)?, Blob { digest: valid(digest)?, size: size.parse().ok()? }, at.parse().ok()?)
-            }
-            ["read", scope, digest, at] => Route::Read(valid(scope)?, valid(digest)?, at.parse().ok()?),
-            ["hold"] => Route::Hold,
-            ["survey"] => Route::Survey,
-            ["pushed", scope, digest] => Route::Pushed(valid(scope)?, valid(digest)?),
-            ["pulled", layer, ref image @ ..] => Route::Pulled(valid(layer)?, image.join("/")),
-            _ => return None,
-        })
+        Some(
+            match Vec::from_iter(path.strip_prefix(PREFIX)?.split('/'))[..] {
+                ["missing", scope] => Route::Missing(valid(scope)?),
+                ["write", scope, digest, size, at] => Route::Write(
+                    valid(scope)?,
+                    Blob {
+                        digest: valid(digest)?,
+                        size: size.parse().ok()?,
+                    },
+                    at.parse().ok()?,
+                ),
+                ["read", scope, digest, at] => {
+                    Route::Read(valid(scope)?, valid(digest)?, at.parse().ok()?)
+                }
+                ["hold"] => Route::Hold,
+                ["survey"] => Route::Survey,
+                ["pushed", scope, digest] => Route::Pushed(valid(scope)?, valid(digest)?),
+                ["pulled", layer, ref image @ ..] => Route::Pulled(valid(layer)?, image.join("/")),
+                _ => return None,
+            },
+        )
     }
 }

@@ -18,7 +18,11 @@ fn nodes(letters: &str) -> Vec<String> {
 fn ready_at(sites: &str) -> Ready {
     let at = |site: &str| {
         let zone = Site::Zone(site.to_owned());
-        nodes(site).into_iter().map(move |name| Node { is_server: name == "s", name, site: zone.clone() })
+        nodes(site).into_iter().map(move |name| Node {
+            is_server: name == "s",
+            name,
+            site: zone.clone(),
+        })
     };
     Ready(sites.split(' ').flat_map(at).collect())
 }
@@ -27,7 +31,10 @@ fn image(namespace: &str, name: &str, holders: &str) -> Image {
     Image {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
-        content: Content { scope: Scope::cluster(), top: Blob::of(namespace.as_bytes()) },
+        content: Content {
+            scope: Scope::cluster(),
+            top: Blob::of(namespace.as_bytes()),
+        },
         bytes: 1,
         pushed: String::new(),
         holders: nodes(holders),
@@ -36,8 +43,13 @@ fn image(namespace: &str, name: &str, holders: &str) -> Image {
 
 #[test]
 fn a_namespace_gets_its_own_images_and_those_of_the_cluster() {
-    let catalog =
-        Catalog { images: vec![image("", "r:5/a:1", ""), image("shop", "r:5/a:1", ""), image("shop", "r:5/b:1", "")] };
+    let catalog = Catalog {
+        images: vec![
+            image("", "r:5/a:1", ""),
+            image("shop", "r:5/a:1", ""),
+            image("shop", "r:5/b:1", ""),
+        ],
+    };
     let by_digest = format!("r:5/a@{}", Digest::of(b"shop"));
     for (namespace, name, owner) in [
         ("shop", "r:5/a:1", Some("shop")),
@@ -47,17 +59,37 @@ fn a_namespace_gets_its_own_images_and_those_of_the_cluster() {
         ("shop", &by_digest, Some("shop")),
         ("blog", &by_digest, None),
     ] {
-        assert_eq!(catalog.resolve(namespace, name).map(|image| image.namespace.as_str()), owner, "{namespace} {name}");
+        assert_eq!(
+            catalog
+                .resolve(namespace, name)
+                .map(|image| image.namespace.as_str()),
+            owner,
+            "{namespace} {name}"
+        );
     }
 }
 
 #[test]
 fn a_full_namespace_can_replace_its_images_and_stops_no_other() {
     let mut catalog = Catalog::default();
-    let added = (0..200).take_while(|tag| catalog.insert(image("shop", &format!("r/a:{tag}"), "")).is_ok()).count();
+    let added = (0..200)
+        .take_while(|tag| {
+            catalog
+                .insert(image("shop", &format!("r/a:{tag}"), ""))
+                .is_ok()
+        })
+        .count();
     assert_eq!(added, 100);
-    assert_eq!(catalog.insert(image("shop", "r/a:0", "a")).and(catalog.insert(image("blog", "r/a:0", ""))), Ok(()));
-    assert_eq!(Catalog::parse(&catalog.to_json()).map(|read| read.images.len()), Ok(101));
+    assert_eq!(
+        catalog
+            .insert(image("shop", "r/a:0", "a"))
+            .and(catalog.insert(image("blog", "r/a:0", ""))),
+        Ok(())
+    );
+    assert_eq!(
+        Catalog::parse(&catalog.to_json()).map(|read| read.images.len()),
+        Ok(101)
+    );
 }
 
 #[test]
@@ -75,23 +107,49 @@ fn a_holder_is_dropped_only_when_it_lacks_the_image_or_is_replaced() {
         ("a bc", "abc", "", "ab", false),
         ("ac d", "acd", "", "ad", false),
     ] {
-        let has_it = |node: &str| (having.contains(node) || lacking.contains(node)).then(|| having.contains(node));
+        let has_it = |node: &str| {
+            (having.contains(node) || lacking.contains(node)).then(|| having.contains(node))
+        };
         let plan = placement::plan(&image("", "", "ab"), &ready_at(ready), has_it);
-        assert_eq!(plan, Plan { holders: nodes(holders), is_short }, "{ready} {having} {lacking}");
+        assert_eq!(
+            plan,
+            Plan {
+                holders: nodes(holders),
+                is_short
+            },
+            "{ready} {having} {lacking}"
+        );
     }
 }
 
 #[test]
 fn a_new_image_goes_where_its_layers_are() {
-    let catalog = Catalog { images: vec![image("", "a", "ce"), image("", "b", "ez")] };
-    assert_eq!(placement::candidates(&catalog, &Scope::cluster(), &ready_at("abcdef"), &[])[..2], nodes("ec"));
+    let catalog = Catalog {
+        images: vec![image("", "a", "ce"), image("", "b", "ez")],
+    };
+    assert_eq!(
+        placement::candidates(&catalog, &Scope::cluster(), &ready_at("abcdef"), &[])[..2],
+        nodes("ec")
+    );
 }
 
 #[test]
 fn the_first_copy_is_beside_a_server_and_the_second_at_another_site() {
-    let catalog = Catalog { images: vec![image("", "a", "ab"), image("", "b", "at")] };
-    let candidates = |holders| placement::candidates(&catalog, &Scope::cluster(), &ready_at("st ab"), &nodes(holders));
-    assert_eq!(["", "t", "a", "ab"].map(candidates), ["tsab", "abs", "tsb", "ts"].map(nodes));
+    let catalog = Catalog {
+        images: vec![image("", "a", "ab"), image("", "b", "at")],
+    };
+    let candidates = |holders| {
+        placement::candidates(
+            &catalog,
+            &Scope::cluster(),
+            &ready_at("st ab"),
+            &nodes(holders),
+        )
+    };
+    assert_eq!(
+        ["", "t", "a", "ab"].map(candidates),
+        ["tsab", "abs", "tsb", "ts"].map(nodes)
+    );
 }
 
 #[test]
@@ -104,24 +162,53 @@ fn a_blob_is_fetched_from_the_nearest_holder() {
 #[test]
 fn a_node_behind_nat_is_at_another_site_unless_its_zone_says_where() {
     let site = |zone: Option<&str>, is_behind_nat| Node::new("a", |_| zone, is_behind_nat).site;
-    assert_eq!([site(None, true), site(None, false)], [Site::BehindNat, Site::Unnamed]);
+    assert_eq!(
+        [site(None, true), site(None, false)],
+        [Site::BehindNat, Site::Unnamed]
+    );
     assert_eq!(site(Some("home"), true), site(Some("home"), false));
 }
 
 #[test]
 fn the_short_name_is_found_in_what_podman_makes_of_it() {
-    assert_eq!(typed_name("localhost/app:1").as_deref(), Some("docker.io/library/app:1"));
-    assert_eq!(typed_name("localhost/me/app:1").as_deref(), Some("docker.io/me/app:1"));
-    for name in ["app:1", "localhost:5000/app:1", "localhost/quay.io/app:1", "localhost/docker.io/library/app:1"] {
+    assert_eq!(
+        typed_name("localhost/app:1").as_deref(),
+        Some("docker.io/library/app:1")
+    );
+    assert_eq!(
+        typed_name("localhost/me/app:1").as_deref(),
+        Some("docker.io/me/app:1")
+    );
+    for name in [
+        "app:1",
+        "localhost:5000/app:1",
+        "localhost/quay.io/app:1",
+        "localhost/docker.io/library/app:1",
+    ] {
         assert_eq!(typed_name(name), None, "{name}");
     }
 }
 
 #[test]
 fn names_are_completed_and_validated() {
-    assert_eq!(pushed_name("web").as_deref(), Ok("docker.io/library/web:latest"));
-    assert_eq!(pushed_name("host:5000/a/b:V1").as_deref(), Ok("host:5000/a/b:V1"));
-    for name in ["", "Web", "web:", "a b", "a//b", "../a", "web@sha256:00", &"a".repeat(300)] {
+    assert_eq!(
+        pushed_name("web").as_deref(),
+        Ok("docker.io/library/web:latest")
+    );
+    assert_eq!(
+        pushed_name("host:5000/a/b:V1").as_deref(),
+        Ok("host:5000/a/b:V1")
+    );
+    for name in [
+        "",
+        "Web",
+        "web:",
+        "a b",
+        "a//b",
+        "../a",
+        "web@sha256:00",
+        &"a".repeat(300),
+    ] {
         assert!(pushed_name(name).is_err(), "{name}");
     }
 }

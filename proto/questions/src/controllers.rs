@@ -7,15 +7,21 @@ use serde_json::Value;
 pub enum Question {
     /// One round of each workload's controller. The reply has a [`Step`] for each.
     Reconcile(Vec<Workload>),
-    /// How long pods stay under NoExecute taints. The reply has seconds for each, and null for ever.
+    /// How long pods stay under NoExecute taints. The reply has seconds for each, and null for
+    /// ever.
     Tolerate { pods: Vec<Value>, taints: Value },
-    /// Which of these objects the garbage collector deletes once those with the given UIDs are gone. The reply is their UIDs.
-    Collect { objects: Vec<Value>, deleted: Vec<String> },
+    /// Which of these objects the garbage collector deletes once those with the given UIDs are
+    /// gone. The reply is their UIDs.
+    Collect {
+        objects: Vec<Value>,
+        deleted: Vec<String>,
+    },
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Workload {
-    /// A Deployment, ReplicaSet, ReplicationController, StatefulSet, DaemonSet or Job, with its `kind`.
+    /// A Deployment, ReplicaSet, ReplicationController, StatefulSet, DaemonSet or Job, with its
+    /// `kind`.
     pub owner: Value,
     /// The ReplicaSets or ControllerRevisions that it controls.
     pub parts: Vec<Value>,

@@ -1,7 +1,8 @@
-//! What a machine has found wrong with itself. `keelson status`, `doctor` and `why` share these types, so none reads another's sentences.
+//! What a machine has found wrong with itself. `keelson status`, `doctor` and `why` share these
+//! types, so none reads another's sentences.
 //!
-//! The agent serves its findings at [`AGENT_PATH`], and `keelson status -o json` has those of the whole machine. Both are made only
-//! when somebody asks.
+//! The agent serves its findings at [`AGENT_PATH`], and `keelson status -o json` has those of the
+//! whole machine. Both are made only when somebody asks.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The agent responds to a `GET` of this path with a JSON list of findings.
 pub const AGENT_PATH: &str = "/findings";
-/// This annotation of a Node has the agent's main settings, as `NAME=VALUE` with spaces between them. The Node's history then tells
-/// when a setting changed, wherever it came from.
+/// This annotation of a Node has the agent's main settings, as `NAME=VALUE` with spaces between
+/// them. The Node's history then tells when a setting changed, wherever it came from.
 pub const AGENT_SETTINGS: &str = "keelson.dev/agent-settings";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +39,15 @@ pub enum Finding {
     AddressOffLink {
         address: IpAddr,
     },
-    /// `component` is the name that `keelson logs` takes, and `process` has that of the node or the member behind it.
+    /// `component` is the name that `keelson logs` takes, and `process` has that of the node or the
+    /// member behind it.
     ProcessDown {
         component: String,
         process: String,
         fault: String,
     },
-    /// A check of the machine has failed, from which nothing else is concluded. `next` is empty if the message has the remedy.
+    /// A check of the machine has failed, from which nothing else is concluded. `next` is empty if
+    /// the message has the remedy.
     Machine {
         message: String,
         next: String,
@@ -67,8 +70,7 @@ impl Finding {
 }
 
 /// What to do about [`Finding::NoTunnelPath`].
-pub const OPEN_TUNNEL: &str =
-    "if the tunnel runs at both ends, open UDP port 4790 of either, or TCP port 6447 of the servers";
+pub const OPEN_TUNNEL: &str = "if the tunnel runs at both ends, open UDP port 4790 of either, or TCP port 6447 of the servers";
 /// What to do about [`Finding::NoHandshake`].
 pub const SEE_TUNNEL: &str = "see `keelson logs tunnel` at both ends";
 
@@ -77,16 +79,31 @@ impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Finding::NoTunnelPath { from, to } => {
-                write!(formatter, "WireGuard does not get from {from} to {to}; {OPEN_TUNNEL}")
+                write!(
+                    formatter,
+                    "WireGuard does not get from {from} to {to}; {OPEN_TUNNEL}"
+                )
             }
             Finding::NoHandshake { from, to } => {
-                write!(formatter, "WireGuard gets from {from} to {to}, and has no handshake; {SEE_TUNNEL}")
+                write!(
+                    formatter,
+                    "WireGuard gets from {from} to {to}, and has no handshake; {SEE_TUNNEL}"
+                )
             }
             Finding::Shortage(shortage) => shortage.fmt(formatter),
-            Finding::Stalled { namespace, pod, part } => {
-                write!(formatter, "{part} of pod {namespace}/{pod} does not respond")
+            Finding::Stalled {
+                namespace,
+                pod,
+                part,
+            } => {
+                write!(
+                    formatter,
+                    "{part} of pod {namespace}/{pod} does not respond"
+                )
             }
-            Finding::AddressOffLink { address } => write!(formatter, "{address} is in no subnet of this machine"),
+            Finding::AddressOffLink { address } => {
+                write!(formatter, "{address} is in no subnet of this machine")
+            }
             Finding::ProcessDown { process, fault, .. } => write!(formatter, "{process}: {fault}"),
             Finding::Machine { message, next } if next.is_empty() => formatter.write_str(message),
             Finding::Machine { message, next } => write!(formatter, "{message}; {next}"),
@@ -126,7 +143,8 @@ impl Shortage {
         }
     }
 
-    /// Returns true if the threshold is at fault and not the load: it keeps more than half of the machine's resource free.
+    /// Returns true if the threshold is at fault and not the load: it keeps more than half of the
+    /// machine's resource free.
     pub fn is_excessive(&self) -> bool {
         self.resource != Resource::PodMemory && self.threshold > self.capacity / 2
     }
@@ -144,7 +162,11 @@ impl fmt::Display for Shortage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [threshold, available, capacity] =
             [self.threshold, self.available, self.capacity].map(|it| self.amount(it));
-        write!(formatter, "{} is {available} of {capacity}, and its eviction threshold is {threshold}", self.signal)
+        write!(
+            formatter,
+            "{} is {available} of {capacity}, and its eviction threshold is {threshold}",
+            self.signal
+        )
     }
 }
 
@@ -156,6 +178,12 @@ mod tests {
     fn a_finding_of_a_later_release_does_not_hide_the_others() {
         let json = r#"[{"type": "New", "a": 1}, {"type": "NoTunnelPath", "from": "a", "to": "b", "new": 1}]"#;
         let findings: Vec<Finding> = serde_json::from_str(json).expect("findings");
-        assert_eq!(findings, [Finding::Unknown, Finding::of_tunnel("a", "b", false, true).expect("a finding")]);
+        assert_eq!(
+            findings,
+            [
+                Finding::Unknown,
+                Finding::of_tunnel("a", "b", false, true).expect("a finding")
+            ]
+        );
     }
 }

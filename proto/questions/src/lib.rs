@@ -1,11 +1,15 @@
-//! What the API server asks the scheduler and the controllers for `keelson why` and `keelson plan`, and what they reply.
+//! What the API server asks the scheduler and the controllers for `keelson why` and `keelson plan`,
+//! and what they reply.
 //!
-//! They decide with the code that they decide with in earnest, and write nothing. A component watches the resource [`RESOURCE`] on
-//! the gRPC API, gets each question as an event, and creates the subresource [`REPLY`] of its ID. One that does not lead replies too.
+//! They decide with the code that they decide with in earnest, and write nothing. A component
+//! watches the resource [`RESOURCE`] on the gRPC API, gets each question as an event, and creates
+//! the subresource [`REPLY`] of its ID. One that does not lead replies too.
 //!
-//! Releases run side by side during an upgrade. A question that a component cannot read gets an error as its reply.
+//! Releases run side by side during an upgrade. A question that a component cannot read gets an
+//! error as its reply.
 //!
-//! So the API server needs neither their crates nor a port of theirs. What it asks of machines is in `findings`.
+//! So the API server needs neither their crates nor a port of theirs. What it asks of machines is
+//! in `findings`.
 
 #![forbid(unsafe_code)]
 

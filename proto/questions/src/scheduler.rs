@@ -12,7 +12,8 @@ pub const UNBOUND_CLAIMS: &str = "pod has unbound immediate PersistentVolumeClai
 pub enum Question {
     /// What each node has against a pod that waits. The reply is [`Verdicts`].
     Unfit(PodKey),
-    /// Applies changes to the simulation, and decides for the pods that wait in it. The reply is a list of [`Decision`].
+    /// Applies changes to the simulation, and decides for the pods that wait in it. The reply is a
+    /// list of [`Decision`].
     Simulate {
         /// It begins with a new snapshot, which replaces any other.
         begins: bool,
@@ -24,7 +25,8 @@ pub enum Question {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// A whole object with its `kind`. Kinds that the scheduler does not read are ignored. A pod without a node waits for one.
+    /// A whole object with its `kind`. Kinds that the scheduler does not read are ignored. A pod
+    /// without a node waits for one.
     Put(Value),
     Remove {
         kind: String,
@@ -57,7 +59,8 @@ pub enum Outcome {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Verdicts {
-    /// The nodes that come closest. Empty if the pod fits now, or waits no more, or lacks something on any node.
+    /// The nodes that come closest. Empty if the pod fits now, or waits no more, or lacks something
+    /// on any node.
     pub nodes: Vec<Verdict>,
     /// Nodes beside these.
     pub omitted: usize,

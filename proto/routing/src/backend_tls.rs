@@ -1,4 +1,5 @@
-//! BackendTLSPolicies: which ports of Services the requests of routes reach over TLS, and whom they trust there.
+//! BackendTLSPolicies: which ports of Services the requests of routes reach over TLS, and whom they
+//! trust there.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use crate::meta::{Document, Meta, Problem, Status, items, text};
 
 cached!(Policy);
 
-/// The copy of a ConfigMap's CA has this before the name of its source. No Secret's name has a slash.
+/// The copy of a ConfigMap's CA has this before the name of its source. No Secret's name has a
+/// slash.
 const CONFIG_MAP_PREFIX: &str = "configmap/";
 
 #[derive(Debug, Deserialize)]
@@ -64,18 +66,28 @@ impl CaSource {
     /// The source that its copy for the nodes names.
     pub fn published(&self) -> ObjectKey {
         match self {
-            CaSource::ConfigMap(key) => ObjectKey::new(&key.namespace, &format!("{CONFIG_MAP_PREFIX}{}", key.name)),
+            CaSource::ConfigMap(key) => {
+                ObjectKey::new(&key.namespace, &format!("{CONFIG_MAP_PREFIX}{}", key.name))
+            }
             CaSource::Secret(key) => key.clone(),
         }
     }
 }
 
 impl From<Document> for Policy {
-    fn from(Document { metadata, spec, status, .. }: Document) -> Policy {
+    fn from(
+        Document {
+            metadata,
+            spec,
+            status,
+            ..
+        }: Document,
+    ) -> Policy {
         let (meta, validation) = (Meta::from(&metadata), &spec["validation"]);
         let namespace = &meta.key.namespace;
-        let local =
-            |reference, kind| core_reference(reference, kind, namespace).filter(|it| it.namespace == *namespace);
+        let local = |reference, kind| {
+            core_reference(reference, kind, namespace).filter(|it| it.namespace == *namespace)
+        };
         let targets = items(&spec["targetRefs"]).iter().filter_map(|target| {
             Some(PolicyTarget {
                 service: local(target, "Service")?,
@@ -85,23 +97,35 @@ impl From<Document> for Policy {
         let (mut authorities, mut unresolved) = (Vec::new(), None);
         for reference in items(&validation["caCertificateRefs"]) {
             let in_secret = || local(reference, "Secret").map(CaSource::Secret);
-            match local(reference, "ConfigMap").map(CaSource::ConfigMap).or_else(in_secret) {
+            match local(reference, "ConfigMap")
+                .map(CaSource::ConfigMap)
+                .or_else(in_secret)
+            {
                 Some(source) => authorities.push(source),
                 None => {
-                    let message = format!("A CA must be in a ConfigMap or a Secret, not in a {}", reference["kind"]);
+                    let message = format!(
+                        "A CA must be in a ConfigMap or a Secret, not in a {}",
+                        reference["kind"]
+                    );
                     unresolved = Some(Problem::new("InvalidKind", message));
                 }
             }
         }
-        let names = items(&validation["subjectAltNames"]).iter().map(|name| match text(&name["type"]) {
-            "URI" => AltName::Uri(text(&name["uri"]).to_owned()),
-            _ => AltName::Host(text(&name["hostname"]).to_owned()),
-        });
+        let names =
+            items(&validation["subjectAltNames"])
+                .iter()
+                .map(|name| match text(&name["type"]) {
+                    "URI" => AltName::Uri(text(&name["uri"]).to_owned()),
+                    _ => AltName::Host(text(&name["hostname"]).to_owned()),
+                });
         let well_known = text(&validation["wellKnownCACertificates"]);
         let rejected = if !matches!(well_known, "" | "System") {
             Some("wellKnownCACertificates can only be System")
         } else {
-            spec["options"].as_object().filter(|all| !all.is_empty()).map(|_| "No options are supported")
+            spec["options"]
+                .as_object()
+                .filter(|all| !all.is_empty())
+                .map(|_| "No options are supported")
         };
         authorities.retain(|_| rejected.is_none());
         Policy {
@@ -113,7 +137,12 @@ impl From<Document> for Policy {
                 trusts_system: well_known == "System" && rejected.is_none(),
                 authorities,
             }),
-            rejected: rejected.map(|why| Problem::new("Invalid", format!("{why}. Requests to its backends get 502"))),
+            rejected: rejected.map(|why| {
+                Problem::new(
+                    "Invalid",
+                    format!("{why}. Requests to its backends get 502"),
+                )
+            }),
             status: Status(status),
             unresolved,
             meta,
@@ -126,13 +155,16 @@ impl From<Document> for Policy {
 pub struct Policies(HashMap<PolicyTarget, Arc<Policy>>);
 
 impl Policies {
-    /// `all` are in the order of their names. The oldest counts: all policies of a Service are in its namespace.
+    /// `all` are in the order of their names. The oldest counts: all policies of a Service are in
+    /// its namespace.
     pub fn of(all: &[Arc<Policy>]) -> Policies {
         let (mut by_age, mut policies) = (Vec::from_iter(all), HashMap::new());
         by_age.sort_by_key(|policy| policy.meta.created);
         for policy in by_age {
             for target in &policy.targets {
-                policies.entry(target.clone()).or_insert_with(|| policy.clone());
+                policies
+                    .entry(target.clone())
+                    .or_insert_with(|| policy.clone());
             }
         }
         Policies(policies)
@@ -148,7 +180,12 @@ impl Policies {
 
     /// One for the port itself goes before one for the whole Service.
     pub fn of_port(&self, service: &ObjectKey, port_name: &str) -> Option<&Arc<Validation>> {
-        let of = |section| self.of_target(&PolicyTarget { service: service.clone(), section });
+        let of = |section| {
+            self.of_target(&PolicyTarget {
+                service: service.clone(),
+                section,
+            })
+        };
         Some(&of(Some(port_name.into())).or_else(|| of(None))?.validation)
     }
 }

@@ -1,4 +1,5 @@
-//! TCPRoutes and UDPRoutes. They have neither hosts nor rules to match: all that arrives at a port goes to their backends.
+//! TCPRoutes and UDPRoutes. They have neither hosts nor rules to match: all that arrives at a port
+//! goes to their backends.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -30,13 +31,29 @@ pub struct PortRoute {
 }
 
 impl From<Document> for PortRoute {
-    fn from(Document { kind, metadata, spec, status }: Document) -> PortRoute {
+    fn from(
+        Document {
+            kind,
+            metadata,
+            spec,
+            status,
+        }: Document,
+    ) -> PortRoute {
         let meta = Meta::from(&metadata);
-        let (parents, parents_since) = route::parents(&spec, &meta.key.namespace, &Record::of(&metadata));
-        let backends = items(&spec["rules"]).iter().flat_map(|rule| items(&rule["backendRefs"]));
+        let (parents, parents_since) =
+            route::parents(&spec, &meta.key.namespace, &Record::of(&metadata));
+        let backends = items(&spec["rules"])
+            .iter()
+            .flat_map(|rule| items(&rule["backendRefs"]));
         PortRoute {
-            transport: if kind == Transport::Udp.route_kind() { Transport::Udp } else { Transport::Tcp },
-            backends: backends.map(|backend| route::weighted(backend, &meta.key.namespace, None)).collect(),
+            transport: if kind == Transport::Udp.route_kind() {
+                Transport::Udp
+            } else {
+                Transport::Tcp
+            },
+            backends: backends
+                .map(|backend| route::weighted(backend, &meta.key.namespace, None))
+                .collect(),
             rejected: route::unsupported_protection(&metadata),
             status: Status(status),
             parents,
@@ -66,12 +83,15 @@ pub struct Forwards {
 
 impl Forwards {
     pub(crate) fn insert(&mut self, transport: Transport, site: Site, forward: Forward) {
-        self.at_own_addresses.extend(site.address.map(|_| (transport, site.port)));
+        self.at_own_addresses
+            .extend(site.address.map(|_| (transport, site.port)));
         self.all.entry((transport, site)).or_insert(forward);
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (ListenerPort, &Forward)> {
-        self.all.iter().map(|((transport, site), forward)| ((*transport, site.port), forward))
+        self.all
+            .iter()
+            .map(|((transport, site), forward)| ((*transport, site.port), forward))
     }
 
     /// Whether it matters to which address traffic for this port was sent.
@@ -81,10 +101,23 @@ impl Forwards {
 
     /// As in the table, a Gateway's own address goes before the nodes' addresses.
     pub fn find(&self, transport: Transport, to: SocketAddr, table: &Table) -> Option<&Forward> {
-        let own = Site { address: Some(to.ip()), port: to.port() };
+        let own = Site {
+            address: Some(to.ip()),
+            port: to.port(),
+        };
         let has_hosts = || transport == Transport::Tcp && table.frontends.contains_key(&own);
         let is_taken = || self.exclusive.contains(&to.ip()) || has_hosts();
-        let shared = || self.all.get(&(transport, Site { address: None, ..own })).filter(|_| !is_taken());
+        let shared = || {
+            self.all
+                .get(&(
+                    transport,
+                    Site {
+                        address: None,
+                        ..own
+                    },
+                ))
+                .filter(|_| !is_taken())
+        };
         self.all.get(&(transport, own)).or_else(shared)
     }
 }

@@ -1,4 +1,5 @@
-//! GatewayClasses, Gateways, ListenerSets and ReferenceGrants, as far as each can be checked by itself.
+//! GatewayClasses, Gateways, ListenerSets and ReferenceGrants, as far as each can be checked by
+//! itself.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +20,8 @@ use crate::{ACME, CONTROLLER, GATEWAY_GROUP, SERVICE_TYPE, cached, unsupported};
 cached!(GatewayClass, Gateway, ReferenceGrant, Namespace);
 
 pub(crate) const LISTENER_SET: &str = "ListenerSet";
-/// Origins and the parents of routes name a ListenerSet with this before its name. No Gateway's name has a slash.
+/// Origins and the parents of routes name a ListenerSet with this before its name. No Gateway's
+/// name has a slash.
 pub(crate) const SET_PREFIX: &str = "listenerset/";
 
 #[derive(Debug, Deserialize)]
@@ -35,13 +37,23 @@ pub struct GatewayClass {
 }
 
 impl From<Document> for GatewayClass {
-    fn from(Document { metadata, spec, status, .. }: Document) -> GatewayClass {
+    fn from(
+        Document {
+            metadata,
+            spec,
+            status,
+            ..
+        }: Document,
+    ) -> GatewayClass {
         let given = annotation(&metadata, SERVICE_TYPE);
-        let service_type = ["ClusterIP", "LoadBalancer"].into_iter().find(|known| Some(*known) == given);
+        let service_type = ["ClusterIP", "LoadBalancer"]
+            .into_iter()
+            .find(|known| Some(*known) == given);
         let rejected = if !spec["parametersRef"].is_null() {
             Some("This controller takes no parameters. Remove parametersRef".to_owned())
         } else {
-            (given != service_type).then(|| format!("Set {SERVICE_TYPE} to ClusterIP or LoadBalancer"))
+            (given != service_type)
+                .then(|| format!("Set {SERVICE_TYPE} to ClusterIP or LoadBalancer"))
         };
         GatewayClass {
             meta: Meta::from(&metadata),
@@ -83,13 +95,26 @@ pub struct Gateway {
 }
 
 impl From<Document> for Gateway {
-    fn from(Document { kind, metadata, spec, status }: Document) -> Gateway {
+    fn from(
+        Document {
+            kind,
+            metadata,
+            spec,
+            status,
+        }: Document,
+    ) -> Gateway {
         let (meta, record) = (Meta::from(&metadata), Record::of(&metadata));
         let (namespace, addresses) = (&*meta.key.namespace, addresses(&spec["addresses"]));
         let rejected = if !spec["infrastructure"]["parametersRef"].is_null() {
-            Some(Problem::new("InvalidParameters", "This controller takes no parameters. Remove parametersRef"))
+            Some(Problem::new(
+                "InvalidParameters",
+                "This controller takes no parameters. Remove parametersRef",
+            ))
         } else if addresses.is_none() {
-            Some(Problem::new("UnsupportedAddress", "spec.addresses can have only IP addresses"))
+            Some(Problem::new(
+                "UnsupportedAddress",
+                "spec.addresses can have only IP addresses",
+            ))
         } else {
             None
         };
@@ -98,16 +123,25 @@ impl From<Document> for Gateway {
                 &spec["infrastructure"]["annotations"],
                 "spec.infrastructure is ignored. For an address, use spec.addresses",
             ),
-            (&spec["tls"]["backend"], "spec.tls.backend is ignored, so backends get no client certificate"),
+            (
+                &spec["tls"]["backend"],
+                "spec.tls.backend is ignored, so backends get no client certificate",
+            ),
         ];
         let parent = (kind == LISTENER_SET).then(|| parent_of_set(&spec["parentRef"], namespace));
         let prefix = if parent.is_some() { SET_PREFIX } else { "" };
         let key = ObjectKey::new(namespace, &format!("{prefix}{}", meta.key.name));
         let allowed = &spec["allowedListeners"];
         Gateway {
-            origin: Arc::new(Origin { kind: Kind::Gateway, key }),
+            origin: Arc::new(Origin {
+                kind: Kind::Gateway,
+                key,
+            }),
             class: text(&spec["gatewayClassName"]).to_owned(),
-            listeners: items(&spec["listeners"]).iter().map(|it| Listener::read(it, &metadata, &record)).collect(),
+            listeners: items(&spec["listeners"])
+                .iter()
+                .map(|it| Listener::read(it, &metadata, &record))
+                .collect(),
             acme: annotation(&metadata, ACME) == Some("true"),
             status: Status(status),
             names_issuer: meta::names_issuer(&metadata),
@@ -118,7 +152,8 @@ impl From<Document> for Gateway {
             exclusive: crate::addresses::exclusive_setting(&metadata),
             shares: meta::shares(&metadata),
             acme_since: record.since(names::ACME),
-            sets: Namespaces::read(&allowed["namespaces"]).map(|it| (it, record.since(&names::listener_sets(allowed)))),
+            sets: Namespaces::read(&allowed["namespaces"])
+                .map(|it| (it, record.since(&names::listener_sets(allowed)))),
             validates_clients: !spec["tls"]["frontend"].is_null(),
             parent,
             rejected,
@@ -129,7 +164,11 @@ impl From<Document> for Gateway {
 
 impl Gateway {
     pub(crate) fn kind(&self) -> &'static str {
-        if self.parent.is_some() { LISTENER_SET } else { Kind::Gateway.name() }
+        if self.parent.is_some() {
+            LISTENER_SET
+        } else {
+            Kind::Gateway.name()
+        }
     }
 
     pub fn reference(&self) -> ObjectReference {
@@ -139,16 +178,33 @@ impl Gateway {
 
 /// None if one is of another type. An entry without a value asks for any address.
 fn addresses(list: &Value) -> Option<Vec<IpAddr>> {
-    let given = items(list).iter().filter(|address| !text(&address["value"]).is_empty());
-    let is_ip = |address: &Value| address["type"].as_str().is_none_or(|kind| kind == "IPAddress");
-    given.map(|address| text(&address["value"]).parse().ok().filter(|_| is_ip(address))).collect()
+    let given = items(list)
+        .iter()
+        .filter(|address| !text(&address["value"]).is_empty());
+    let is_ip = |address: &Value| {
+        address["type"]
+            .as_str()
+            .is_none_or(|kind| kind == "IPAddress")
+    };
+    given
+        .map(|address| {
+            text(&address["value"])
+                .parse()
+                .ok()
+                .filter(|_| is_ip(address))
+        })
+        .collect()
 }
 
 /// No Gateway has the empty name, which stands for a parent of another kind.
 fn parent_of_set(reference: &Value, namespace: &str) -> ObjectKey {
     let is_gateway = reference["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP
         && reference["kind"].as_str().unwrap_or("Gateway") == "Gateway";
-    let name = if is_gateway { text(&reference["name"]) } else { "" };
+    let name = if is_gateway {
+        text(&reference["name"])
+    } else {
+        ""
+    };
     ObjectKey::new(reference["namespace"].as_str().unwrap_or(namespace), name)
 }
 
@@ -210,7 +266,9 @@ impl Namespaces {
         Some(match text(&from["from"]) {
             "Same" => Namespaces::Same,
             "All" => Namespaces::Selected(Selector::everything()),
-            "Selector" => Namespaces::Selected(Selector::from_value(&from["selector"]).unwrap_or(Selector::nothing())),
+            "Selector" => Namespaces::Selected(
+                Selector::from_value(&from["selector"]).unwrap_or(Selector::nothing()),
+            ),
             _ => return None,
         })
     }
@@ -219,15 +277,18 @@ impl Namespaces {
     pub fn include(&self, namespace: &str, own: &str, all: &[Arc<Namespace>]) -> bool {
         match self {
             Namespaces::Same => namespace == own,
-            Namespaces::Selected(selector) => match all.binary_search_by(|it| (*it.meta.key.name).cmp(namespace)) {
-                Ok(index) => selector.matches(&all[index].labels),
-                Err(_) => selector.is_everything(),
-            },
+            Namespaces::Selected(selector) => {
+                match all.binary_search_by(|it| (*it.meta.key.name).cmp(namespace)) {
+                    Ok(index) => selector.matches(&all[index].labels),
+                    Err(_) => selector.is_everything(),
+                }
+            }
         }
     }
 }
 
-/// A Gateway's author must not take a port of the cluster, of sshd or of a DHCP client while its owner restarts, nor a node port.
+/// A Gateway's author must not take a port of the cluster, of sshd or of a DHCP client while its
+/// owner restarts, nor a node port.
 fn is_reserved(port: u16, protocol: PortProtocol) -> bool {
     matches!(port, 0 | 22 | 2379..=2383 | 2479..=2483 | 2579..=2583 | 2679..=2683 | 6443..=6446 | 9153 | 10248..=10269 | 21100..=27399 | 30000..=32767)
         || (protocol == PortProtocol::Forwarded(Transport::Udp) && matches!(port, 68 | 546 | 4790))
@@ -246,45 +307,86 @@ impl Listener {
         let (possible, rejected): (&[Kind], _) = match written {
             "HTTP" | "HTTPS" => (&[Kind::HttpRoute, Kind::GrpcRoute], None),
             "TLS" if text(&tls["mode"]) == "Passthrough" => (&[Kind::TlsRoute], None),
-            "TLS" => (&[], rejection("UnsupportedValue", "Only the mode Passthrough is supported")),
+            "TLS" => (
+                &[],
+                rejection("UnsupportedValue", "Only the mode Passthrough is supported"),
+            ),
             _ if transport.is_some() => (&[], None),
-            _ => (&[], rejection("UnsupportedProtocol", "The protocols HTTP, HTTPS, TLS, TCP and UDP are supported")),
+            _ => (
+                &[],
+                rejection(
+                    "UnsupportedProtocol",
+                    "The protocols HTTP, HTTPS, TLS, TCP and UDP are supported",
+                ),
+            ),
         };
-        let of_hosts = if written == "HTTP" { PortProtocol::Http } else { PortProtocol::Tls };
+        let of_hosts = if written == "HTTP" {
+            PortProtocol::Http
+        } else {
+            PortProtocol::Tls
+        };
         let protocol = transport.map_or(of_hosts, PortProtocol::Forwarded);
-        let reserved = rejection("PortUnavailable", "The port is reserved for the nodes. Choose another");
+        let reserved = rejection(
+            "PortUnavailable",
+            "The port is reserved for the nodes. Choose another",
+        );
 
         let (asked, mut unresolved) = (items(&listener["allowedRoutes"]["kinds"]), None);
         let names = |kind: &str, asked: &Value| {
-            asked["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP && text(&asked["kind"]) == kind
+            asked["group"].as_str().unwrap_or(GATEWAY_GROUP) == GATEWAY_GROUP
+                && text(&asked["kind"]) == kind
         };
-        let is_asked = |kind: &str| asked.is_empty() || asked.iter().any(|asked| names(kind, asked));
-        let all = Vec::from_iter(possible.iter().map(|kind| kind.name()).chain(transport.map(Transport::route_kind)));
-        if let Some(other) = asked.iter().find(|asked| !all.iter().any(|kind| names(kind, asked))) {
-            unresolved = rejection("InvalidRouteKinds", &format!("This listener cannot take {}", other["kind"]));
+        let is_asked =
+            |kind: &str| asked.is_empty() || asked.iter().any(|asked| names(kind, asked));
+        let all = Vec::from_iter(
+            possible
+                .iter()
+                .map(|kind| kind.name())
+                .chain(transport.map(Transport::route_kind)),
+        );
+        if let Some(other) = asked
+            .iter()
+            .find(|asked| !all.iter().any(|kind| names(kind, asked)))
+        {
+            unresolved = rejection(
+                "InvalidRouteKinds",
+                &format!("This listener cannot take {}", other["kind"]),
+            );
         }
 
         let mut certificates = Vec::new();
         if written == "HTTPS" {
             let references = items(&tls["certificateRefs"]);
-            let secrets = references.iter().filter_map(|reference| core_reference(reference, "Secret", namespace));
+            let secrets = references
+                .iter()
+                .filter_map(|reference| core_reference(reference, "Secret", namespace));
             certificates.extend(secrets);
             if certificates.len() < references.len().max(1) {
-                unresolved = rejection("InvalidCertificateRef", "certificateRefs must name Secrets");
+                unresolved =
+                    rejection("InvalidCertificateRef", "certificateRefs must name Secrets");
             }
         }
-        let hostname = if transport.is_some() { "" } else { text(&listener["hostname"]) };
+        let hostname = if transport.is_some() {
+            ""
+        } else {
+            text(&listener["hostname"])
+        };
         Listener {
             name: text(&listener["name"]).to_owned(),
             hostname: hostname.into(),
-            kinds: possible.iter().copied().filter(|kind| is_asked(kind.name())).collect(),
+            kinds: possible
+                .iter()
+                .copied()
+                .filter(|kind| is_asked(kind.name()))
+                .collect(),
             forwards: transport.filter(|transport| is_asked(transport.route_kind())),
             rejected: rejected.or(reserved.filter(|_| is_reserved(port, protocol))),
             needs_certificate: written == "HTTPS",
             host_since: record.since(&names::host(hostname)),
             port_since: record.since(&names::listener_port(listener)),
             routes_since: record.since(&names::listener_routes(listener)),
-            namespaces: Namespaces::read(&listener["allowedRoutes"]["namespaces"]).unwrap_or(Namespaces::Same),
+            namespaces: Namespaces::read(&listener["allowedRoutes"]["namespaces"])
+                .unwrap_or(Namespaces::Same),
             port,
             protocol,
             certificates,
@@ -295,14 +397,27 @@ impl Listener {
 
     pub fn listener_port(&self) -> ListenerPort {
         let is_udp = self.protocol == PortProtocol::Forwarded(Transport::Udp);
-        (if is_udp { Transport::Udp } else { Transport::Tcp }, self.port)
+        (
+            if is_udp {
+                Transport::Udp
+            } else {
+                Transport::Tcp
+            },
+            self.port,
+        )
     }
 }
 
 /// None if it names another kind than this one of the core group.
 pub(crate) fn core_reference(reference: &Value, kind: &str, namespace: &str) -> Option<ObjectKey> {
-    let is_of_kind = text(&reference["group"]).is_empty() && reference["kind"].as_str().unwrap_or(kind) == kind;
-    is_of_kind.then(|| ObjectKey::new(reference["namespace"].as_str().unwrap_or(namespace), text(&reference["name"])))
+    let is_of_kind =
+        text(&reference["group"]).is_empty() && reference["kind"].as_str().unwrap_or(kind) == kind;
+    is_of_kind.then(|| {
+        ObjectKey::new(
+            reference["namespace"].as_str().unwrap_or(namespace),
+            text(&reference["name"]),
+        )
+    })
 }
 
 #[derive(Debug, Deserialize)]
@@ -314,15 +429,25 @@ pub struct ReferenceGrant {
 
 impl From<Document> for ReferenceGrant {
     fn from(Document { metadata, spec, .. }: Document) -> ReferenceGrant {
-        ReferenceGrant { meta: Meta::from(&metadata), spec }
+        ReferenceGrant {
+            meta: Meta::from(&metadata),
+            spec,
+        }
     }
 }
 
 impl ReferenceGrant {
     /// `kind` is of the core group.
-    pub(crate) fn permits(&self, (from_kind, namespace): (&str, &str), kind: &str, to: &ObjectKey) -> bool {
+    pub(crate) fn permits(
+        &self,
+        (from_kind, namespace): (&str, &str),
+        kind: &str,
+        to: &ObjectKey,
+    ) -> bool {
         let is_from = |entry: &Value| {
-            entry["group"] == GATEWAY_GROUP && entry["kind"] == from_kind && entry["namespace"] == namespace
+            entry["group"] == GATEWAY_GROUP
+                && entry["kind"] == from_kind
+                && entry["namespace"] == namespace
         };
         let is_to = |entry: &Value| {
             text(&entry["group"]).is_empty()
@@ -344,6 +469,9 @@ pub struct Namespace {
 
 impl From<Document> for Namespace {
     fn from(Document { metadata, .. }: Document) -> Namespace {
-        Namespace { meta: Meta::from(&metadata), labels: metadata.labels.unwrap_or_default() }
+        Namespace {
+            meta: Meta::from(&metadata),
+            labels: metadata.labels.unwrap_or_default(),
+        }
     }
 }

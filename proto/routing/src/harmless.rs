@@ -1,7 +1,8 @@
-//! The one list of what the gateway may ignore. Any other annotation or directive is carried out, or closes its route.
+//! The one list of what the gateway may ignore. Any other annotation or directive is carried out,
+//! or closes its route.
 //!
-//! An entry needs a reason why ignoring it changes neither who gets in nor what the backend believes about the client. The manual
-//! has the same list, and a test compares the two.
+//! An entry needs a reason why ignoring it changes neither who gets in nor what the backend
+//! believes about the client. The manual has the same list, and a test compares the two.
 
 /// Names are separated by blanks, and a `*` at either end stands for any text.
 struct Group {
@@ -56,7 +57,11 @@ const LIST: [Group; 8] = [
             x-forwarded-prefix use-forwarded-headers *underscores* auth-tls-pass-certificate-to-upstream",
         directives: "",
     },
-    Group { reason: "It only leads clients away from the front page", annotations: "app-root", directives: "" },
+    Group {
+        reason: "It only leads clients away from the front page",
+        annotations: "app-root",
+        directives: "",
+    },
     Group {
         reason: "It asks for what the gateway does: serve ports 80 and 443, pass the Host on, and redirect the hosts of spec.tls",
         annotations: "*ssl-redirect ingress.class scheme=internet-facing listen-ports group.name ip-address-type preserve-host \
@@ -66,7 +71,8 @@ const LIST: [Group; 8] = [
 ];
 
 /// The beginnings of HAProxy's lines that do what the first four groups do.
-const OF_HAPROXY: &str = "timeout balance hash-type cookie stick* retries http-check http-reuse compression";
+const OF_HAPROXY: &str =
+    "timeout balance hash-type cookie stick* retries http-check http-reuse compression";
 
 fn matches(pattern: &str, name: &str) -> bool {
     let fixed = pattern.trim_matches('*');
@@ -76,19 +82,27 @@ fn matches(pattern: &str, name: &str) -> bool {
         (false, true) => name.starts_with(fixed),
         (false, false) => name == fixed,
     };
-    // After a dot, some keys go on with a name of the user's own, as in `konghq.com/headers.x-timeout`.
+    // After a dot, some keys go on with a name of the user's own, as in
+    // `konghq.com/headers.x-timeout`.
     has_fixed && (fixed.contains('.') || !name.contains('.'))
 }
 
 /// Returns the reason why an annotation may be ignored.
 pub(crate) fn annotation(name: &str, value: &str) -> Option<&'static str> {
-    let is_meant =
-        |pattern: &str| pattern.split_once('=').map_or_else(|| matches(pattern, name), |it| it == (name, value));
-    LIST.iter().find(|group| group.annotations.split(' ').any(is_meant)).map(|group| group.reason)
+    let is_meant = |pattern: &str| {
+        pattern
+            .split_once('=')
+            .map_or_else(|| matches(pattern, name), |it| it == (name, value))
+    };
+    LIST.iter()
+        .find(|group| group.annotations.split(' ').any(is_meant))
+        .map(|group| group.reason)
 }
 
 pub(crate) fn is_nginx_directive(name: &str) -> bool {
-    LIST.iter().flat_map(|group| group.directives.split_whitespace()).any(|pattern| matches(pattern, name))
+    LIST.iter()
+        .flat_map(|group| group.directives.split_whitespace())
+        .any(|pattern| matches(pattern, name))
 }
 
 pub(crate) fn is_haproxy_directive(name: &str) -> bool {
@@ -101,8 +115,17 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_list() {
-        let code = |names: &str| Vec::from_iter(names.split_whitespace().map(|name| format!("`{name}`"))).join(" ");
-        let rows = LIST.map(|it| format!("| {}. | {} | {} |\n", it.reason, code(it.annotations), code(it.directives)));
+        let code = |names: &str| {
+            Vec::from_iter(names.split_whitespace().map(|name| format!("`{name}`"))).join(" ")
+        };
+        let rows = LIST.map(|it| {
+            format!(
+                "| {}. | {} | {} |\n",
+                it.reason,
+                code(it.annotations),
+                code(it.directives)
+            )
+        });
         for part in [rows.concat(), code(OF_HAPROXY)] {
             assert!(
                 include_str!("../../../docs/reference/ingress-annotations.md").contains(&part),

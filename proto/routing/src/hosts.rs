@@ -23,34 +23,61 @@ pub(crate) struct Pattern<'a> {
 
 impl<'a> Pattern<'a> {
     pub fn exact(name: &'a str) -> Pattern<'a> {
-        Pattern { reach: Reach::Exact, name }
+        Pattern {
+            reach: Reach::Exact,
+            name,
+        }
     }
 
     /// The narrowest set that a host stands for.
     pub fn of(host: &'a str) -> Pattern<'a> {
-        host.strip_prefix('*').map_or(Pattern::exact(host), |name| Pattern { reach: Reach::Children, name })
+        host.strip_prefix('*')
+            .map_or(Pattern::exact(host), |name| Pattern {
+                reach: Reach::Children,
+                name,
+            })
     }
 
-    /// All sets that it stands for. `is_deep` says whether a wildcard stands for any number of labels.
+    /// All sets that it stands for. `is_deep` says whether a wildcard stands for any number of
+    /// labels.
     pub fn all_of(host: &'a str, is_deep: bool) -> impl Iterator<Item = Pattern<'a>> {
         let first = Pattern::of(host);
-        let deeper = (is_deep && first.reach == Reach::Children).then_some(Pattern { reach: Reach::Deeper, ..first });
+        let deeper = (is_deep && first.reach == Reach::Children).then_some(Pattern {
+            reach: Reach::Deeper,
+            ..first
+        });
         [first].into_iter().chain(deeper)
     }
 
     /// The other sets that contain this one, the smallest first. Each has a shorter name.
     pub fn covers(self) -> impl Iterator<Item = Pattern<'a>> {
-        let suffixes = self.name.match_indices('.').filter(|(at, _)| *at > 0).map(move |(at, _)| &self.name[at..]);
+        let suffixes = self
+            .name
+            .match_indices('.')
+            .filter(|(at, _)| *at > 0)
+            .map(move |(at, _)| &self.name[at..]);
         suffixes.enumerate().map(move |(count, name)| {
             let is_parent = count == 0 && self.reach == Reach::Exact;
-            Pattern { reach: if is_parent { Reach::Children } else { Reach::Deeper }, name }
+            Pattern {
+                reach: if is_parent {
+                    Reach::Children
+                } else {
+                    Reach::Deeper
+                },
+                name,
+            }
         })
     }
 }
 
 impl fmt::Display for Pattern<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}{}", ["", "*", "**"][self.reach as usize], self.name)
+        write!(
+            formatter,
+            "{}{}",
+            ["", "*", "**"][self.reach as usize],
+            self.name
+        )
     }
 }
 
@@ -64,7 +91,10 @@ impl<'a> TlsHosts<'a> {
 
     /// Whether they have the host itself, or the wildcard one label above it.
     pub fn cover(&self, host: &str) -> bool {
-        self.0.contains(host) || host.find('.').is_some_and(|dot| self.0.contains(&host[dot..]))
+        self.0.contains(host)
+            || host
+                .find('.')
+                .is_some_and(|dot| self.0.contains(&host[dot..]))
     }
 }
 
@@ -83,12 +113,17 @@ impl<T> ByPattern<T> {
     }
 
     pub fn exact(&self) -> impl Iterator<Item = (&str, &T)> {
-        self.0[Reach::Exact as usize].iter().map(|(name, value)| (&**name, value))
+        self.0[Reach::Exact as usize]
+            .iter()
+            .map(|(name, value)| (&**name, value))
     }
 
     /// Returns the value of the smallest set that contains the pattern, which may be the pattern
     /// itself.
     pub fn find(&self, pattern: Pattern<'_>) -> Option<&T> {
-        [pattern].into_iter().chain(pattern.covers()).find_map(|it| self.0[it.reach as usize].get(it.name))
+        [pattern]
+            .into_iter()
+            .chain(pattern.covers())
+            .find_map(|it| self.0[it.reach as usize].get(it.name))
     }
 }

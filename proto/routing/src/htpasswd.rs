@@ -34,11 +34,16 @@ pub fn read(file: &[u8]) -> (HashMap<String, Hash>, Option<usize>) {
 
 fn hash(field: &str) -> Option<Hash> {
     match field.split('$').collect::<Vec<_>>()[..] {
-        ["", "apr1", salt, digest] if salt.len() <= 8 => Some(Hash::Apr1 { salt: salt.into(), digest: digest.into() }),
+        ["", "apr1", salt, digest] if salt.len() <= 8 => Some(Hash::Apr1 {
+            salt: salt.into(),
+            digest: digest.into(),
+        }),
         ["", "2a" | "2b" | "2y", cost, _] => {
             (cost.parse::<u8>().ok()? <= HIGHEST_COST).then(|| Hash::Bcrypt(field.into()))
         }
-        _ => field.strip_prefix("{SHA}").map(|digest| Hash::Sha1(digest.into())),
+        _ => field
+            .strip_prefix("{SHA}")
+            .map(|digest| Hash::Sha1(digest.into())),
     }
 }
 
@@ -48,7 +53,11 @@ mod tests {
 
     #[test]
     fn lines_that_cannot_be_used_are_named() {
-        let (users, unusable) = read(b"\xef\xbb\xbfann:{SHA}x:a comment\r\n\r\n# none\nbob:$2y$31$x\ncy:plain\n");
-        assert_eq!((users, unusable), ([("ann".to_owned(), Hash::Sha1("x".into()))].into(), Some(4)));
+        let (users, unusable) =
+            read(b"\xef\xbb\xbfann:{SHA}x:a comment\r\n\r\n# none\nbob:$2y$31$x\ncy:plain\n");
+        assert_eq!(
+            (users, unusable),
+            ([("ann".to_owned(), Hash::Sha1("x".into()))].into(), Some(4))
+        );
     }
 }

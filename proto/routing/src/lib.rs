@@ -1,8 +1,9 @@
 //! What Ingresses and Gateway API objects mean.
 //!
-//! [`sources`] watches them, and [`plan`] turns them into a routing [`table`] and into reports on what could not be served. The
-//! gateway of each node serves the table. The gateway controller runs the same plan once for the cluster, writes the reports as
-//! status and events, and gives the nodes what they may not read themselves ([`published`]).
+//! [`sources`] watches them, and [`plan`] turns them into a routing [`table`] and into reports on
+//! what could not be served. The gateway of each node serves the table. The gateway controller runs
+//! the same plan once for the cluster, writes the reports as status and events, and gives the nodes
+//! what they may not read themselves ([`published`]).
 #![forbid(unsafe_code)]
 
 pub mod addresses;
@@ -33,7 +34,8 @@ mod transport;
 pub mod unsupported;
 pub mod vouched;
 
-/// An IngressClass or a GatewayClass that names this controller is served, whatever its own name is.
+/// An IngressClass or a GatewayClass that names this controller is served, whatever its own name
+/// is.
 pub const CONTROLLER: &str = keelson_objects::keys::GATEWAY;
 /// The name of the IngressClass and of the GatewayClass that Keelson creates.
 pub const CLASS: &str = "keelson";
@@ -42,6 +44,6 @@ pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 pub const ACME: &str = keelson_host_claims::annotations::ACME;
 /// On an Ingress or a Gateway: the other namespaces that may use its hosts, or `*`.
 pub const SHARE_HOSTS: &str = "keelson.dev/share-hosts-with";
-/// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of its own. An IngressClass gets one
-/// for all its Ingresses.
+/// On a GatewayClass: each of its Gateways gets a Service of this type, and with it an address of
+/// its own. An IngressClass gets one for all its Ingresses.
 pub const SERVICE_TYPE: &str = "keelson.dev/service-type";

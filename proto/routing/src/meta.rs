@@ -28,7 +28,10 @@ impl From<&ObjectMeta> for Meta {
             uid: meta.uid.as_deref().unwrap_or_default().into(),
             version: meta.resource_version.as_deref().unwrap_or_default().into(),
             generation: meta.generation.unwrap_or_default(),
-            created: meta.creation_timestamp.as_ref().map_or(0, |time| time.0.as_second()),
+            created: meta
+                .creation_timestamp
+                .as_ref()
+                .map_or(0, |time| time.0.as_second()),
         }
     }
 }
@@ -40,7 +43,11 @@ impl Meta {
 
     /// For any kind of Ingress or of Gateway API.
     pub fn reference_as(&self, kind: &str) -> ObjectReference {
-        let group = if kind.starts_with("Ingress") { "networking.k8s.io" } else { GATEWAY_GROUP };
+        let group = if kind.starts_with("Ingress") {
+            "networking.k8s.io"
+        } else {
+            GATEWAY_GROUP
+        };
         ObjectReference {
             api_version: Some(format!("{group}/v1")),
             kind: Some(kind.to_owned()),
@@ -144,7 +151,10 @@ pub struct Status(pub Option<Box<RawValue>>);
 
 impl Status {
     pub fn value(&self) -> Value {
-        self.0.as_ref().and_then(|raw| serde_json::from_str(raw.get()).ok()).unwrap_or_default()
+        self.0
+            .as_ref()
+            .and_then(|raw| serde_json::from_str(raw.get()).ok())
+            .unwrap_or_default()
     }
 }
 
@@ -153,11 +163,15 @@ pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
 }
 
 pub(crate) fn comma_separated(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
 }
 
 pub(crate) fn shares(meta: &ObjectMeta) -> Arc<[String]> {
-    comma_separated(annotation(meta, crate::SHARE_HOSTS).unwrap_or_default()).map(str::to_owned).collect()
+    comma_separated(annotation(meta, crate::SHARE_HOSTS).unwrap_or_default())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Whether a list of [`crate::SHARE_HOSTS`] has the namespace.
@@ -181,6 +195,8 @@ pub(crate) fn port(value: &Value) -> Option<u16> {
 
 /// Whether it has one of the annotations for which cert-manager makes a Certificate.
 pub(crate) fn names_issuer(meta: &ObjectMeta) -> bool {
-    ["cert-manager.io/issuer", "cert-manager.io/cluster-issuer"].iter().any(|key| annotation(meta, key).is_some())
+    ["cert-manager.io/issuer", "cert-manager.io/cluster-issuer"]
+        .iter()
+        .any(|key| annotation(meta, key).is_some())
         || annotation(meta, "kubernetes.io/tls-acme") == Some("true")
 }

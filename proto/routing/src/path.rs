@@ -1,4 +1,5 @@
-//! The path of a request, read so that the gateway and a backend cannot disagree on which resource it names.
+//! The path of a request, read so that the gateway and a backend cannot disagree on which resource
+//! it names.
 
 use std::borrow::Cow;
 
@@ -32,17 +33,24 @@ pub struct Path<'a> {
 }
 
 impl Path<'_> {
-    /// None for a path that backends read differently: one with a NUL, or with `..` beside an encoded slash, a backslash or `;`.
+    /// None for a path that backends read differently: one with a NUL, or with `..` beside an
+    /// encoded slash, a backslash or `;`.
     pub fn read(raw: &str) -> Option<Path<'_>> {
         if !raw.starts_with('/') {
             return None;
         }
         if !raw.contains(['%', '\\']) && !raw.contains("//") && !raw.contains("/.") {
-            return Some(Path { sent: raw.into(), matched: raw.into() });
+            return Some(Path {
+                sent: raw.into(),
+                matched: raw.into(),
+            });
         }
         let sent = resolve_dots(raw);
         let matched = decode(&sent);
-        (!matched.contains('\0') && !has_dots(&matched)).then(|| Path { sent: sent.into(), matched: matched.into() })
+        (!matched.contains('\0') && !has_dots(&matched)).then(|| Path {
+            sent: sent.into(),
+            matched: matched.into(),
+        })
     }
 }
 
@@ -64,7 +72,8 @@ fn resolve_dots(raw: &str) -> String {
     format!("/{}", kept.join("/"))
 }
 
-/// Decoded and without repeated slashes. A path need not be UTF-8, and what is sent on must keep its bytes.
+/// Decoded and without repeated slashes. A path need not be UTF-8, and what is sent on must keep
+/// its bytes.
 pub(crate) fn bytes(path: &str) -> Vec<u8> {
     let mut decoded = Vec::from_iter(percent_decode_str(path));
     decoded.dedup_by(|one, other| *one == b'/' && *other == b'/');
@@ -72,11 +81,14 @@ pub(crate) fn bytes(path: &str) -> Vec<u8> {
 }
 
 pub(crate) fn decode(path: &str) -> String {
-    String::from_utf8(bytes(path)).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
+    String::from_utf8(bytes(path))
+        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
 fn has_dots(decoded: &str) -> bool {
-    decoded.split(['/', '\\']).any(|segment| matches!(segment.split(';').next(), Some("." | "..")))
+    decoded
+        .split(['/', '\\'])
+        .any(|segment| matches!(segment.split(';').next(), Some("." | "..")))
 }
 
 /// Whether a path that a rewrite has put together could leave its directory.
@@ -105,9 +117,24 @@ mod tests {
             ("/%61dmin%2Fx", "/%61dmin%2Fx", "/admin/x"),
             ("/.well-known/x", "/.well-known/x", "/.well-known/x"),
         ] {
-            assert_eq!(Path::read(raw), Some(Path { sent: sent.into(), matched: matched.into() }), "{raw}");
+            assert_eq!(
+                Path::read(raw),
+                Some(Path {
+                    sent: sent.into(),
+                    matched: matched.into()
+                }),
+                "{raw}"
+            );
         }
-        for raw in ["*", "/a/..%2fb", "/a%2f..%2fb", "/a/..;x/b", "/a\\..\\b", "/a/%2e%2e%5cb", "/a%00"] {
+        for raw in [
+            "*",
+            "/a/..%2fb",
+            "/a%2f..%2fb",
+            "/a/..;x/b",
+            "/a\\..\\b",
+            "/a/%2e%2e%5cb",
+            "/a%00",
+        ] {
             assert_eq!(Path::read(raw), None, "{raw}");
         }
     }

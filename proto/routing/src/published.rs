@@ -1,10 +1,12 @@
 //! What the controller and the gateways tell each other.
 //!
-//! A node may not read the Secrets of tenants. The controller copies the keys that are in use into Secrets of `kube-system` with
-//! the label [`LABEL`], and the node authorizer lets nodes watch those. One of them holds the [`State`]. It exists only while
-//! there is something to serve, so a gateway with nothing to do has that one watch. Gateways report their ports on their Nodes.
+//! A node may not read the Secrets of tenants. The controller copies the keys that are in use into
+//! Secrets of `kube-system` with the label [`LABEL`], and the node authorizer lets nodes watch
+//! those. One of them holds the [`State`]. It exists only while there is something to serve, so a
+//! gateway with nothing to do has that one watch. Gateways report their ports on their Nodes.
 //!
-//! Releases run side by side during an upgrade: fields may be added, and none may change its meaning.
+//! Releases run side by side during an upgrade: fields may be added, and none may change its
+//! meaning.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +26,13 @@ pub const STATE_SECRET: &str = "keelson-gateway";
 pub const STATE_KEY: &str = "state.json";
 /// On a Node: its [`Ports`] as JSON.
 pub const PORTS: &str = keys::GATEWAY_PORTS;
-/// Begins the state of a port that the gateway has not opened because something else on the node has it.
+/// Begins the state of a port that the gateway has not opened because something else on the node
+/// has it.
 pub const LEFT_TO: &str = "it is left to";
 /// Like [`PORTS`], for UDP.
 pub const UDP_PORTS: &str = "keelson.dev/gateway-udp-ports";
-/// A key beside [`STATE_KEY`], without which a gateway of 0.7.0 watches only a part of the resources.
+/// A key beside [`STATE_KEY`], without which a gateway of 0.7.0 watches only a part of the
+/// resources.
 pub const ALL_RESOURCES_KEY: &str = "all-resources";
 pub const OPEN: &str = "Open";
 
@@ -51,13 +55,20 @@ pub struct State {
 }
 
 fn annotated_ports(node: &Node, key: &str) -> Ports {
-    annotation(&node.metadata, key).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    annotation(&node.metadata, key)
+        .and_then(|json| serde_json::from_str(json).ok())
+        .unwrap_or_default()
 }
 
 pub fn all_ports_of(node: &Node) -> AllPorts {
-    let of =
-        |transport, key| annotated_ports(node, key).into_iter().map(move |(port, state)| ((transport, port), state));
-    of(Transport::Tcp, PORTS).chain(of(Transport::Udp, UDP_PORTS)).collect()
+    let of = |transport, key| {
+        annotated_ports(node, key)
+            .into_iter()
+            .map(move |(port, state)| ((transport, port), state))
+    };
+    of(Transport::Tcp, PORTS)
+        .chain(of(Transport::Udp, UDP_PORTS))
+        .collect()
 }
 
 /// Returns the name of the Service that gives a Gateway an address of its own.

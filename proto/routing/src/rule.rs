@@ -1,5 +1,5 @@
-//! One rule of an Ingress or a route: which requests it takes, and what is done with them. All of it is typed data, checked when
-//! the object is read.
+//! One rule of an Ingress or a route: which requests it takes, and what is done with them. All of
+//! it is typed data, checked when the object is read.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -63,7 +63,8 @@ pub struct Matcher {
     pub(crate) path: PathMatch,
     /// The length of the path as it was written. The longer path takes precedence.
     pub(crate) length: usize,
-    /// The path as it was written, if it is a regular expression of an Ingress. Of two of one length, the greater goes first.
+    /// The path as it was written, if it is a regular expression of an Ingress. Of two of one
+    /// length, the greater goes first.
     pub(crate) pattern: Option<Arc<str>>,
     pub(crate) method: Option<Method>,
     pub(crate) headers: Vec<(HeaderName, TextMatch)>,
@@ -91,7 +92,9 @@ pub(crate) enum TextMatch {
 impl TextMatch {
     pub(crate) fn matches(&self, value: &[u8], budget: &mut Budget) -> Option<bool> {
         match self {
-            TextMatch::Exact(exact) => budget.spend(1 + exact.len() / COMPARED).map(|()| exact.as_bytes() == value),
+            TextMatch::Exact(exact) => budget
+                .spend(1 + exact.len() / COMPARED)
+                .map(|()| exact.as_bytes() == value),
             TextMatch::Regex(regex) => regex.is_match(value, budget),
         }
     }
@@ -99,7 +102,14 @@ impl TextMatch {
 
 impl Matcher {
     pub(crate) fn new(path: PathMatch, length: usize) -> Matcher {
-        Matcher { path, length, pattern: None, method: None, headers: Vec::new(), query: Vec::new() }
+        Matcher {
+            path,
+            length,
+            pattern: None,
+            method: None,
+            headers: Vec::new(),
+            query: Vec::new(),
+        }
     }
 
     pub(crate) fn exact(path: &str) -> Matcher {
@@ -108,7 +118,10 @@ impl Matcher {
 
     pub(crate) fn prefix(path: &str) -> Matcher {
         let path = path.trim_end_matches('/');
-        Matcher::new(PathMatch::Prefix(path::decode(path).into()), path.len().max(1))
+        Matcher::new(
+            PathMatch::Prefix(path::decode(path).into()),
+            path.len().max(1),
+        )
     }
 
     /// Takes what no other rule does.
@@ -116,21 +129,27 @@ impl Matcher {
         Matcher::new(PathMatch::Prefix("".into()), 0)
     }
 
-    /// Stands in for a regular expression that cannot be compiled: it takes all paths that the expression could mean.
+    /// Stands in for a regular expression that cannot be compiled: it takes all paths that the
+    /// expression could mean.
     pub(crate) fn resembling(pattern: &str) -> Matcher {
         let pattern = pattern.trim_start_matches('^');
         let is_literal = |it: char| it.is_ascii_alphanumeric() || "/-_~".contains(it);
-        let (mut start, rest) = pattern.split_at(pattern.find(|it| !is_literal(it)).unwrap_or(pattern.len()));
+        let (mut start, rest) =
+            pattern.split_at(pattern.find(|it| !is_literal(it)).unwrap_or(pattern.len()));
         if rest.starts_with(['?', '*', '{']) {
             start = &start[..start.len().saturating_sub(1)];
         }
-        // An alternative may begin anyhow, unless it is plainly within a group. Escapes and classes can hide parentheses.
+        // An alternative may begin anyhow, unless it is plainly within a group. Escapes and classes
+        // can hide parentheses.
         let mut depth = 0;
         let has_alternative = rest.chars().any(|it| {
             depth += i32::from(it == '(') - i32::from(it == ')');
             it == '|' && (depth <= 0 || rest.contains(['\\', '[']))
         });
-        Matcher::new(PathMatch::StartInAnyCase(if has_alternative { "" } else { start }.into()), pattern.len() + 1)
+        Matcher::new(
+            PathMatch::StartInAnyCase(if has_alternative { "" } else { start }.into()),
+            pattern.len() + 1,
+        )
     }
 
     /// The order of Gateway API, which agrees with that of Ingress: the least goes first.
@@ -146,9 +165,12 @@ impl Matcher {
         ))
     }
 
-    /// What its regular expression sees of a path. In nginx, `$` matches before a line feed at the end too.
+    /// What its regular expression sees of a path. In nginx, `$` matches before a line feed at the
+    /// end too.
     fn subject<'a>(&self, path: &'a [u8]) -> &'a [u8] {
-        path.strip_suffix(b"\n").filter(|_| self.pattern.is_some()).unwrap_or(path)
+        path.strip_suffix(b"\n")
+            .filter(|_| self.pattern.is_some())
+            .unwrap_or(path)
     }
 
     /// Returns the text with which all its paths begin.
@@ -158,7 +180,9 @@ impl Matcher {
             | PathMatch::Prefix(path)
             | PathMatch::Start(path)
             | PathMatch::StartInAnyCase(path) => path.clone(),
-            PathMatch::Regex(_) => Matcher::resembling(self.pattern.as_deref().unwrap_or_default()).beginning(),
+            PathMatch::Regex(_) => {
+                Matcher::resembling(self.pattern.as_deref().unwrap_or_default()).beginning()
+            }
         }
     }
 
@@ -175,15 +199,20 @@ impl Matcher {
             PathMatch::Prefix(prefix) => after_segments(path, prefix).is_some(),
             PathMatch::Start(start) => path.starts_with(&**start),
             PathMatch::Regex(regex) => regex.is_match(self.subject(path.as_bytes()), budget)?,
-            PathMatch::StartInAnyCase(start) => {
-                path.get(..start.len()).is_some_and(|it| it.eq_ignore_ascii_case(start))
-            }
+            PathMatch::StartInAnyCase(start) => path
+                .get(..start.len())
+                .is_some_and(|it| it.eq_ignore_ascii_case(start)),
         })
     }
 
     /// None if the budget does not suffice.
     fn matches(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
-        if !self.has_path(path, budget)? || self.method.as_ref().is_some_and(|method| *method != request.method) {
+        if !self.has_path(path, budget)?
+            || self
+                .method
+                .as_ref()
+                .is_some_and(|method| *method != request.method)
+        {
             return Some(false);
         }
         'headers: for (name, wanted) in &self.headers {
@@ -210,19 +239,35 @@ impl Rule {
     /// Returns a rule for a route that is not accepted. The rule has no backend, so its requests
     /// get an error.
     pub(crate) fn without_backend(origin: Arc<Origin>, matcher: Matcher) -> Arc<Rule> {
-        Arc::new(Rule { origin, matcher, backends: Vec::new(), settings: Arc::default() })
+        Arc::new(Rule {
+            origin,
+            matcher,
+            backends: Vec::new(),
+            settings: Arc::default(),
+        })
     }
 
     /// The same, but all its requests get an error.
     pub(crate) fn closed(&self) -> Arc<Rule> {
-        Arc::new(Rule { settings: Arc::new(Settings { closed: true, ..Settings::default() }), ..self.clone() })
+        Arc::new(Rule {
+            settings: Arc::new(Settings {
+                closed: true,
+                ..Settings::default()
+            }),
+            ..self.clone()
+        })
     }
 
-    /// Whether it takes the request. If so, the budget has also paid for its rewrite. None if the budget does not suffice.
+    /// Whether it takes the request. If so, the budget has also paid for its rewrite. None if the
+    /// budget does not suffice.
     pub(crate) fn takes(&self, path: &str, request: &Parts, budget: &mut Budget) -> Option<bool> {
         let matches = self.matcher.matches(path, request, budget)?;
         if let (true, Some(Rewrite::Template(template))) = (matches, &self.settings.filters.path) {
-            let to_capture = if let PathMatch::Regex(it) = &self.matcher.path { it.steps_to_capture(path) } else { 0 };
+            let to_capture = if let PathMatch::Regex(it) = &self.matcher.path {
+                it.steps_to_capture(path)
+            } else {
+                0
+            };
             budget.spend(to_capture.saturating_add(template.len()))?;
         }
         Some(matches)
@@ -230,7 +275,8 @@ impl Rule {
 }
 
 fn after_segments<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
-    path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+    path.strip_prefix(prefix)
+        .filter(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 #[derive(Clone, Debug, Default)]
@@ -278,13 +324,23 @@ pub struct Timeouts {
 impl Default for Timeouts {
     fn default() -> Timeouts {
         let minute = Duration::from_secs(60);
-        Timeouts { connect: Duration::from_secs(5), send: minute, response: minute, idle: LONG_TIMEOUT, total: None }
+        Timeouts {
+            connect: Duration::from_secs(5),
+            send: minute,
+            response: minute,
+            idle: LONG_TIMEOUT,
+            total: None,
+        }
     }
 }
 
 impl Timeouts {
     pub(crate) fn long() -> Timeouts {
-        Timeouts { send: LONG_TIMEOUT, response: LONG_TIMEOUT, ..Timeouts::default() }
+        Timeouts {
+            send: LONG_TIMEOUT,
+            response: LONG_TIMEOUT,
+            ..Timeouts::default()
+        }
     }
 }
 
@@ -320,7 +376,13 @@ pub enum Redirect {
     /// `$request_uri` in the URL stands for the path and the query.
     To { code: StatusCode, url: String },
     /// What is None stays as the request has it.
-    Changed { code: StatusCode, https: Option<bool>, host: Option<String>, port: Option<u16>, path: Option<Rewrite> },
+    Changed {
+        code: StatusCode,
+        https: Option<bool>,
+        host: Option<String>,
+        port: Option<u16>,
+        path: Option<Rewrite>,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -337,12 +399,19 @@ impl Rewrite {
     pub fn apply(&self, matcher: &Matcher, path: &Path<'_>) -> Option<String> {
         let mut new = match (self, &matcher.path) {
             (Rewrite::Prefix(new), PathMatch::Prefix(old)) => {
-                let encoded = || path::encode(path::bytes(&path.sent).get(old.len()..).unwrap_or_default(), false);
+                let encoded = || {
+                    path::encode(
+                        path::bytes(&path.sent).get(old.len()..).unwrap_or_default(),
+                        false,
+                    )
+                };
                 let rest = after_segments(&path.sent, old).map_or_else(encoded, str::to_owned);
                 format!("{}{rest}", new.trim_end_matches('/'))
             }
             (Rewrite::Full(new) | Rewrite::Prefix(new), _) => new.clone(),
-            (Rewrite::Template(template), own) => expand(template, own, matcher.subject(&path::bytes(&path.sent)))?,
+            (Rewrite::Template(template), own) => {
+                expand(template, own, matcher.subject(&path::bytes(&path.sent)))?
+            }
         };
         if !new.starts_with('/') {
             new.insert(0, '/');
@@ -352,12 +421,22 @@ impl Rewrite {
 }
 
 fn expand(template: &str, matcher: &PathMatch, path: &[u8]) -> Option<String> {
-    let groups = if let PathMatch::Regex(it) = matcher { it.regex.captures(path) } else { None };
+    let groups = if let PathMatch::Regex(it) = matcher {
+        it.regex.captures(path)
+    } else {
+        None
+    };
     let mut pieces = template.split('$');
     let mut expanded = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let Some((number, rest)) = piece.split_at_checked(1) else { continue };
-        if let Some(group) = number.parse().ok().and_then(|number| groups.as_ref()?.get(number)) {
+        let Some((number, rest)) = piece.split_at_checked(1) else {
+            continue;
+        };
+        if let Some(group) = number
+            .parse()
+            .ok()
+            .and_then(|number| groups.as_ref()?.get(number))
+        {
             expanded += &path::encode(group.as_bytes(), expanded.contains('?'));
         }
         expanded += rest;
@@ -368,9 +447,16 @@ fn expand(template: &str, matcher: &PathMatch, path: &[u8]) -> Option<String> {
     Some(expanded)
 }
 
-/// With the others, a tenant could make the two ends of a connection disagree on where a message ends.
+/// With the others, a tenant could make the two ends of a connection disagree on where a message
+/// ends.
 pub(crate) fn may_be_edited(name: &HeaderName) -> bool {
-    ![header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE].contains(name)
+    ![
+        header::CONTENT_LENGTH,
+        header::TRANSFER_ENCODING,
+        header::CONNECTION,
+        header::UPGRADE,
+    ]
+    .contains(name)
 }
 
 #[cfg(test)]
@@ -380,22 +466,75 @@ mod tests {
 
     #[test]
     fn rewrites_keep_the_encoding_and_never_climb() {
-        let regex = |pattern| Matcher::new(PathMatch::Regex(Regexes::default().compile(pattern).expect("valid")), 1);
-        let (template, prefix) =
-            (|text: &str| Rewrite::Template(text.into()), |text: &str| Rewrite::Prefix(text.into()));
+        let regex = |pattern| {
+            Matcher::new(
+                PathMatch::Regex(Regexes::default().compile(pattern).expect("valid")),
+                1,
+            )
+        };
+        let (template, prefix) = (
+            |text: &str| Rewrite::Template(text.into()),
+            |text: &str| Rewrite::Prefix(text.into()),
+        );
         for (matcher, rewrite, raw, expected) in [
-            (regex("^/api(/|$)(.*)"), template("/$2"), "/api/a%20b%3F", Some("/a%20b%3F")),
+            (
+                regex("^/api(/|$)(.*)"),
+                template("/$2"),
+                "/api/a%20b%3F",
+                Some("/a%20b%3F"),
+            ),
             (regex("^/api(/|$)(.*)"), template("/$2"), "/api", Some("/")),
-            (regex("^/api(/|$)(.*)"), template("/$2"), "/api/caf%E9", Some("/caf%E9")),
-            (Matcher::prefix("/old"), prefix("/new"), "/%6fld/caf%E9", Some("/new/caf%E9")),
-            (regex("^/u/(.*)"), template("/user?name=$1"), "/u/a&admin=1", Some("/user?name=a%26admin%3D1")),
-            (regex("^/app(.*)"), template("/static/$1"), "/app../secret", None),
-            (regex("^/(.*)"), template(&"$1".repeat(20_000)), "/long", None),
-            (Matcher::prefix("/old/"), prefix("/new/"), "/old/a%2Fb", Some("/new/a%2Fb")),
+            (
+                regex("^/api(/|$)(.*)"),
+                template("/$2"),
+                "/api/caf%E9",
+                Some("/caf%E9"),
+            ),
+            (
+                Matcher::prefix("/old"),
+                prefix("/new"),
+                "/%6fld/caf%E9",
+                Some("/new/caf%E9"),
+            ),
+            (
+                regex("^/u/(.*)"),
+                template("/user?name=$1"),
+                "/u/a&admin=1",
+                Some("/user?name=a%26admin%3D1"),
+            ),
+            (
+                regex("^/app(.*)"),
+                template("/static/$1"),
+                "/app../secret",
+                None,
+            ),
+            (
+                regex("^/(.*)"),
+                template(&"$1".repeat(20_000)),
+                "/long",
+                None,
+            ),
+            (
+                Matcher::prefix("/old/"),
+                prefix("/new/"),
+                "/old/a%2Fb",
+                Some("/new/a%2Fb"),
+            ),
             (Matcher::prefix("/old"), prefix("/"), "/old", Some("/")),
-            (Matcher::prefix("/old"), prefix("/new"), "//%6fld/a", Some("/new/a")),
+            (
+                Matcher::prefix("/old"),
+                prefix("/new"),
+                "//%6fld/a",
+                Some("/new/a"),
+            ),
         ] {
-            assert_eq!(rewrite.apply(&matcher, &Path::read(raw).expect("valid")).as_deref(), expected, "{raw}");
+            assert_eq!(
+                rewrite
+                    .apply(&matcher, &Path::read(raw).expect("valid"))
+                    .as_deref(),
+                expected,
+                "{raw}"
+            );
         }
     }
 }

@@ -40,7 +40,10 @@ impl Watcher {
         options: InformerOptions<K>,
         matters: impl Fn(&Event<K>) -> bool + Send + Sync + 'static,
     ) -> Watch<K> {
-        let (api, end) = (self.client.resource(resource, &options.namespace), self.shutdown.child());
+        let (api, end) = (
+            self.client.resource(resource, &options.namespace),
+            self.shutdown.child(),
+        );
         let informer = Informer::start_on(api, options, &end);
         let (mut changes, own, wake) = (informer.subscribe(), informer.clone(), self.wake.clone());
         keelson_process::spawn(async move {
@@ -85,7 +88,8 @@ pub struct Sources {
     ingresses: Watch<Ingress>,
     versions: Versions,
     gateway_api: Option<GatewayApi>,
-    /// The Services of own addresses, which are watched only while a class or a Gateway can have one.
+    /// The Services of own addresses, which are watched only while a class or a Gateway can have
+    /// one.
     services: Option<Watch<Service>>,
 }
 
@@ -128,8 +132,12 @@ impl Sources {
             self.versions = versions.clone();
             self.gateway_api = GatewayApi::start(watcher, versions);
         }
-        let has_addresses =
-            self.gateway_api.is_some() || self.ingress_classes.store().values().any(|class| class.request.is_some());
+        let has_addresses = self.gateway_api.is_some()
+            || self
+                .ingress_classes
+                .store()
+                .values()
+                .any(|class| class.request.is_some());
         let start = || watcher.watch(&Resource::of::<Service>(), published());
         self.services = has_addresses.then(|| self.services.take().unwrap_or_else(start));
     }
@@ -158,25 +166,39 @@ impl Sources {
     /// The same, with all kinds.
     pub fn watched(&self) -> Option<Watched> {
         let classes = all(&self.ingress_classes)?;
-        // A class has asked for an address since the last `follow`. Its change has caused another round.
+        // A class has asked for an address since the last `follow`. Its change has caused another
+        // round.
         if self.services.is_none() && classes.iter().any(|class| class.request.is_some()) {
             return None;
         }
-        let mut watched = Watched { objects: self.objects_with(&classes)?, classes, ..Watched::default() };
+        let mut watched = Watched {
+            objects: self.objects_with(&classes)?,
+            classes,
+            ..Watched::default()
+        };
         if let Some(api) = &self.gateway_api {
             watched.objects.gateways.extend(all_of(&api.sets)?);
-            (watched.port_routes, watched.policies) = (all_of(&api.port_routes)?, all_of(&api.policies)?);
+            (watched.port_routes, watched.policies) =
+                (all_of(&api.port_routes)?, all_of(&api.policies)?);
         }
         Some(watched)
     }
 }
 
 fn all<K: Cached>(informer: &Informer<K>) -> Option<Vec<Arc<K>>> {
-    informer.has_synced().then(|| informer.store().values().cloned().collect())
+    informer
+        .has_synced()
+        .then(|| informer.store().values().cloned().collect())
 }
 
 fn all_of<'a, K: Cached>(watches: impl IntoIterator<Item = &'a Watch<K>>) -> Option<Vec<Arc<K>>> {
-    Some(watches.into_iter().map(|watch| all(watch)).collect::<Option<Vec<_>>>()?.concat())
+    Some(
+        watches
+            .into_iter()
+            .map(|watch| all(watch))
+            .collect::<Option<Vec<_>>>()?
+            .concat(),
+    )
 }
 
 /// None if its CustomResourceDefinition is not there.
@@ -186,24 +208,41 @@ pub fn gateway_resource(versions: &Versions, name: &str) -> Option<Resource> {
 
 /// Selects what the controller keeps.
 pub fn published<K>() -> InformerOptions<K> {
-    InformerOptions::default().namespace(published::NAMESPACE).labels(published::LABEL)
+    InformerOptions::default()
+        .namespace(published::NAMESPACE)
+        .labels(published::LABEL)
 }
 
 impl GatewayApi {
     fn start(watcher: &Watcher, versions: &Versions) -> Option<GatewayApi> {
         let resource = |name| gateway_resource(versions, name);
         let (classes, gateways) = (resource("gatewayclasses")?, resource("gateways")?);
-        let routes = [Kind::HttpRoute, Kind::GrpcRoute, Kind::TlsRoute].map(|kind| resource(kind.resource()));
+        let routes = [Kind::HttpRoute, Kind::GrpcRoute, Kind::TlsRoute]
+            .map(|kind| resource(kind.resource()));
         let port_routes = Transport::ALL.map(|transport| resource(transport.resource()));
         Some(GatewayApi {
-            sets: resource("listenersets").map(|sets| watcher.watch(&sets, InformerOptions::default())),
-            port_routes: port_routes.iter().flatten().map(|it| watcher.watch(it, InformerOptions::default())).collect(),
-            policies: resource("backendtlspolicies").map(|it| watcher.watch(&it, InformerOptions::default())),
+            sets: resource("listenersets")
+                .map(|sets| watcher.watch(&sets, InformerOptions::default())),
+            port_routes: port_routes
+                .iter()
+                .flatten()
+                .map(|it| watcher.watch(it, InformerOptions::default()))
+                .collect(),
+            policies: resource("backendtlspolicies")
+                .map(|it| watcher.watch(&it, InformerOptions::default())),
             classes: watcher.watch(&classes, InformerOptions::default()),
             gateways: watcher.watch(&gateways, InformerOptions::default()),
-            routes: routes.iter().flatten().map(|routes| watcher.watch(routes, InformerOptions::default())).collect(),
-            grants: resource("referencegrants").map(|grants| watcher.watch(&grants, InformerOptions::default())),
-            namespaces: watcher.watch(&Resource::new("", "v1", "namespaces"), InformerOptions::default()),
+            routes: routes
+                .iter()
+                .flatten()
+                .map(|routes| watcher.watch(routes, InformerOptions::default()))
+                .collect(),
+            grants: resource("referencegrants")
+                .map(|grants| watcher.watch(&grants, InformerOptions::default())),
+            namespaces: watcher.watch(
+                &Resource::new("", "v1", "namespaces"),
+                InformerOptions::default(),
+            ),
         })
     }
 }

@@ -12,7 +12,11 @@ use crate::rule::{Port, Rule};
 const MAX_PIECES: usize = 64;
 const MAX_EXPANDED_LENGTH: usize = 64 << 10;
 /// All but the unreserved characters of RFC 3986.
-const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Template(Vec<Piece>);
@@ -51,9 +55,11 @@ pub struct Variables<'a> {
     pub client: IpAddr,
     pub request: &'a Parts,
     pub rule: &'a Rule,
-    /// The name of the user whose password the gateway has checked. It is empty for any other client.
+    /// The name of the user whose password the gateway has checked. It is empty for any other
+    /// client.
     pub user: &'a str,
-    /// The outcome of checking the client's certificate, its subject, its issuer and its PEM, as far as there are any.
+    /// The outcome of checking the client's certificate, its subject, its issuer and its PEM, as
+    /// far as there are any.
     pub certificate: &'a [HeaderValue],
 }
 
@@ -91,31 +97,50 @@ impl Template {
         for part in parts.by_ref().take(MAX_PIECES / 2) {
             let (name, rest) = match part.strip_prefix('{') {
                 Some(braced) => braced.split_once('}')?,
-                None => {
-                    part.split_at(part.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(part.len()))
-                }
+                None => part.split_at(
+                    part.find(|it: char| !it.is_ascii_alphanumeric() && it != '_')
+                        .unwrap_or(part.len()),
+                ),
             };
             pieces.extend([variable(name)?, Piece::Text(rest.into())]);
         }
-        let is_printable = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+        let is_printable = text
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() || byte == b' ');
         (parts.next().is_none() && is_printable).then_some(Template(pieces))
     }
 
     /// Whether it tells a user or a certificate that the gateway has checked.
     pub(crate) fn identifies_client(&self) -> bool {
-        self.0.iter().any(|piece| matches!(piece, Piece::User | Piece::Certificate(_)))
+        self.0
+            .iter()
+            .any(|piece| matches!(piece, Piece::User | Piece::Certificate(_)))
     }
 
     /// Returns the text before its first variable.
     pub(crate) fn beginning(&self) -> &str {
-        if let Some(Piece::Text(text)) = self.0.first() { text } else { "" }
+        if let Some(Piece::Text(text)) = self.0.first() {
+            text
+        } else {
+            ""
+        }
     }
 
     /// None if it would be too long.
     pub fn expand(&self, of: &Variables<'_>) -> Option<String> {
         let query = of.request.uri.query();
-        let target = || [of.path, query.map_or("", |_| "?"), query.unwrap_or_default()];
-        let backend = of.rule.backends.first().and_then(|backend| backend.target.as_ref());
+        let target = || {
+            [
+                of.path,
+                query.map_or("", |_| "?"),
+                query.unwrap_or_default(),
+            ]
+        };
+        let backend = of
+            .rule
+            .backends
+            .first()
+            .and_then(|backend| backend.target.as_ref());
         let mut text = String::new();
         for piece in &self.0 {
             match piece {
@@ -129,11 +154,19 @@ impl Template {
                 Piece::Query => text += target()[2],
                 Piece::QuestionMark => text += target()[1],
                 Piece::Target => text.extend(target()),
-                Piece::EscapedTarget => text.extend(target().iter().flat_map(|it| utf8_percent_encode(it, COMPONENT))),
+                Piece::EscapedTarget => text.extend(
+                    target()
+                        .iter()
+                        .flat_map(|it| utf8_percent_encode(it, COMPONENT)),
+                ),
                 Piece::Client => text += &of.client.to_string(),
-                Piece::Header(name) => text.extend(of.request.headers.get(name).and_then(|it| it.to_str().ok())),
+                Piece::Header(name) => {
+                    text.extend(of.request.headers.get(name).and_then(|it| it.to_str().ok()))
+                }
                 Piece::User => text += of.user,
-                Piece::Certificate(index) => text.extend(of.certificate.get(*index).and_then(|it| it.to_str().ok())),
+                Piece::Certificate(index) => {
+                    text.extend(of.certificate.get(*index).and_then(|it| it.to_str().ok()))
+                }
                 Piece::Namespace => text += &of.rule.origin.key.namespace,
                 Piece::Ingress => text += &of.rule.origin.key.name,
                 Piece::Service => text.extend(backend.map(|it| &*it.service.name)),
@@ -159,10 +192,26 @@ mod tests {
     use crate::rule::Matcher;
 
     fn expand(template: &str, uri: &str) -> Option<String> {
-        let (request, ()) = http::Request::put(uri).header("x-team", "red").body(()).expect("valid").into_parts();
-        let (host, authority, path, client) = ("a.test", "A.test:8443", request.uri.path(), [192, 0, 2, 1].into());
-        let origin = Origin { kind: Kind::Ingress, key: keelson_client::ObjectKey::new("shop", "web") };
-        let (rule, user, certificate) = (&Rule::without_backend(origin.into(), Matcher::rest()), "ann", &[]);
+        let (request, ()) = http::Request::put(uri)
+            .header("x-team", "red")
+            .body(())
+            .expect("valid")
+            .into_parts();
+        let (host, authority, path, client) = (
+            "a.test",
+            "A.test:8443",
+            request.uri.path(),
+            [192, 0, 2, 1].into(),
+        );
+        let origin = Origin {
+            kind: Kind::Ingress,
+            key: keelson_client::ObjectKey::new("shop", "web"),
+        };
+        let (rule, user, certificate) = (
+            &Rule::without_backend(origin.into(), Matcher::rest()),
+            "ann",
+            &[],
+        );
         Template::parse(template)?.expand(&Variables {
             https: true,
             host,
@@ -179,15 +228,34 @@ mod tests {
     #[test]
     fn variables_mean_what_they_do_in_nginx() {
         for (template, expected) in [
-            ("$scheme://$http_host$request_uri", Some("https://A.test:8443/a%20b?c=d&e")),
-            ("https://$host/start?rd=$escaped_request_uri", Some("https://a.test/start?rd=%2Fa%2520b%3Fc%3Dd%26e")),
-            ("${request_method}S $uri$is_args$args", Some("PUTS /a%20b?c=d&e")),
-            ("$remote_addr,$http_x_team,$http_none", Some("192.0.2.1,red,")),
-            ("$remote_user@$ingress_name.$namespace$ssl_client_s_dn", Some("ann@web.shop")),
+            (
+                "$scheme://$http_host$request_uri",
+                Some("https://A.test:8443/a%20b?c=d&e"),
+            ),
+            (
+                "https://$host/start?rd=$escaped_request_uri",
+                Some("https://a.test/start?rd=%2Fa%2520b%3Fc%3Dd%26e"),
+            ),
+            (
+                "${request_method}S $uri$is_args$args",
+                Some("PUTS /a%20b?c=d&e"),
+            ),
+            (
+                "$remote_addr,$http_x_team,$http_none",
+                Some("192.0.2.1,red,"),
+            ),
+            (
+                "$remote_user@$ingress_name.$namespace$ssl_client_s_dn",
+                Some("ann@web.shop"),
+            ),
             ("$hostname", None),
             ("a\nb", None),
         ] {
-            assert_eq!(expand(template, "/a%20b?c=d&e").as_deref(), expected, "{template}");
+            assert_eq!(
+                expand(template, "/a%20b?c=d&e").as_deref(),
+                expected,
+                "{template}"
+            );
         }
         assert_eq!(expand("$uri", "//%61dmin%3f").as_deref(), Some("/admin%3F"));
         assert_eq!(expand(&"$uri".repeat(30), &"/a".repeat(2000)), None);

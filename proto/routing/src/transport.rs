@@ -17,14 +17,24 @@ impl Transport {
     }
 
     pub fn named(name: &str) -> Option<Transport> {
-        Transport::ALL.into_iter().find(|transport| transport.name() == name)
+        Transport::ALL
+            .into_iter()
+            .find(|transport| transport.name() == name)
     }
 
     pub fn route_kind(self) -> &'static str {
-        if self == Transport::Tcp { "TCPRoute" } else { "UDPRoute" }
+        if self == Transport::Tcp {
+            "TCPRoute"
+        } else {
+            "UDPRoute"
+        }
     }
 
     pub fn resource(self) -> &'static str {
-        if self == Transport::Tcp { "tcproutes" } else { "udproutes" }
+        if self == Transport::Tcp {
+            "tcproutes"
+        } else {
+            "udproutes"
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! The annotations of ingress controllers that the gateway does not carry out. Each closes its object, because the backend may rely on
-//! it, unless it is known to be [`harmless`].
+//! The annotations of ingress controllers that the gateway does not carry out. Each closes its
+//! object, because the backend may rely on it, unless it is known to be [`harmless`].
 //!
-//! The rules of a closed object stay in the table and fail their requests, which would else fall to a rule without the protection.
+//! The rules of a closed object stay in the table and fail their requests, which would else fall to
+//! a rule without the protection.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,12 @@ const CONTROLLERS: [&str; 18] = [
     "ngrok.com",
 ];
 /// These are read with `auth-url`. Without that, they have no effect in ingress-nginx either.
-const DEPENDENT: [&str; 4] = ["auth-response-headers", "auth-proxy-set-headers", "auth-method", "auth-snippet"];
+const DEPENDENT: [&str; 4] = [
+    "auth-response-headers",
+    "auth-proxy-set-headers",
+    "auth-method",
+    "auth-snippet",
+];
 /// Parts of the names of those that hold for all paths of a host, whichever Ingress has them.
 const OF_THE_HOST: [&str; 4] = ["server-snippet", "auth-tls-", "client-ca", "tls.options"];
 
@@ -65,13 +71,15 @@ enum Effect {
     Closes(String),
 }
 
-/// For an Ingress, `unread` has those of ingress-nginx's annotations that are left, by the names after their prefix.
+/// For an Ingress, `unread` has those of ingress-nginx's annotations that are left, by the names
+/// after their prefix.
 pub(crate) fn check<'a>(
     all: impl Iterator<Item = (&'a String, &'a String)> + Clone,
     unread: Option<&BTreeMap<&str, &str>>,
 ) -> Verdict {
-    let serves_anyway =
-        all.clone().any(|(key, value)| key == SERVE_ANYWAY && value.trim().eq_ignore_ascii_case("true"));
+    let serves_anyway = all
+        .clone()
+        .any(|(key, value)| key == SERVE_ANYWAY && value.trim().eq_ignore_ascii_case("true"));
     let (mut verdict, mut ignored) = (Verdict::default(), Vec::new());
     let is_read = |name: &str| unread.is_some_and(|unread| !unread.contains_key(name));
     for (key, value) in all.filter(|(key, _)| !key.strip_prefix(NGINX).is_some_and(is_read)) {
@@ -88,10 +96,16 @@ pub(crate) fn check<'a>(
             Some("server-snippet") => Context::Server,
             _ => Context::Other,
         };
-        match if is_of_controller(domain) { effect(key, name, value, context) } else { Effect::None } {
+        match if is_of_controller(domain) {
+            effect(key, name, value, context)
+        } else {
+            Effect::None
+        } {
             Effect::None => {}
             Effect::Ignored(message) => ignored.push(message),
-            Effect::Closes(what) if serves_anyway => ignored.push(format!("{what} is not supported. It is ignored")),
+            Effect::Closes(what) if serves_anyway => {
+                ignored.push(format!("{what} is not supported. It is ignored"))
+            }
             Effect::Closes(what) => {
                 verdict.closes = true;
                 verdict.has_foreign_paths |= !key.starts_with(NGINX);
@@ -104,33 +118,60 @@ pub(crate) fn check<'a>(
             }
         }
     }
-    verdict.problems.extend(ignored.into_iter().map(|message| Problem::new("UnsupportedAnnotation", message)));
+    verdict.problems.extend(
+        ignored
+            .into_iter()
+            .map(|message| Problem::new("UnsupportedAnnotation", message)),
+    );
     verdict
 }
 
 fn is_of_controller(domain: &str) -> bool {
-    let is_below = |known: &&str| domain.strip_suffix(known).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_below = |known: &&str| {
+        domain
+            .strip_suffix(known)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    };
     // The subdomains of Skipper's domain belong to operators, such as Kopf.
     CONTROLLERS.iter().any(is_below) || domain.starts_with("traefik.") || domain == "zalando.org"
 }
 
 /// The first protection that is asked for, on an object of which no annotation is understood.
-pub(crate) fn protection<'a>(all: impl Iterator<Item = (&'a String, &'a String)> + Clone) -> Option<Problem> {
+pub(crate) fn protection<'a>(
+    all: impl Iterator<Item = (&'a String, &'a String)> + Clone,
+) -> Option<Problem> {
     let verdict = check(all, None);
-    verdict.problems.into_iter().next().filter(|_| verdict.closes)
+    verdict
+        .problems
+        .into_iter()
+        .next()
+        .filter(|_| verdict.closes)
 }
 
-/// Kong, HAProxy and AWS take protections from a backend's Service too. With such a problem, it gets no requests.
+/// Kong, HAProxy and AWS take protections from a backend's Service too. With such a problem, it
+/// gets no requests.
 pub fn of_service(metadata: &ObjectMeta) -> Option<Problem> {
     // Charts copy annotations to all their objects. No controller reads these from a Service.
     let is_read = |key: &str| !key.contains("nginx") && !key.contains("/router.");
-    let all = metadata.annotations.iter().flatten().filter(|(key, _)| is_read(key));
+    let all = metadata
+        .annotations
+        .iter()
+        .flatten()
+        .filter(|(key, _)| is_read(key));
     let Problem { reason, message } = protection(all)?;
-    Some(Problem::new(reason, format!("On the Service {}: {message}", metadata.name.as_deref().unwrap_or_default())))
+    Some(Problem::new(
+        reason,
+        format!(
+            "On the Service {}: {message}",
+            metadata.name.as_deref().unwrap_or_default()
+        ),
+    ))
 }
 
 fn needs_https(domain: &str, name: &str, value: &str) -> bool {
-    let all_are = |secure: &[&str]| !value.is_empty() && comma_separated(value).all(|one| secure.contains(&one));
+    let all_are = |secure: &[&str]| {
+        !value.is_empty() && comma_separated(value).all(|one| secure.contains(&one))
+    };
     match (domain, name) {
         ("kubernetes.io", "ingress.allow-http") => value == "false",
         ("traefik.ingress.kubernetes.io", "router.entrypoints") => all_are(&["websecure", "https"]),
@@ -148,25 +189,33 @@ fn effect(key: &str, name: &str, value: &str, context: Context) -> Effect {
         let reading = snippets::read(value, context);
         return match (reading.closing, reading.ignored) {
             (Some(directive), _) => Effect::Closes(format!("In the annotation {key}, {directive}")),
-            (_, Some(directive)) => {
-                Effect::Ignored(format!("In the annotation {key}, {directive} is not supported. It is ignored"))
-            }
+            (_, Some(directive)) => Effect::Ignored(format!(
+                "In the annotation {key}, {directive} is not supported. It is ignored"
+            )),
             _ => Effect::None,
         };
     }
     match why_harmless(key, name, value) {
-        Some(reason) => Effect::Ignored(format!("The annotation {key} is not supported. {reason}. It is ignored")),
+        Some(reason) => Effect::Ignored(format!(
+            "The annotation {key} is not supported. {reason}. It is ignored"
+        )),
         None => Effect::Closes(format!("The annotation {key}")),
     }
 }
 
 fn why_harmless(key: &str, name: &str, value: &str) -> Option<&'static str> {
     // To switch off a permission is to ask for a protection.
-    let is_permission =
-        ["allow", "public", "external", "insecure", "traefik.enable"].iter().any(|word| name.contains(word));
-    let is_off = !is_permission && ["false", "off", "none"].iter().any(|off| off.eq_ignore_ascii_case(value));
-    let mut directives =
-        value.lines().filter_map(|line| line.split_whitespace().next()).filter(|word| !word.starts_with('#'));
+    let is_permission = ["allow", "public", "external", "insecure", "traefik.enable"]
+        .iter()
+        .any(|word| name.contains(word));
+    let is_off = !is_permission
+        && ["false", "off", "none"]
+            .iter()
+            .any(|off| off.eq_ignore_ascii_case(value));
+    let mut directives = value
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .filter(|word| !word.starts_with('#'));
     match name {
         _ if value.is_empty() || is_off => Some("It asks for nothing"),
         _ if DEPENDENT.contains(&name) => Some("It has no effect without auth-url"),
@@ -174,8 +223,12 @@ fn why_harmless(key: &str, name: &str, value: &str) -> Option<&'static str> {
         "router.entrypoints" | "frontend-entry-points" => comma_separated(value)
             .any(|one| ["web", "websecure", "http", "https"].contains(&one))
             .then_some("It names a public entry point"),
-        _ if key.contains("haproxy") && (name.contains("snippet") || name.starts_with("config-")) => {
-            directives.all(harmless::is_haproxy_directive).then_some("It only tunes the connections to the backend")
+        _ if key.contains("haproxy")
+            && (name.contains("snippet") || name.starts_with("config-")) =>
+        {
+            directives
+                .all(harmless::is_haproxy_directive)
+                .then_some("It only tunes the connections to the backend")
         }
         _ => harmless::annotation(name, value),
     }
@@ -187,7 +240,9 @@ mod tests {
 
     fn annotations(pairs: &[&str]) -> BTreeMap<String, String> {
         let pairs = pairs.iter().filter_map(|pair| pair.split_once('='));
-        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
     }
 
     fn of(pairs: &[&str]) -> Verdict {
@@ -198,17 +253,39 @@ mod tests {
     fn a_service_is_closed_by_what_some_controller_reads_there() {
         for (pairs, closes) in [
             (&["konghq.com/plugins=key"][..], true),
-            (&["haproxy-ingress.github.io/allowlist-source-range=192.0.2.0/24"], true),
-            (&["konghq.com/plugins=key", "keelson.dev/serve-unprotected=true"], false),
-            (&["konghq.com/protocol=https", "nginx.ingress.kubernetes.io/auth-type=basic"], false),
+            (
+                &["haproxy-ingress.github.io/allowlist-source-range=192.0.2.0/24"],
+                true,
+            ),
+            (
+                &[
+                    "konghq.com/plugins=key",
+                    "keelson.dev/serve-unprotected=true",
+                ],
+                false,
+            ),
+            (
+                &[
+                    "konghq.com/protocol=https",
+                    "nginx.ingress.kubernetes.io/auth-type=basic",
+                ],
+                false,
+            ),
         ] {
-            let metadata = ObjectMeta { annotations: Some(annotations(pairs)), ..Default::default() };
+            let metadata = ObjectMeta {
+                annotations: Some(annotations(pairs)),
+                ..Default::default()
+            };
             assert_eq!(of_service(&metadata).is_some(), closes, "{pairs:?}");
         }
     }
 
     fn reasons(verdict: &Verdict) -> Vec<&str> {
-        verdict.problems.iter().map(|problem| problem.reason).collect()
+        verdict
+            .problems
+            .iter()
+            .map(|problem| problem.reason)
+            .collect()
     }
 
     #[test]
@@ -253,9 +330,20 @@ mod tests {
             "nginx.ingress.kubernetes.io/enable-modsecurity=true",
             "nginx.ingress.kubernetes.io/server-snippet=location /private { deny all; }",
         ] {
-            let (closed, open) = (of(&[pair]), of(&[pair, "keelson.dev/serve-unprotected=true"]));
-            assert_eq!((closed.closes, reasons(&closed)), (true, vec!["UnsupportedProtection"]), "{pair}");
-            assert_eq!((open.closes, reasons(&open)), (false, vec!["UnsupportedAnnotation"]), "{pair}");
+            let (closed, open) = (
+                of(&[pair]),
+                of(&[pair, "keelson.dev/serve-unprotected=true"]),
+            );
+            assert_eq!(
+                (closed.closes, reasons(&closed)),
+                (true, vec!["UnsupportedProtection"]),
+                "{pair}"
+            );
+            assert_eq!(
+                (open.closes, reasons(&open)),
+                (false, vec!["UnsupportedAnnotation"]),
+                "{pair}"
+            );
         }
     }
 
@@ -271,15 +359,27 @@ mod tests {
             "nginx.ingress.kubernetes.io/configuration-snippet=more_set_headers 'X-Frame-Options: deny';",
         ] {
             let verdict = of(&[pair]);
-            assert_eq!((verdict.closes, reasons(&verdict)), (false, vec!["UnsupportedAnnotation"]), "{pair}");
+            assert_eq!(
+                (verdict.closes, reasons(&verdict)),
+                (false, vec!["UnsupportedAnnotation"]),
+                "{pair}"
+            );
         }
         assert!(
-            of(&["example.com/author=ada", "notnginx.org/auth=x", "auth=x", "kopf.zalando.org/state=x"])
-                .problems
-                .is_empty()
+            of(&[
+                "example.com/author=ada",
+                "notnginx.org/auth=x",
+                "auth=x",
+                "kopf.zalando.org/state=x"
+            ])
+            .problems
+            .is_empty()
         );
         for name in ["router.entrypoints=websecure", "router.tls=true"] {
-            assert!(of(&[&format!("traefik.ingress.kubernetes.io/{name}")]).needs_https, "{name}");
+            assert!(
+                of(&[&format!("traefik.ingress.kubernetes.io/{name}")]).needs_https,
+                "{name}"
+            );
         }
     }
 }

@@ -1,21 +1,24 @@
 //! The certificates that somebody trusts. This is the only place where they become trust anchors.
 //!
-//! webpki takes any certificate for an anchor, and reads only its name, its key and its name constraints. A server's or a client's own
-//! certificate in a bundle could then sign for any name. So webpki gets only those that Go and OpenSSL would let sign, and any other
-//! stands for itself alone.
+//! webpki takes any certificate for an anchor, and reads only its name, its key and its name
+//! constraints. A server's or a client's own certificate in a bundle could then sign for any name.
+//! So webpki gets only those that Go and OpenSSL would let sign, and any other stands for itself
+//! alone.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier};
-use rustls::client::{WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{
+    WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName, RootCertStore,
-    SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, DistinguishedName,
+    RootCertStore, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use x509_parser::prelude::{X509Certificate, X509Version};
@@ -42,32 +45,51 @@ struct Anchor {
     max_intermediates: usize,
 }
 
-/// A certificate of version 1 cannot say that it is a CA. It counts as one if it is a root, as in OpenSSL.
+/// A certificate of version 1 cannot say that it is a CA. It counts as one if it is a root, as in
+/// OpenSSL.
 fn may_sign(certificate: &X509Certificate<'_>) -> bool {
-    let is_old_root = certificate.version() == X509Version::V1 && certificate.subject() == certificate.issuer();
-    let is_for_signing = certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
+    let is_old_root =
+        certificate.version() == X509Version::V1 && certificate.subject() == certificate.issuer();
+    let is_for_signing = certificate
+        .key_usage()
+        .is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
     (certificate.is_ca() || is_old_root) && is_for_signing
 }
 
 impl Bundle {
     /// A certificate that cannot be parsed is left out.
     pub fn new(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Bundle {
-        let mut bundle = Bundle { certificates: Vec::new(), subjects: Vec::new(), anchors: Vec::new() };
+        let mut bundle = Bundle {
+            certificates: Vec::new(),
+            subjects: Vec::new(),
+            anchors: Vec::new(),
+        };
         for certificate in certificates {
             let mut store = RootCertStore::empty();
             store.add_parsable_certificates([certificate.clone()]);
-            let (Ok(parsed), Some(anchor)) = (parse(&certificate), store.roots.pop()) else { continue };
+            let (Ok(parsed), Some(anchor)) = (parse(&certificate), store.roots.pop()) else {
+                continue;
+            };
             if may_sign(&parsed) {
-                let path_length = parsed.basic_constraints().ok().flatten().and_then(|it| it.value.path_len_constraint);
+                let path_length = parsed
+                    .basic_constraints()
+                    .ok()
+                    .flatten()
+                    .and_then(|it| it.value.path_len_constraint);
                 bundle.anchors.push(Anchor {
                     index: bundle.certificates.len(),
                     anchor,
                     validity: validity(&parsed),
-                    purposes: [Purpose::Server, Purpose::Client].into_iter().filter(|it| it.fits(&parsed)).collect(),
+                    purposes: [Purpose::Server, Purpose::Client]
+                        .into_iter()
+                        .filter(|it| it.fits(&parsed))
+                        .collect(),
                     max_intermediates: path_length.map_or(usize::MAX, |length| length as usize),
                 });
             }
-            bundle.subjects.push(parsed.subject().as_raw().to_vec().into());
+            bundle
+                .subjects
+                .push(parsed.subject().as_raw().to_vec().into());
             bundle.certificates.push(certificate);
         }
         bundle
@@ -83,10 +105,12 @@ impl Bundle {
         Ok(bundle.undated())
     }
 
-    /// Ignores the dates of the CAs. A cluster whose own CA has expired, or was made under a wrong clock, must keep running so that
-    /// the CA can be rotated.
+    /// Ignores the dates of the CAs. A cluster whose own CA has expired, or was made under a wrong
+    /// clock, must keep running so that the CA can be rotated.
     pub fn undated(mut self) -> Bundle {
-        self.anchors.iter_mut().for_each(|anchor| anchor.validity = 0..=u64::MAX);
+        self.anchors
+            .iter_mut()
+            .for_each(|anchor| anchor.validity = 0..=u64::MAX);
         self
     }
 
@@ -100,10 +124,13 @@ impl Bundle {
     }
 
     fn anchors(&self, purpose: Purpose, now: UnixTime) -> impl Iterator<Item = &Anchor> {
-        self.anchors.iter().filter(move |it| it.purposes.contains(&purpose) && it.validity.contains(&now.as_secs()))
+        self.anchors.iter().filter(move |it| {
+            it.purposes.contains(&purpose) && it.validity.contains(&now.as_secs())
+        })
     }
 
-    /// Accepts a certificate that is in the bundle itself, or that has a chain to one of its CAs. It checks no name.
+    /// Accepts a certificate that is in the bundle itself, or that has a chain to one of its CAs.
+    /// It checks no name.
     pub fn verify(
         &self,
         purpose: Purpose,
@@ -111,34 +138,65 @@ impl Bundle {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        // `openssl req -x509` marks its certificate as a CA. Go and OpenSSL take that as a peer's own, and webpki does not.
+        // `openssl req -x509` marks its certificate as a CA. Go and OpenSSL take that as a peer's
+        // own, and webpki does not.
         if self.certificates.contains(leaf) {
             let parsed = parse(leaf)?;
             check_validity(&parsed, now)?;
-            return purpose.fits(&parsed).then_some(()).ok_or(CertificateError::InvalidPurpose.into());
+            return purpose
+                .fits(&parsed)
+                .then_some(())
+                .ok_or(CertificateError::InvalidPurpose.into());
         }
-        let signers = intermediates.iter().filter(|it| parse(it).is_ok_and(|parsed| may_sign(&parsed)));
+        let signers = intermediates
+            .iter()
+            .filter(|it| parse(it).is_ok_and(|parsed| may_sign(&parsed)));
         let intermediates = Vec::from_iter(signers.cloned());
         let mut by_depth = BTreeMap::<usize, Vec<_>>::new();
-        for Anchor { anchor, max_intermediates, .. } in self.anchors(purpose, now) {
-            by_depth.entry(intermediates.len().min(*max_intermediates)).or_default().push(anchor.clone());
+        for Anchor {
+            anchor,
+            max_intermediates,
+            ..
+        } in self.anchors(purpose, now)
+        {
+            by_depth
+                .entry(intermediates.len().min(*max_intermediates))
+                .or_default()
+                .push(anchor.clone());
         }
         let mut outcome = Err(CertificateError::UnknownIssuer.into());
         for (depth, roots) in by_depth {
-            outcome = outcome.or_else(|_| follow(purpose, leaf, &intermediates[..depth], RootCertStore { roots }, now));
+            outcome = outcome.or_else(|_| {
+                follow(
+                    purpose,
+                    leaf,
+                    &intermediates[..depth],
+                    RootCertStore { roots },
+                    now,
+                )
+            });
         }
         outcome
     }
 
-    /// Whether one of the CAs has signed a certificate directly. This is for what webpki does not read: version 1, and a host in the
-    /// common name. Nothing checks those against name constraints, so a CA with such constraints does not count.
+    /// Whether one of the CAs has signed a certificate directly. This is for what webpki does not
+    /// read: version 1, and a host in the common name. Nothing checks those against name
+    /// constraints, so a CA with such constraints does not count.
     pub fn has_issued(&self, purpose: Purpose, leaf: &X509Certificate<'_>, now: UnixTime) -> bool {
-        let mut unconstrained = self.anchors(purpose, now).filter(|it| it.anchor.name_constraints.is_none());
-        unconstrained.any(|it| parse(&self.certificates[it.index]).is_ok_and(|ca| has_signed(&ca, leaf)))
+        let mut unconstrained = self
+            .anchors(purpose, now)
+            .filter(|it| it.anchor.name_constraints.is_none());
+        unconstrained
+            .any(|it| parse(&self.certificates[it.index]).is_ok_and(|ca| has_signed(&ca, leaf)))
     }
 
     pub fn verify_server(&self, server: &Presented<'_>) -> Result<(), rustls::Error> {
-        self.verify(Purpose::Server, server.leaf, server.intermediates, server.now)?;
+        self.verify(
+            Purpose::Server,
+            server.leaf,
+            server.intermediates,
+            server.now,
+        )?;
         verify_server_name(&ParsedCertificate::try_from(server.leaf)?, server.name)
     }
 
@@ -148,7 +206,9 @@ impl Bundle {
 
     /// Begins the configuration of a client that trusts the bundle.
     pub fn client_config(self) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-        crate::client().dangerous().with_custom_certificate_verifier(self.server_verifier())
+        crate::client()
+            .dangerous()
+            .with_custom_certificate_verifier(self.server_verifier())
     }
 }
 
@@ -163,10 +223,17 @@ fn follow(
     match purpose {
         Purpose::Server => {
             let leaf = ParsedCertificate::try_from(leaf)?;
-            verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, now, verifier::algorithms().all)
+            verify_server_cert_signed_by_trust_anchor(
+                &leaf,
+                &roots,
+                intermediates,
+                now,
+                verifier::algorithms().all,
+            )
         }
         Purpose::Client => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
             verifier
                 .map_err(|_| CertificateError::UnknownIssuer)?
                 .verify_client_cert(leaf, intermediates, now)
@@ -196,7 +263,9 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.bundle.verify(Purpose::Client, leaf, intermediates, now).map(|()| ClientCertVerified::assertion())
+        self.bundle
+            .verify(Purpose::Client, leaf, intermediates, now)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -226,8 +295,8 @@ impl ClientCertVerifier for ClientVerifier {
 mod tests {
     use rcgen::BasicConstraints::{Constrained, Unconstrained};
     use rcgen::{
-        CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
-        date_time_ymd,
+        CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+        KeyUsagePurpose, date_time_ymd,
     };
 
     use super::*;
@@ -241,7 +310,10 @@ mod tests {
 
     /// Makes a CA, unless the change says otherwise.
     fn make(name: &str, issuer: Option<&Made>, change: Change) -> Made {
-        let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+        let (mut parameters, key) = (
+            CertificateParams::default(),
+            KeyPair::generate().expect("a key"),
+        );
         parameters.distinguished_name.push(DnType::CommonName, name);
         parameters.is_ca = IsCa::Ca(Unconstrained);
         change(&mut parameters);
@@ -254,31 +326,51 @@ mod tests {
     /// Returns whether the chain is accepted for a server, and for a client.
     fn accepts(bundle: &Bundle, chain: &[&Made]) -> [bool; 2] {
         let chain = Vec::from_iter(chain.iter().map(|it| it.der().clone()));
-        [Purpose::Server, Purpose::Client].map(|it| bundle.verify(it, &chain[0], &chain[1..], UnixTime::now()).is_ok())
+        [Purpose::Server, Purpose::Client].map(|it| {
+            bundle
+                .verify(it, &chain[0], &chain[1..], UnixTime::now())
+                .is_ok()
+        })
     }
 
     #[test]
     fn only_a_valid_ca_signs_and_any_other_certificate_stands_for_itself() {
         let (both, neither) = ([true; 2], [false; 2]);
-        let for_servers: Change = |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        let for_servers: Change =
+            |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         let cases: [(&str, Change, _, _); 6] = [
             ("a CA", |_| {}, both, both),
             ("no CA", NO_CA, both, neither),
-            ("without basic constraints", |it| it.is_ca = IsCa::NoCa, both, neither),
+            (
+                "without basic constraints",
+                |it| it.is_ca = IsCa::NoCa,
+                both,
+                neither,
+            ),
             ("not for signing certificates", NO_SIGNER, both, neither),
             ("expired", EXPIRED, neither, neither),
             ("for servers", for_servers, [true, false], [true, false]),
         ];
         for (name, change, itself, signed) in cases {
             let trusted = make(name, None, change);
-            let (bundle, leaf) = (Bundle::new([trusted.der().clone()]), make("admin", Some(&trusted), NO_CA));
+            let (bundle, leaf) = (
+                Bundle::new([trusted.der().clone()]),
+                make("admin", Some(&trusted), NO_CA),
+            );
             assert_eq!(
-                [accepts(&bundle, &[&trusted]), accepts(&bundle, &[&leaf, &trusted])],
+                [
+                    accepts(&bundle, &[&trusted]),
+                    accepts(&bundle, &[&leaf, &trusted])
+                ],
                 [itself, signed],
                 "{name}"
             );
             let leaf = parse(leaf.der()).expect("a certificate");
-            assert_eq!(bundle.has_issued(Purpose::Client, &leaf, UnixTime::now()), signed[1], "{name}");
+            assert_eq!(
+                bundle.has_issued(Purpose::Client, &leaf, UnixTime::now()),
+                signed[1],
+                "{name}"
+            );
         }
     }
 
@@ -291,8 +383,17 @@ mod tests {
         ];
         for (of_root, of_middle, is_accepted) in cases {
             let root = make("root", None, of_root);
-            let (bundle, middle) = (Bundle::new([root.der().clone()]), make("middle", Some(&root), of_middle));
-            assert_eq!(accepts(&bundle, &[&make("ann", Some(&middle), NO_CA), &middle, &root]), [is_accepted; 2]);
+            let (bundle, middle) = (
+                Bundle::new([root.der().clone()]),
+                make("middle", Some(&root), of_middle),
+            );
+            assert_eq!(
+                accepts(
+                    &bundle,
+                    &[&make("ann", Some(&middle), NO_CA), &middle, &root]
+                ),
+                [is_accepted; 2]
+            );
         }
     }
 
@@ -301,7 +402,10 @@ mod tests {
         for (change, is_accepted) in [(EXPIRED, true), (NO_CA, false)] {
             let trusted = make("ca", None, change);
             let bundle = Bundle::of_cluster(trusted.pem().as_bytes()).expect("a bundle");
-            assert_eq!(accepts(&bundle, &[&make("node", Some(&trusted), NO_CA)]), [is_accepted; 2]);
+            assert_eq!(
+                accepts(&bundle, &[&make("node", Some(&trusted), NO_CA)]),
+                [is_accepted; 2]
+            );
         }
     }
 }

@@ -27,7 +27,8 @@ pub struct TlsMaterial {
 
 impl TlsMaterial {
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
-        let builder = crate::server().with_client_cert_verifier(client_verifier(&self.ca, client_auth)?);
+        let builder =
+            crate::server().with_client_cert_verifier(client_verifier(&self.ca, client_auth)?);
         Ok(builder.with_single_cert(chain(&self.certificate)?, key(&self.key)?)?)
     }
 
@@ -37,7 +38,10 @@ impl TlsMaterial {
     }
 }
 
-pub fn client_verifier(ca: &[u8], client_auth: ClientAuth) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+pub fn client_verifier(
+    ca: &[u8],
+    client_auth: ClientAuth,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     Ok(match client_auth {
         ClientAuth::None => Arc::new(NoClientAuth),
         _ => Arc::new(ClientVerifier {

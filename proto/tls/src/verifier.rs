@@ -4,7 +4,9 @@ use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
@@ -22,13 +24,20 @@ type Check = Box<dyn Fn(&Presented<'_>) -> Result<(), Error> + Send + Sync>;
 pub fn checking(
     check: impl Fn(&Presented<'_>) -> Result<(), Error> + Send + Sync + 'static,
 ) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { check: Some(Box::new(check)), algorithms: algorithms() })
+    Arc::new(Verifier {
+        check: Some(Box::new(check)),
+        algorithms: algorithms(),
+    })
 }
 
-/// Encryption without authentication. The signature of a key that nobody vouches for proves nothing, and to check it rustls would
-/// have to parse the certificate, which it cannot for version 1.
+/// Encryption without authentication. The signature of a key that nobody vouches for proves
+/// nothing, and to check it rustls would have to parse the certificate, which it cannot for
+/// version 1.
 pub fn any_certificate() -> Arc<dyn ServerCertVerifier> {
-    Arc::new(Verifier { check: None, algorithms: algorithms() })
+    Arc::new(Verifier {
+        check: None,
+        algorithms: algorithms(),
+    })
 }
 
 pub fn algorithms() -> WebPkiSupportedAlgorithms {
@@ -72,7 +81,12 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(check) = &self.check {
-            check(&Presented { leaf, intermediates, name, now })?;
+            check(&Presented {
+                leaf,
+                intermediates,
+                name,
+                now,
+            })?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -1,4 +1,5 @@
-//! With what a machine signs its claims, and whose claims it accepts: those of its own kind under the CAs that it trusts.
+//! With what a machine signs its claims, and whose claims it accepts: those of its own kind under
+//! the CAs that it trusts.
 
 use std::cmp::Ordering;
 
@@ -20,16 +21,28 @@ impl Credentials {
     /// None: other machines would not accept claims that are signed with it.
     pub fn new(material: &TlsMaterial, generation: u64) -> Option<Credentials> {
         let signer = Signer::new(&material.certificate, &material.key).ok()?;
-        let (own, authorities) =
-            (Component::of_certificate(signer.certificate())?, Authorities::new(&material.ca).ok()?);
-        authorities.have_issued(signer.certificate()).then_some(Credentials { signer, own, authorities, generation })
+        let (own, authorities) = (
+            Component::of_certificate(signer.certificate())?,
+            Authorities::new(&material.ca).ok()?,
+        );
+        authorities
+            .have_issued(signer.certificate())
+            .then_some(Credentials {
+                signer,
+                own,
+                authorities,
+                generation,
+            })
     }
 
-    /// How the incarnation of a certificate compares with this machine's. None: its claims do not count, as a node's for the API's
-    /// address.
+    /// How the incarnation of a certificate compares with this machine's. None: its claims do not
+    /// count, as a node's for the API's address.
     pub fn accept(&self, certificate: &[u8]) -> Option<Ordering> {
-        let peer = Component::of_certificate(certificate).filter(|peer| peer.kind == self.own.kind)?;
-        self.authorities.have_issued(certificate).then(|| peer.incarnation.cmp(&self.own.incarnation))
+        let peer =
+            Component::of_certificate(certificate).filter(|peer| peer.kind == self.own.kind)?;
+        self.authorities
+            .have_issued(certificate)
+            .then(|| peer.incarnation.cmp(&self.own.incarnation))
     }
 }
 
@@ -42,22 +55,33 @@ pub struct Identity<'a> {
 
 impl<'a> Identity<'a> {
     pub fn new(load: Option<&'a Load>) -> Self {
-        Identity { load, read: None, credentials: None }
+        Identity {
+            load,
+            read: None,
+            credentials: None,
+        }
     }
 
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
 
-    /// Files that do not fit together change nothing: a key and its certificate are not replaced in one step.
+    /// Files that do not fit together change nothing: a key and its certificate are not replaced in
+    /// one step.
     pub fn refresh(&mut self) {
-        let Some(new) = self.load.and_then(|load| load()) else { return };
-        let is_same =
-            |old: &TlsMaterial| (&old.ca, &old.certificate, &old.key) == (&new.ca, &new.certificate, &new.key);
+        let Some(new) = self.load.and_then(|load| load()) else {
+            return;
+        };
+        let is_same = |old: &TlsMaterial| {
+            (&old.ca, &old.certificate, &old.key) == (&new.ca, &new.certificate, &new.key)
+        };
         if self.read.as_ref().is_some_and(is_same) {
             return;
         }
-        let generation = self.credentials.as_ref().map_or(0, |credentials| credentials.generation + 1);
+        let generation = self
+            .credentials
+            .as_ref()
+            .map_or(0, |credentials| credentials.generation + 1);
         self.credentials = Credentials::new(&new, generation).or(self.credentials.take());
         if self.credentials.is_none() {
             tracing::warn!(

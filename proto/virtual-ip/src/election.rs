@@ -1,10 +1,13 @@
-//! Which addresses this machine holds on one link. Pure: claims and the time go in, and actions come out.
+//! Which addresses this machine holds on one link. Pure: claims and the time go in, and actions
+//! come out.
 //!
-//! A holder keeps its address until a fitter machine wants it. When no claim has been heard for [`DEAD`], the others take the address,
-//! the best ranked first. Of two holders, the worse one gives it up when it hears the other.
+//! A holder keeps its address until a fitter machine wants it. When no claim has been heard for
+//! [`DEAD`], the others take the address, the best ranked first. Of two holders, the worse one
+//! gives it up when it hears the other.
 //!
-//! Only [proven](Heard) claims take part. A stranger's never take an address from a holder, and never delay a failover. They only keep
-//! a machine from an address that its cluster has not had so far: that of another cluster, or of a machine that is not upgraded yet.
+//! Only [proven](Heard) claims take part. A stranger's never take an address from a holder, and
+//! never delay a failover. They only keep a machine from an address that its cluster has not had so
+//! far: that of another cluster, or of a machine that is not upgraded yet.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -22,7 +25,8 @@ const SKEW: Duration = Duration::from_millis(150);
 const PROOF: Duration = Duration::from_millis(100);
 /// The address of another cluster stays that cluster's while it fails over or restarts.
 const OTHER_CLUSTER: Duration = Duration::from_secs(15);
-/// A new holder announces itself in so many periods. They outlast the address's lifetime on a former holder that hangs.
+/// A new holder announces itself in so many periods. They outlast the address's lifetime on a
+/// former holder that hangs.
 const ANNOUNCEMENTS: u8 = 12;
 /// And again after so many periods, for a neighbour that has missed them all.
 const REMINDER_PERIODS: u32 = 40;
@@ -63,7 +67,8 @@ pub enum Heard {
 pub struct Actions {
     /// To take from the interface, if it has them.
     pub remove: Vec<IpAddr>,
-    /// To broadcast for addresses that were given up. The winner may not have heard this holder, and must announce itself again.
+    /// To broadcast for addresses that were given up. The winner may not have heard this holder,
+    /// and must announce itself again.
     pub resignations: Vec<Claim>,
     /// To give to the interface, or to renew there, and then to broadcast.
     pub claims: Vec<Claim>,
@@ -97,11 +102,18 @@ struct Candidate {
 impl Candidate {
     fn skew(&self) -> Duration {
         let by_rank = SKEW.mul_f64(1.0 - self.own.rank as f64 / u64::MAX as f64);
-        if self.own.fitness == Fitness::Fit { by_rank } else { SKEW + by_rank }
+        if self.own.fitness == Fitness::Fit {
+            by_rank
+        } else {
+            SKEW + by_rank
+        }
     }
 
     fn stand_by(&mut self, until: Instant, holder: Option<u64>) {
-        self.role = Role::Backup { take_at: until + self.skew(), holder };
+        self.role = Role::Backup {
+            take_at: until + self.skew(),
+            holder,
+        };
     }
 }
 
@@ -116,20 +128,45 @@ pub struct Election {
 
 impl Election {
     pub fn new(mac: [u8; 6], now: Instant) -> Election {
-        Election { mac, candidates: BTreeMap::new(), pending: Actions::default(), next_claims: now, periods: 0 }
+        Election {
+            mac,
+            candidates: BTreeMap::new(),
+            pending: Actions::default(),
+            next_claims: now,
+            periods: 0,
+        }
     }
 
     /// The addresses for which this machine stands from now on.
     pub fn want(&mut self, wanted: &BTreeMap<IpAddr, Fitness>, now: Instant) {
-        let unwanted = self.candidates.extract_if(.., |address, _| !wanted.contains_key(address));
-        self.pending.remove.extend(unwanted.filter(|(_, candidate)| candidate.may_be_set).map(|(address, _)| address));
+        let unwanted = self
+            .candidates
+            .extract_if(.., |address, _| !wanted.contains_key(address));
+        self.pending.remove.extend(
+            unwanted
+                .filter(|(_, candidate)| candidate.may_be_set)
+                .map(|(address, _)| address),
+        );
         for (&address, &fitness) in wanted {
             let candidate = self.candidates.entry(address).or_insert_with(|| {
                 let mut hasher = DefaultHasher::new();
                 (self.mac, address).hash(&mut hasher);
-                let own = Claim { address, fitness, rank: hasher.finish() };
-                let role = Role::Backup { take_at: now, holder: None };
-                let mut new = Candidate { own, role, may_be_set: true, is_established: false, has_waited: false };
+                let own = Claim {
+                    address,
+                    fitness,
+                    rank: hasher.finish(),
+                };
+                let role = Role::Backup {
+                    take_at: now,
+                    holder: None,
+                };
+                let mut new = Candidate {
+                    own,
+                    role,
+                    may_be_set: true,
+                    is_established: false,
+                    has_waited: false,
+                };
                 new.stand_by(now + LISTEN, None);
                 new
             });
@@ -153,16 +190,27 @@ impl Election {
 
     /// The interface has the address, as from the process before this one.
     pub fn establish(&mut self, address: IpAddr) {
-        self.candidates.entry(address).and_modify(|candidate| candidate.is_established = true);
+        self.candidates
+            .entry(address)
+            .and_modify(|candidate| candidate.is_established = true);
     }
 
     pub fn hear(&mut self, claim: Claim, heard: Heard, now: Instant) {
-        let Some(candidate) = self.candidates.get_mut(&claim.address) else { return };
+        let Some(candidate) = self.candidates.get_mut(&claim.address) else {
+            return;
+        };
         let (own, skew) = (candidate.own, candidate.skew());
         match (heard, &mut candidate.role) {
             (Heard::Proven(Ordering::Equal), _) => self.compete(claim, now),
             (Heard::Proven(Ordering::Greater), _) => {
-                self.compete(Claim { fitness: Fitness::Fit, rank: u64::MAX, ..claim }, now);
+                self.compete(
+                    Claim {
+                        fitness: Fitness::Fit,
+                        rank: u64::MAX,
+                        ..claim
+                    },
+                    now,
+                );
             }
             (Heard::Unproven, Role::Backup { take_at, .. }) if !candidate.has_waited => {
                 // Only a claim that comes when the address is about to be taken uses the wait up.
@@ -178,20 +226,30 @@ impl Election {
             // With the next period: at once, two holders that both stay would drive each other.
             (_, Role::Holder { announcements, .. }) => *announcements = ANNOUNCEMENTS,
             (_, Role::Backup { .. }) if candidate.is_established => {}
-            (Heard::Unsigned, Role::Backup { take_at, holder }) if claim.fitness == Fitness::Unfit => {
+            (Heard::Unsigned, Role::Backup { take_at, holder })
+                if claim.fitness == Fitness::Unfit =>
+            {
                 if holder.is_none_or(|holder| holder == claim.rank) {
                     *take_at = (*take_at).min(now + skew);
                 }
             }
-            (Heard::Unsigned, Role::Backup { .. }) => candidate.stand_by(now + DEAD, Some(claim.rank)),
-            (Heard::OtherCluster, Role::Backup { .. }) => candidate.stand_by(now + OTHER_CLUSTER, Some(claim.rank)),
+            (Heard::Unsigned, Role::Backup { .. }) => {
+                candidate.stand_by(now + DEAD, Some(claim.rank))
+            }
+            (Heard::OtherCluster, Role::Backup { .. }) => {
+                candidate.stand_by(now + OTHER_CLUSTER, Some(claim.rank))
+            }
         }
     }
 
     fn compete(&mut self, claim: Claim, now: Instant) {
         let is_stalled = self.is_stalled(now);
-        let Some(candidate) = self.candidates.get_mut(&claim.address) else { return };
-        if let (false, Role::Backup { take_at, holder }) = (candidate.is_established, &mut candidate.role) {
+        let Some(candidate) = self.candidates.get_mut(&claim.address) else {
+            return;
+        };
+        if let (false, Role::Backup { take_at, holder }) =
+            (candidate.is_established, &mut candidate.role)
+        {
             // What strangers have said counts no more.
             (*take_at, *holder) = ((*take_at).min(now + DEAD + 2 * SKEW), None);
         }
@@ -215,10 +273,15 @@ impl Election {
             }
             role => {
                 if matches!(role, Role::Holder { .. }) {
-                    self.pending.resignations.push(Claim { fitness: Fitness::Unfit, ..own });
+                    self.pending.resignations.push(Claim {
+                        fitness: Fitness::Unfit,
+                        ..own
+                    });
                 }
                 candidate.stand_by(now + DEAD, Some(claim.rank));
-                self.pending.remove.extend(std::mem::take(&mut candidate.may_be_set).then_some(claim.address));
+                self.pending
+                    .remove
+                    .extend(std::mem::take(&mut candidate.may_be_set).then_some(claim.address));
             }
         }
     }
@@ -233,16 +296,24 @@ impl Election {
     }
 
     pub fn held(&self) -> impl Iterator<Item = IpAddr> {
-        let holders = self.candidates.values().filter(|candidate| matches!(candidate.role, Role::Holder { .. }));
+        let holders = self
+            .candidates
+            .values()
+            .filter(|candidate| matches!(candidate.role, Role::Holder { .. }));
         holders.map(|candidate| candidate.own.address)
     }
 
     /// When [`Election::tick`] has something to do, unless something is heard before.
     pub fn next_tick(&self) -> Option<Instant> {
-        let due = self.candidates.values().filter_map(|candidate| match candidate.role {
-            Role::Holder { .. } => Some(self.next_claims),
-            Role::Backup { take_at, .. } => (candidate.own.fitness != Fitness::Unfit).then_some(take_at),
-        });
+        let due = self
+            .candidates
+            .values()
+            .filter_map(|candidate| match candidate.role {
+                Role::Holder { .. } => Some(self.next_claims),
+                Role::Backup { take_at, .. } => {
+                    (candidate.own.fitness != Fitness::Unfit).then_some(take_at)
+                }
+            });
         due.min()
     }
 
@@ -253,13 +324,21 @@ impl Election {
         for candidate in self.candidates.values_mut() {
             match candidate.role {
                 Role::Holder { .. } if is_stalled => candidate.stand_by(now + LISTEN, None),
-                Role::Holder { unfit_since: Some(since), .. } if now >= since + DEAD => {
+                Role::Holder {
+                    unfit_since: Some(since),
+                    ..
+                } if now >= since + DEAD => {
                     candidate.stand_by(now, None);
                     candidate.may_be_set = false;
                     actions.remove.push(candidate.own.address);
                 }
-                Role::Backup { take_at, .. } if now >= take_at && candidate.own.fitness != Fitness::Unfit => {
-                    candidate.role = Role::Holder { announcements: ANNOUNCEMENTS, unfit_since: None };
+                Role::Backup { take_at, .. }
+                    if now >= take_at && candidate.own.fitness != Fitness::Unfit =>
+                {
+                    candidate.role = Role::Holder {
+                        announcements: ANNOUNCEMENTS,
+                        unfit_since: None,
+                    };
                     (candidate.may_be_set, candidate.is_established) = (true, true);
                     is_due = true;
                 }
@@ -271,10 +350,13 @@ impl Election {
         }
         (self.next_claims, self.periods) = (now + PERIOD, (self.periods + 1) % REMINDER_PERIODS);
         for candidate in self.candidates.values_mut() {
-            let Role::Holder { announcements, .. } = &mut candidate.role else { continue };
+            let Role::Holder { announcements, .. } = &mut candidate.role else {
+                continue;
+            };
             actions.claims.push(candidate.own);
             // One that hands over must not draw the neighbours back.
-            if (*announcements > 0 || self.periods == 0) && candidate.own.fitness != Fitness::Unfit {
+            if (*announcements > 0 || self.periods == 0) && candidate.own.fitness != Fitness::Unfit
+            {
                 *announcements = announcements.saturating_sub(1);
                 actions.announce.push(candidate.own.address);
             }

@@ -1,4 +1,5 @@
-//! What is sent on the link, without the Ethernet header: claims, gratuitous ARP and unsolicited neighbor advertisements.
+//! What is sent on the link, without the Ethernet header: claims, gratuitous ARP and unsolicited
+//! neighbor advertisements.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,7 +12,8 @@ const IPV6: u16 = 0x86dd;
 const BROADCAST: [u8; 6] = [0xff; 6];
 /// Tells claims from what others send under the EtherType. The last byte is the format's version.
 const MAGIC: &[u8] = b"keelson\x01";
-/// After unsigned claims, where earlier releases read no further: the same claims are sent signed too.
+/// After unsigned claims, where earlier releases read no further: the same claims are sent signed
+/// too.
 const ALSO_SIGNED: &[u8] = b"signed";
 /// The address in IPv6's form, the fitness and the rank.
 const CLAIM_BYTES: usize = 16 + 1 + 8;
@@ -26,27 +28,45 @@ pub struct Frame {
 }
 
 pub fn broadcast(payload: Vec<u8>) -> Frame {
-    Frame { destination: BROADCAST, ether_type: CLAIMS, payload }
+    Frame {
+        destination: BROADCAST,
+        ether_type: CLAIMS,
+        payload,
+    }
 }
 
 /// Unsigned.
 pub fn claims(claims: &[Claim]) -> impl Iterator<Item = Frame> {
-    claims.chunks(CLAIMS_PER_FRAME).map(|claims| broadcast([MAGIC, &encode(claims)].concat()))
+    claims
+        .chunks(CLAIMS_PER_FRAME)
+        .map(|claims| broadcast([MAGIC, &encode(claims)].concat()))
 }
 
 /// What a machine that signs its claims sends besides, for machines that are not upgraded yet.
 pub fn unsigned_copies(signed: &[Claim]) -> Vec<Frame> {
     let copies: Vec<Claim> = signed.iter().copied().map(for_earlier_releases).collect();
-    claims(&copies).map(|frame| broadcast([&frame.payload, ALSO_SIGNED].concat())).collect()
+    claims(&copies)
+        .map(|frame| broadcast([&frame.payload, ALSO_SIGNED].concat()))
+        .collect()
 }
 
-/// A holder that signs never yields to a machine that does not, so such a machine must always find itself the worse one.
+/// A holder that signs never yields to a machine that does not, so such a machine must always find
+/// itself the worse one.
 pub fn for_earlier_releases(claim: Claim) -> Claim {
-    let fitness = if claim.fitness == Fitness::Unfit { Fitness::Unfit } else { Fitness::Fit };
-    Claim { fitness, rank: claim.rank | u64::MAX << 32, ..claim }
+    let fitness = if claim.fitness == Fitness::Unfit {
+        Fitness::Unfit
+    } else {
+        Fitness::Fit
+    };
+    Claim {
+        fitness,
+        rank: claim.rank | u64::MAX << 32,
+        ..claim
+    }
 }
 
-/// Unsigned claims, and whether they are copies of signed ones. None, for a payload of another kind.
+/// Unsigned claims, and whether they are copies of signed ones. None, for a payload of another
+/// kind.
 pub fn read_claims(payload: &[u8]) -> Option<(Vec<Claim>, bool)> {
     let (claims, rest) = decode(payload.strip_prefix(MAGIC)?)?;
     Some((claims, rest.starts_with(ALSO_SIGNED)))
@@ -71,13 +91,17 @@ pub fn encode(claims: &[Claim]) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Option<(Vec<Claim>, &[u8])> {
     let (count, rest) = bytes.split_first()?;
     let (claims, rest) = rest.split_at_checked(usize::from(*count) * CLAIM_BYTES)?;
-    let claims = claims.as_chunks::<CLAIM_BYTES>().0.iter().filter_map(|bytes| {
-        Some(Claim {
-            address: Ipv6Addr::from(*bytes.first_chunk::<16>()?).to_canonical(),
-            fitness: *FITNESSES.get(usize::from(bytes[16]))?,
-            rank: u64::from_be_bytes(*bytes.last_chunk()?),
-        })
-    });
+    let claims = claims
+        .as_chunks::<CLAIM_BYTES>()
+        .0
+        .iter()
+        .filter_map(|bytes| {
+            Some(Claim {
+                address: Ipv6Addr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+                fitness: *FITNESSES.get(usize::from(bytes[16]))?,
+                rank: u64::from_be_bytes(*bytes.last_chunk()?),
+            })
+        });
     Some((claims.collect(), rest))
 }
 
@@ -92,8 +116,19 @@ pub fn announcement(address: IpAddr, mac: [u8; 6]) -> Frame {
 /// A request for one's own address (RFC 5227, section 2.3).
 fn gratuitous_arp(address: Ipv4Addr, mac: [u8; 6]) -> Frame {
     const ETHERNET_IPV4_REQUEST: &[u8] = &[0, 1, 8, 0, 6, 4, 0, 1];
-    let payload = [ETHERNET_IPV4_REQUEST, &mac, &address.octets(), &[0; 6], &address.octets()].concat();
-    Frame { destination: BROADCAST, ether_type: ARP, payload }
+    let payload = [
+        ETHERNET_IPV4_REQUEST,
+        &mac,
+        &address.octets(),
+        &[0; 6],
+        &address.octets(),
+    ]
+    .concat();
+    Frame {
+        destination: BROADCAST,
+        ether_type: ARP,
+        payload,
+    }
 }
 
 /// To all nodes, with the flag Override (RFC 4861, sections 4.4 and 7.2.6).
@@ -101,13 +136,26 @@ fn neighbor_advertisement(address: Ipv6Addr, mac: [u8; 6]) -> Frame {
     const ICMPV6: u8 = 58;
     const HEADER: &[u8] = &[136, 0, 0, 0, 0x20, 0, 0, 0];
     const TARGET_LINK_LAYER_ADDRESS: &[u8] = &[2, 1];
-    let addresses = [address.octets(), Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets()].concat();
+    let addresses = [
+        address.octets(),
+        Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets(),
+    ]
+    .concat();
     let mut message = [HEADER, &address.octets(), TARGET_LINK_LAYER_ADDRESS, &mac].concat();
     let length = message.len() as u8;
     let sum = checksum(&[&addresses[..], &[0, length, 0, ICMPV6], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
-    let payload = [&[0x60, 0, 0, 0, 0, length, ICMPV6, 255][..], &addresses, &message].concat();
-    Frame { destination: [0x33, 0x33, 0, 0, 0, 1], ether_type: IPV6, payload }
+    let payload = [
+        &[0x60, 0, 0, 0, 0, length, ICMPV6, 255][..],
+        &addresses,
+        &message,
+    ]
+    .concat();
+    Frame {
+        destination: [0x33, 0x33, 0, 0, 0, 1],
+        ether_type: IPV6,
+        payload,
+    }
 }
 
 /// RFC 1071, for an even number of bytes.

@@ -1,4 +1,5 @@
-//! Decides for the controller whether a group of volumes fails over to its standby, and which step of the failover comes next.
+//! Decides for the controller whether a group of volumes fails over to its standby, and which step
+//! of the failover comes next.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use crate::volume::{Volume, common_pair, next_generation};
 
 /// The time that fencing a node takes, roughly. All of it counts as lost writes.
 const LOSS_BY_FENCE: Duration = Duration::from_secs(30);
-/// The time that fencing takes if the node has lost the API and still renews its lease, or only serves a shared volume and so has
-/// no lease.
+/// The time that fencing takes if the node has lost the API and still renews its lease, or only
+/// serves a shared volume and so has no lease.
 const LOSS_BY_LATE_FENCE: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Debug, Default)]
@@ -28,7 +29,8 @@ pub struct Situation {
     pub has_unfenced_pod: bool,
     /// For how long the controller has seen no pod that could have written to a member.
     pub unused_for: Duration,
-    /// True if `primary`, `is_in_use` and `clients` were read from the API server, later than `group`.
+    /// True if `primary`, `is_in_use` and `clients` were read from the API server, later than
+    /// `group`.
     pub is_fresh: bool,
     /// True if the store would have no quorum without the primary's machine.
     pub is_needed_for_quorum: bool,
@@ -57,7 +59,9 @@ pub enum Obstacle {
     LimitLowered,
     #[error("its limit for the loss is below the {LOSS_BY_FENCE:?} that fencing takes")]
     LimitTooLow,
-    #[error("its limit for the loss is below the {LOSS_BY_LATE_FENCE:?} that a shared volume needs")]
+    #[error(
+        "its limit for the loss is below the {LOSS_BY_LATE_FENCE:?} that a shared volume needs"
+    )]
     LimitTooLowForSharing,
     #[error("its node is not fenced")]
     NotFenced,
@@ -72,12 +76,14 @@ pub enum Obstacle {
     NotCurrent,
     #[error("its pod runs without fast failover")]
     UnfencedPod,
-    #[error("a server or the witness is down, and the store would have no majority without its node")]
+    #[error(
+        "a server or the witness is down, and the store would have no majority without its node"
+    )]
     NoQuorum,
 }
 
-/// The controller's next action. A step writes to one volume: the member with the given index, or else the volume that was passed
-/// to [`next_step`].
+/// The controller's next action. A step writes to one volume: the member with the given index, or
+/// else the volume that was passed to [`next_step`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Nothing,
@@ -85,7 +91,8 @@ pub enum Step {
     Explain(Obstacle),
     /// Deletes the group's pods. Their agents confirm that they have ended.
     StopPods,
-    /// Reads the situation again from the API server, and decides again with [`Situation::is_fresh`] set.
+    /// Reads the situation again from the API server, and decides again with
+    /// [`Situation::is_fresh`] set.
     ReadFresh,
     /// Sets [`Volume::failover`].
     Mark(usize, Failover),
@@ -100,14 +107,21 @@ pub enum Step {
         generation: u64,
         loss: Loss,
     },
-    /// Creates the VolumeSnapshot for the old primary's image, and then removes [`Volume::superseded`].
+    /// Creates the VolumeSnapshot for the old primary's image, and then removes
+    /// [`Volume::superseded`].
     SetAside(Superseded),
 }
 
 /// Returns the leader's mark that begins a failover.
 pub fn mark(group: &[Volume], max_loss: Option<Duration>, now: u64) -> Failover {
     let generation = next_generation(group, now);
-    Failover { generation, max_loss, stage: Stage::Marked, unused_for: Duration::ZERO, accepts_damage: false }
+    Failover {
+        generation,
+        max_loss,
+        stage: Stage::Marked,
+        unused_for: Duration::ZERO,
+        accepts_damage: false,
+    }
 }
 
 pub fn next_step(volume: &Volume, situation: &Situation) -> Step {
@@ -119,10 +133,14 @@ pub fn next_step(volume: &Volume, situation: &Situation) -> Step {
     }
     // The standby can have an old image again if its disk was rolled back to before a switch.
     let is_idle = volume.states().next().is_none() && situation.is_primary_sound();
-    if let Some(node) =
-        volume.standby().filter(|_| is_idle && volume.report.as_ref().is_some_and(|it| it.has_old_image))
+    if let Some(node) = volume
+        .standby()
+        .filter(|_| is_idle && volume.report.as_ref().is_some_and(|it| it.has_old_image))
     {
-        return Step::SetAside(Superseded { node: node.to_owned(), generation: volume.generation() });
+        return Step::SetAside(Superseded {
+            node: node.to_owned(),
+            generation: volume.generation(),
+        });
     }
     let leader = situation.group.first().filter(|first| first.is_leader());
     match &volume.failover {
@@ -134,7 +152,10 @@ pub fn next_step(volume: &Volume, situation: &Situation) -> Step {
 }
 
 fn is_marked(volume: &Volume, failover: &Failover) -> bool {
-    volume.failover.as_ref().is_some_and(|own| own.generation == failover.generation)
+    volume
+        .failover
+        .as_ref()
+        .is_some_and(|own| own.generation == failover.generation)
 }
 
 fn begin(situation: &Situation) -> Step {
@@ -147,8 +168,8 @@ fn begin(situation: &Situation) -> Step {
     }
 }
 
-/// Returns true if the volume would still fail over when its node is fenced only after minutes. If not, its pod should keep
-/// running.
+/// Returns true if the volume would still fail over when its node is fenced only after minutes. If
+/// not, its pod should keep running.
 pub fn follows_late_fence(volume: &Volume, max_loss: Option<Duration>) -> bool {
     volume.failover.is_some() || (max_loss >= Some(LOSS_BY_LATE_FENCE) && volume.unplaced.is_none())
 }
@@ -156,7 +177,10 @@ pub fn follows_late_fence(volume: &Volume, max_loss: Option<Duration>) -> bool {
 impl Situation {
     /// Returns the state of a member whose copy on the primary must no longer be used.
     pub fn bad_copy(&self) -> Option<State> {
-        self.group.iter().flat_map(Volume::states).find(|state| matches!(state, State::Lost | State::Behind))
+        self.group
+            .iter()
+            .flat_map(Volume::states)
+            .find(|state| matches!(state, State::Lost | State::Behind))
     }
 
     pub fn is_primary_sound(&self) -> bool {
@@ -174,7 +198,8 @@ impl Situation {
     /// Returns true if each pod is on a node whose agent would confirm its end.
     fn can_stop_pods(&self) -> bool {
         let can_stop_own = self.is_agent_up() && self.bad_copy().is_some();
-        (can_stop_own || !self.is_in_use) && self.clients.iter().all(|client| *client == Health::Healthy)
+        (can_stop_own || !self.is_in_use)
+            && self.clients.iter().all(|client| *client == Health::Healthy)
     }
 
     /// Fails unless the group would fail over by itself if its machine died now.
@@ -182,12 +207,23 @@ impl Situation {
         if !self.is_primary_sound() {
             return self.may_begin_by_itself();
         }
-        let after_fence = Situation { primary: Health::Fenced, ..self.clone() };
+        let after_fence = Situation {
+            primary: Health::Fenced,
+            ..self.clone()
+        };
         after_fence.check(Some(self.max_loss.ok_or(Obstacle::NoLimit)?))?;
-        unless(self.group.iter().any(|member| member.freshness() != Freshness::Current), Obstacle::NotCurrent)?;
+        unless(
+            self.group
+                .iter()
+                .any(|member| member.freshness() != Freshness::Current),
+            Obstacle::NotCurrent,
+        )?;
         unless(self.max_loss < Some(LOSS_BY_FENCE), Obstacle::LimitTooLow)?;
         let is_shared = self.group.iter().any(Volume::is_shared);
-        unless(is_shared && self.max_loss < Some(LOSS_BY_LATE_FENCE), Obstacle::LimitTooLowForSharing)?;
+        unless(
+            is_shared && self.max_loss < Some(LOSS_BY_LATE_FENCE),
+            Obstacle::LimitTooLowForSharing,
+        )?;
         unless(self.has_unfenced_pod, Obstacle::UnfencedPod)?;
         unless(self.is_needed_for_quorum, Obstacle::NoQuorum)
     }
@@ -195,32 +231,50 @@ impl Situation {
     fn may_begin_by_itself(&self) -> Result<(), Obstacle> {
         self.check(Some(self.max_loss.ok_or(Obstacle::NoLimit)?))?;
         // The copy only gets older, so a limit that the standby has rejected is not tried again.
-        let verdict = self.group[0].report.as_ref().and_then(|report| report.verdict.as_ref());
+        let verdict = self.group[0]
+            .report
+            .as_ref()
+            .and_then(|report| report.verdict.as_ref());
         if let Some(verdict) = verdict.filter(|verdict| verdict.max_loss == self.max_loss) {
             verdict.outcome.clone().map_err(Obstacle::Reported)?;
         }
         unless(!self.can_stop_pods(), Obstacle::InUse)
     }
 
-    /// Fails if a failover with this data loss limit must neither begin nor go on. A failover that a person has requested has no
-    /// limit.
+    /// Fails if a failover with this data loss limit must neither begin nor go on. A failover that
+    /// a person has requested has no limit.
     pub fn check(&self, max_loss: Option<Duration>) -> Result<(), Obstacle> {
         common_pair(&self.group).ok_or(Obstacle::NoPair)?;
         unless(self.is_primary_sound(), Obstacle::PrimaryHealthy)?;
         for member in &self.group {
-            let ask = if member.failover.is_some() { Volume::may_go_on } else { Volume::may_begin };
+            let ask = if member.failover.is_some() {
+                Volume::may_go_on
+            } else {
+                Volume::may_begin
+            };
             ask(member, Activity::FailOver).map_err(Obstacle::Busy)?;
         }
         unless(self.standby != Health::Healthy, Obstacle::StandbyDown)?;
-        unless(self.group.iter().any(|member| member.freshness() == Freshness::Missing), Obstacle::NoCopy)?;
+        unless(
+            self.group
+                .iter()
+                .any(|member| member.freshness() == Freshness::Missing),
+            Obstacle::NoCopy,
+        )?;
         if max_loss.is_none() {
             return Ok(());
         }
-        unless(self.is_agent_up() && self.bad_copy().is_none(), Obstacle::NotFenced)?;
+        unless(
+            self.is_agent_up() && self.bad_copy().is_none(),
+            Obstacle::NotFenced,
+        )?;
         unless(self.max_loss < max_loss, Obstacle::LimitLowered)?;
         // With a cordoned or unfit standby, a failover would lose writes and start no pod.
         unless(self.is_standby_cordoned, Obstacle::Cordoned)?;
-        self.group[0].unplaced.clone().map_or(Ok(()), |why| Err(Obstacle::Reported(why)))
+        self.group[0]
+            .unplaced
+            .clone()
+            .map_or(Ok(()), |why| Err(Obstacle::Reported(why)))
     }
 }
 
@@ -231,16 +285,40 @@ fn unless(applies: bool, obstacle: Obstacle) -> Result<(), Obstacle> {
 fn advance(leader: &Volume, failover: &Failover, situation: &Situation) -> Step {
     let (group, generation) = (&situation.group, failover.generation);
     if let Stage::Committed(loss) = failover.stage {
-        let member = group.iter().rposition(|member| is_marked(member, failover)).unwrap_or(0);
-        return Step::Switch { member, to: leader.standby().unwrap_or_default().to_owned(), generation, loss };
+        let member = group
+            .iter()
+            .rposition(|member| is_marked(member, failover))
+            .unwrap_or(0);
+        return Step::Switch {
+            member,
+            to: leader.standby().unwrap_or_default().to_owned(),
+            generation,
+            loss,
+        };
     }
-    if let Err(why) = situation.check(failover.max_loss).map_err(|obstacle| obstacle.to_string()) {
-        return if situation.is_fresh { Step::Abandon(Abandoned { generation, why }) } else { Step::ReadFresh };
+    if let Err(why) = situation
+        .check(failover.max_loss)
+        .map_err(|obstacle| obstacle.to_string())
+    {
+        return if situation.is_fresh {
+            Step::Abandon(Abandoned { generation, why })
+        } else {
+            Step::ReadFresh
+        };
     }
     if let Some(member) = group.iter().position(|member| !is_marked(member, failover)) {
         return Step::Mark(member, failover.clone());
     }
-    let reach = |stage| Step::Mark(0, Failover { stage, unused_for: situation.unused_for, ..failover.clone() });
+    let reach = |stage| {
+        Step::Mark(
+            0,
+            Failover {
+                stage,
+                unused_for: situation.unused_for,
+                ..failover.clone()
+            },
+        )
+    };
     if failover.stage == Stage::Marked {
         return match (situation.has_pods(), situation.is_fresh) {
             (true, _) if situation.can_stop_pods() => Step::StopPods,
@@ -249,8 +327,14 @@ fn advance(leader: &Volume, failover: &Failover, situation: &Situation) -> Step 
             (false, true) => reach(Stage::Stopped),
         };
     }
-    let verdict = leader.report.as_ref().and_then(|report| report.verdict.clone());
-    match verdict.filter(|verdict| verdict.generation == generation).map(|verdict| verdict.outcome) {
+    let verdict = leader
+        .report
+        .as_ref()
+        .and_then(|report| report.verdict.clone());
+    match verdict
+        .filter(|verdict| verdict.generation == generation)
+        .map(|verdict| verdict.outcome)
+    {
         None => Step::Nothing,
         Some(Ok(loss)) => reach(Stage::Committed(loss)),
         Some(Err(why)) => Step::Abandon(Abandoned { generation, why }),

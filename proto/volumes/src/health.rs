@@ -5,7 +5,8 @@
 pub enum Health {
     #[default]
     Healthy,
-    /// The agent reports NotReady, and may still update the standby. A deleted Node counts as NotReady too.
+    /// The agent reports NotReady, and may still update the standby. A deleted Node counts as
+    /// NotReady too.
     NotReady,
     /// The agent no longer reports. Its pods may still run.
     Silent,

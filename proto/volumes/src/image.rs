@@ -1,4 +1,5 @@
-//! What the controllers ask of a volume's [image](crate::storage::sized), and what its agent reports.
+//! What the controllers ask of a volume's [image](crate::storage::sized), and what its agent
+//! reports.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,8 @@ use crate::storage::sized::Shape;
 
 /// On a volume, until its agent has created it: its [`Source`].
 pub const SOURCE: &str = keelson_objects::keys::SOURCE;
-/// On a volume: the capacity to grow to, in bytes. The volume's spec follows when the agent has reported it.
+/// On a volume: the capacity to grow to, in bytes. The volume's spec follows when the agent has
+/// reported it.
 pub const GROW_TO: &str = "keelson.dev/grow-to";
 /// On a volume: an [`Operation`].
 pub const OPERATION: &str = "keelson.dev/operation";
@@ -29,12 +31,13 @@ pub enum Source {
 
 /// An operation on a volume's image, for which the volume's pods must end.
 ///
-/// During an operation the scheduler holds the volume's new pods back, the controller evicts the running ones, and the agent mounts
-/// the volume for no pod. When no pod is left, the agent acts and reports an [`Outcome`]. The controller then removes the
-/// annotation.
+/// During an operation the scheduler holds the volume's new pods back, the controller evicts the
+/// running ones, and the agent mounts the volume for no pod. When no pod is left, the agent acts
+/// and reports an [`Outcome`]. The controller then removes the annotation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Identifies the operation, so that the agent does not repeat the last rollback if restored objects ask for it again.
+    /// Identifies the operation, so that the agent does not repeat the last rollback if restored
+    /// objects ask for it again.
     pub id: String,
     pub action: Action,
 }
@@ -44,8 +47,9 @@ pub struct Operation {
 pub enum Action {
     /// Replaces the image by a copy of the snapshot with this ID.
     RollBack { snapshot: String },
-    /// Copies a directory into an image of this capacity. The write that removes the annotation commits that, by giving the volume its
-    /// new path, `fsType`, capacity and class. Only then does the agent give the directory up.
+    /// Copies a directory into an image of this capacity. The write that removes the annotation
+    /// commits that, by giving the volume its new path, `fsType`, capacity and class. Only then
+    /// does the agent give the directory up.
     Convert { class: String, capacity: u64 },
 }
 
@@ -55,10 +59,12 @@ pub struct Report {
     /// The last [`GROW_TO`] that the volume has reached.
     pub grown: Option<u64>,
     pub outcome: Option<Outcome>,
-    /// The lineage with which the last rollback has left the node's copy, and the generation of that copy.
+    /// The lineage with which the last rollback has left the node's copy, and the generation of
+    /// that copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<(Lineage, u64)>,
-    /// A fault of the node's copy, with the generation of that copy. The agent reports it only for a volume with a standby.
+    /// A fault of the node's copy, with the generation of that copy. The agent reports it only for
+    /// a volume with a standby.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault: Option<(Fault, u64)>,
     /// The container images of the volume's pods, which its standby pulls ahead.
@@ -74,9 +80,13 @@ pub enum Fault {
     DiskFailed,
 }
 
-/// Returns the shape of a restored image. The files of a volume that was full need a little more when they are written in another order.
+/// Returns the shape of a restored image. The files of a volume that was full need a little more
+/// when they are written in another order.
 pub fn with_slack(shape: Shape) -> Shape {
-    Shape { capacity: shape.capacity + shape.capacity / 64, ..shape }
+    Shape {
+        capacity: shape.capacity + shape.capacity / 64,
+        ..shape
+    }
 }
 
 /// How the operation with this ID has ended.
@@ -108,6 +118,9 @@ impl State {
     /// Returns how the present operation has ended, if it has.
     pub fn outcome(&self) -> Option<&Outcome> {
         let id = &self.operation.as_ref()?.id;
-        self.report.outcome.as_ref().filter(|outcome| outcome.id == *id)
+        self.report
+            .outcome
+            .as_ref()
+            .filter(|outcome| outcome.id == *id)
     }
 }

@@ -1,9 +1,11 @@
 //! The state of a local volume, and all decisions about it as pure functions.
 //!
-//! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may begin. [`image`], [`moves`],
-//! [`sharing`] and [`standby`] have the stored forms and their protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
-//! [`replica`] for the agents. [`retired`] has the rule by which copies are freed, [`lineage`] orders them, and [`comparison`] keeps pods from
-//! an older one. docs/internals/volumes.md is the overview.
+//! [`Volume`] is what a PersistentVolume says, and [`State::allows`] is the table of what may
+//! begin. [`image`], [`moves`], [`sharing`] and [`standby`] have the stored forms and their
+//! protocols. [`mover`] and [`failover`] decide for the controllers, and [`primary`] and
+//! [`replica`] for the agents. [`retired`] has the rule by which copies are freed, [`lineage`]
+//! orders them, and [`comparison`] keeps pods from an older one. docs/internals/volumes.md is the
+//! overview.
 
 #![forbid(unsafe_code)]
 

@@ -1,17 +1,20 @@
-//! The record by which copies of a volume are compared, on nodes and in backups. Nothing here does I/O.
+//! The record by which copies of a volume are compared, on nodes and in backups. Nothing here does
+//! I/O.
 //!
-//! A *lineage* is the history of a copy's data, as DRBD's generation identifiers and PostgreSQL's timelines are. It is a chain of
-//! *periods* of writing, each with a random ID. A period begins when the volume is created, restored or rolled back, and at its first
-//! use after its disk was mounted. Each backup and each update of the standby is a *step* within the period. So no clock is needed to
-//! tell which of two copies has more.
+//! A *lineage* is the history of a copy's data, as DRBD's generation identifiers and PostgreSQL's
+//! timelines are. It is a chain of *periods* of writing, each with a random ID. A period begins
+//! when the volume is created, restored or rolled back, and at its first use after its disk was
+//! mounted. Each backup and each update of the standby is a *step* within the period. So no clock
+//! is needed to tell which of two copies has more.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The number of ancestors that a record keeps, so that it fits into an extended attribute. Copies whose link has been forgotten
-/// count as unrelated, and both are kept.
+/// The number of ancestors that a record keeps, so that it fits into an extended attribute. Copies
+/// whose link has been forgotten count as unrelated, and both are kept.
 const MAX_ANCESTORS: usize = 32;
-/// The lineage ID of copies from releases that kept no records. Such copies are ordered by their time.
+/// The lineage ID of copies from releases that kept no records. Such copies are ordered by their
+/// time.
 const UNRECORDED: u64 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,7 +46,10 @@ pub enum Order {
 impl Lineage {
     /// Returns the lineage of an empty volume. IDs are random.
     pub fn new(id: u64) -> Lineage {
-        Lineage { head: Position { id, step: 0 }, ancestors: Vec::new() }
+        Lineage {
+            head: Position { id, step: 0 },
+            ancestors: Vec::new(),
+        }
     }
 
     /// Returns the stand-in for a backup that was taken at this time without a record.
@@ -57,12 +63,18 @@ impl Lineage {
 
     /// Returns a new lineage that begins with this one's data.
     pub fn branch(&self, id: u64) -> Lineage {
-        Lineage { ancestors: self.positions().take(MAX_ANCESTORS).collect(), ..Lineage::new(id) }
+        Lineage {
+            ancestors: self.positions().take(MAX_ANCESTORS).collect(),
+            ..Lineage::new(id)
+        }
     }
 
-    /// Returns the lineage of a copy's next period. A copy without a record continues the backups that have none.
+    /// Returns the lineage of a copy's next period. A copy without a record continues the backups
+    /// that have none.
     pub fn of_next_period(found: Option<&Lineage>, id: u64) -> Lineage {
-        found.unwrap_or(&Lineage::new(UNRECORDED).at_step(u64::MAX)).branch(id)
+        found
+            .unwrap_or(&Lineage::new(UNRECORDED).at_step(u64::MAX))
+            .branch(id)
     }
 
     pub fn next_step(&self) -> Lineage {
@@ -75,9 +87,14 @@ impl Lineage {
     }
 
     pub fn compare(&self, other: &Lineage) -> Order {
-        let reaches = |from: &Lineage, to: Position| from.positions().any(|it| it.id == to.id && it.step >= to.step);
+        let reaches = |from: &Lineage, to: Position| {
+            from.positions()
+                .any(|it| it.id == to.id && it.step >= to.step)
+        };
         // Any two copies may descend from backups without a record.
-        let is_common = |id| other.descends_from(id) && (id != UNRECORDED || [self.id(), other.id()].contains(&id));
+        let is_common = |id| {
+            other.descends_from(id) && (id != UNRECORDED || [self.id(), other.id()].contains(&id))
+        };
         match (reaches(self, other.head), reaches(other, self.head)) {
             (true, true) => Order::Same,
             (true, false) => Order::Descendant,
@@ -101,18 +118,32 @@ impl Lineage {
         self.positions().any(|own| own.id == id)
     }
 
-    /// Returns the lineage of the next backup of a copy whose record is `found`. `earlier` has the lineages of the volume's
-    /// backups, the newest last.
-    pub fn of_next_backup(found: Option<&Lineage>, earlier: &[Lineage], is_image: bool, new_id: u64) -> Lineage {
+    /// Returns the lineage of the next backup of a copy whose record is `found`. `earlier` has the
+    /// lineages of the volume's backups, the newest last.
+    pub fn of_next_backup(
+        found: Option<&Lineage>,
+        earlier: &[Lineage],
+        is_image: bool,
+        new_id: u64,
+    ) -> Lineage {
         let Some(found) = found else {
             let last = earlier.last().cloned().unwrap_or(Lineage::new(UNRECORDED));
-            // A failover and a conversion of release 0.7.0 made an image without a record. A directory that has lost its record may be a new one.
+            // A failover and a conversion of release 0.7.0 made an image without a record. A
+            // directory that has lost its record may be a new one.
             let is_same_data = is_image || last.id() == UNRECORDED;
-            return if is_same_data { last.at_step(u64::MAX).branch(new_id) } else { Lineage::new(new_id) };
+            return if is_same_data {
+                last.at_step(u64::MAX).branch(new_id)
+            } else {
+                Lineage::new(new_id)
+            };
         };
         let next = found.next_step();
         let has_gone_back_in_time = earlier.iter().any(|backup| backup.continues(&next));
-        if has_gone_back_in_time { found.branch(new_id) } else { next }
+        if has_gone_back_in_time {
+            found.branch(new_id)
+        } else {
+            next
+        }
     }
 
     fn at_step(mut self, step: u64) -> Lineage {
@@ -121,7 +152,9 @@ impl Lineage {
     }
 
     fn positions(&self) -> impl Iterator<Item = Position> {
-        [self.head].into_iter().chain(self.ancestors.iter().copied())
+        [self.head]
+            .into_iter()
+            .chain(self.ancestors.iter().copied())
     }
 }
 
@@ -148,13 +181,24 @@ impl Verdict {
         }
     }
 
-    /// Decides on a copy on another node. `last_restore` is the ID of the lineage that the volume's last restore has begun.
+    /// Decides on a copy on another node. `last_restore` is the ID of the lineage that the volume's
+    /// last restore has begun.
     ///
-    /// A current copy is there if the restore was interrupted, or if the objects are from before a move.
-    pub fn elsewhere(found: Option<&Lineage>, backup: &Lineage, last_restore: Option<u64>) -> Verdict {
-        let is_current =
-            |found: &Lineage| found.continues(backup) && last_restore.is_none_or(|id| found.descends_from(id));
-        if found.is_some_and(is_current) { Verdict::Current } else { Verdict::Leftover }
+    /// A current copy is there if the restore was interrupted, or if the objects are from before a
+    /// move.
+    pub fn elsewhere(
+        found: Option<&Lineage>,
+        backup: &Lineage,
+        last_restore: Option<u64>,
+    ) -> Verdict {
+        let is_current = |found: &Lineage| {
+            found.continues(backup) && last_restore.is_none_or(|id| found.descends_from(id))
+        };
+        if found.is_some_and(is_current) {
+            Verdict::Current
+        } else {
+            Verdict::Leftover
+        }
     }
 }
 
@@ -165,8 +209,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Each copy is a clone of an earlier one with one more write, in a new period or as the next step of a period that no other
-        /// copy has continued.
+        /// Each copy is a clone of an earlier one with one more write, in a new period or as the
+        /// next step of a period that no other copy has continued.
         #[test]
         fn the_order_of_two_copies_is_that_of_their_writes(choices in prop::collection::vec(any::<(usize, bool)>(), 0..30)) {
             let mut copies = vec![(Lineage::new(1), 1u64)];
@@ -205,16 +249,25 @@ mod tests {
             (Some(january.branch(2)), Some(2), Verdict::Current),
             (None, None, Verdict::Leftover),
         ] {
-            assert_eq!(Verdict::elsewhere(found.as_ref(), &january, last_restore), verdict, "{found:?}");
+            assert_eq!(
+                Verdict::elsewhere(found.as_ref(), &january, last_restore),
+                verdict,
+                "{found:?}"
+            );
         }
     }
 
     #[test]
     fn a_copy_without_a_record_continues_its_backups_unless_it_may_be_a_new_directory() {
         let (old, recorded) = (Lineage::unrecorded(Timestamp::MAX), Lineage::new(1));
-        for (last, is_image, continues) in [(&old, false, true), (&recorded, true, true), (&recorded, false, false)] {
+        for (last, is_image, continues) in [
+            (&old, false, true),
+            (&recorded, true, true),
+            (&recorded, false, false),
+        ] {
             assert_eq!(
-                Lineage::of_next_backup(None, std::slice::from_ref(last), is_image, 2).continues(last),
+                Lineage::of_next_backup(None, std::slice::from_ref(last), is_image, 2)
+                    .continues(last),
                 continues
             );
         }

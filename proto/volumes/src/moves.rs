@@ -1,15 +1,21 @@
 //! How a local volume moves to another node.
 //!
-//! The state is in annotations of the PersistentVolume, and each step is a conditional write to that one object:
+//! The state is in annotations of the PersistentVolume, and each step is a conditional write to
+//! that one object:
 //!
-//! 1. Somebody sets [`REQUEST`]. The scheduler chooses a node that fits the volume's pods, and writes a [`Move`].
+//! 1. Somebody sets [`REQUEST`]. The scheduler chooses a node that fits the volume's pods, and
+//!    writes a [`Move`].
 //! 2. The source's agent copies the data while the pods run, and reports [`Stage::Ready`].
-//! 3. The controller sets [`Move::stopping_since`]. The pods are evicted, and the scheduler holds their successors back.
-//! 4. The agent copies the rest. When the target has verified and synced its copy, the agent renames its own and reports [`Report::Left`].
-//! 5. The controller points the volume to the target, with an [`Arrival`]. The target's agent gives its copy the volume's name.
+//! 3. The controller sets [`Move::stopping_since`]. The pods are evicted, and the scheduler holds
+//!    their successors back.
+//! 4. The agent copies the rest. When the target has verified and synced its copy, the agent
+//!    renames its own and reports [`Report::Left`].
+//! 5. The controller points the volume to the target, with an [`Arrival`]. The target's agent gives
+//!    its copy the volume's name.
 //!
-//! The rename in step 4 is the commit. Before it, a move can be given up at any time. After it, no node has a directory under the
-//! volume's name until step 5, so two copies are never in use. The renamed directory is retired, and an empty one stays behind. By its name the agent reports
+//! The rename in step 4 is the commit. Before it, a move can be given up at any time. After it, no
+//! node has a directory under the volume's name until step 5, so two copies are never in use. The
+//! renamed directory is retired, and an empty one stays behind. By its name the agent reports
 //! `Left` again if the objects are restored from before the move.
 
 use keelson_objects::meta;
@@ -20,14 +26,16 @@ use crate::reader::Reader;
 use crate::storage::{PROVISIONED_BY, directories};
 use crate::table::Phase;
 
-/// Asks for a move. Its value is a node's name, [`ANY_NODE`], [`FOR_DRAIN`] or [`TO_STANDBY`]. Removing it cancels the move.
+/// Asks for a move. Its value is a node's name, [`ANY_NODE`], [`FOR_DRAIN`] or [`TO_STANDBY`].
+/// Removing it cancels the move.
 pub const REQUEST: &str = "keelson.dev/move-to";
 pub const ANY_NODE: &str = "*";
-/// Requests a move to any node, for as long as the present node is cordoned. The controller leaves the evictions to the drain:
-/// `kubectl drain` evicts by name, and would hit a StatefulSet's new pod too.
+/// Requests a move to any node, for as long as the present node is cordoned. The controller leaves
+/// the evictions to the drain: `kubectl drain` evicts by name, and would hit a StatefulSet's new
+/// pod too.
 pub const FOR_DRAIN: &str = "*drain";
-/// Asks for the standby, if all of the volume's pods would start there and no other volume has to follow. A node that is about to
-/// stop may ask for this itself.
+/// Asks for the standby, if all of the volume's pods would start there and no other volume has to
+/// follow. A node that is about to stop may ask for this itself.
 pub const TO_STANDBY: &str = "*standby";
 pub const MOVE: &str = "keelson.dev/move";
 pub const REPORT: &str = "keelson.dev/move-report";
@@ -44,8 +52,8 @@ pub const CAPABLE: &str = "keelson.dev/copies-volumes";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
-    /// A random token that the source presents to the target, because the target cannot tell by itself that a certificate was
-    /// revoked.
+    /// A random token that the source presents to the target, because the target cannot tell by
+    /// itself that a certificate was revoked.
     pub id: String,
     pub to: String,
     pub stopping_since: Option<i64>,
@@ -69,7 +77,8 @@ pub enum Report {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Stage {
-    /// The bytes sent and to send. Data that changes meanwhile is sent again, so `sent` can exceed `total`.
+    /// The bytes sent and to send. Data that changes meanwhile is sent again, so `sent` can exceed
+    /// `total`.
     Copying {
         sent: u64,
         total: u64,
@@ -123,7 +132,10 @@ impl State {
     pub fn phase(&self) -> Option<Phase> {
         match &self.current {
             _ if self.left_for().is_some() => Some(Phase::Commit),
-            Some(Move { stopping_since: Some(_), .. }) => Some(Phase::StopPods),
+            Some(Move {
+                stopping_since: Some(_),
+                ..
+            }) => Some(Phase::StopPods),
             Some(_) => Some(Phase::Prepare),
             None => self.request.as_ref().map(|_| Phase::Requested),
         }
@@ -131,12 +143,16 @@ impl State {
 
     /// Returns the node that the request names, if it names one.
     pub fn requested_node(&self) -> Option<&str> {
-        self.request.as_deref().filter(|request| ![ANY_NODE, FOR_DRAIN, TO_STANDBY].contains(request))
+        self.request
+            .as_deref()
+            .filter(|request| ![ANY_NODE, FOR_DRAIN, TO_STANDBY].contains(request))
     }
 
     /// Returns the generation of the valid copy, which is 0 for a volume that has never moved.
     pub fn generation(&self) -> u64 {
-        self.arrival.as_ref().map_or(0, |arrival| arrival.generation)
+        self.arrival
+            .as_ref()
+            .map_or(0, |arrival| arrival.generation)
     }
 
     /// Returns what the source has reported about the current move.
@@ -170,12 +186,20 @@ impl State {
         if let Some(to) = self.left_for() {
             return format!("being handed over to {to}");
         }
-        let Some(Move { to, .. }) = &self.current else { return "waiting for its turn".to_owned() };
+        let Some(Move { to, .. }) = &self.current else {
+            return "waiting for its turn".to_owned();
+        };
         match self.stage() {
             None => format!("waiting for its node to copy it to {to}"),
-            Some(Stage::Copying { sent, total }) => format!("copying to {to}, {} of {} MiB", sent >> 20, total >> 20),
-            Some(Stage::Ready) => format!("copied to {to}; the rest follows when its pods have ended"),
-            Some(Stage::Retrying(why) | Stage::Failed(why)) => format!("the copy to {to} has failed: {why}"),
+            Some(Stage::Copying { sent, total }) => {
+                format!("copying to {to}, {} of {} MiB", sent >> 20, total >> 20)
+            }
+            Some(Stage::Ready) => {
+                format!("copied to {to}; the rest follows when its pods have ended")
+            }
+            Some(Stage::Retrying(why) | Stage::Failed(why)) => {
+                format!("the copy to {to} has failed: {why}")
+            }
         }
     }
 }

@@ -1,11 +1,14 @@
-//! How it is found that a volume's own copy is not its newest, and what the objects say about that. [`crate::comparison`] decides.
+//! How it is found that a volume's own copy is not its newest, and what the objects say about that.
+//! [`crate::comparison`] decides.
 //!
-//! - The primary notes its copy's lineage in a [`Remembered`]. A disk that later shows less has gone back in time.
-//! - A restore of the cluster takes that memory back too, and so does an older disk of the server. So the API server then asks all
-//!   nodes for their [`Held`] copies, and keeps a [`Survey`] on each volume.
+//! - The primary notes its copy's lineage in a [`Remembered`]. A disk that later shows less has
+//!   gone back in time.
+//! - A restore of the cluster takes that memory back too, and so does an older disk of the server.
+//!   So the API server then asks all nodes for their [`Held`] copies, and keeps a [`Survey`] on
+//!   each volume.
 //!
-//! Either way the volume is [`Outdated`](crate::State::Outdated), and all copies stay. A person who accepts it gives it a new
-//! generation, which supersedes every other copy as a move does.
+//! Either way the volume is [`Outdated`](crate::State::Outdated), and all copies stay. A person who
+//! accepts it gives it a new generation, which supersedes every other copy as a move does.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +58,8 @@ pub enum Role {
     Primary,
     Standby,
     Retired,
-    /// The node has no data, but a note that the PersistentVolume with this UID has left it, and for which generation.
+    /// The node has no data, but a note that the PersistentVolume with this UID has left it, and
+    /// for which generation.
     Departed(String),
 }
 
@@ -73,7 +77,8 @@ pub struct Held {
     pub shape: Option<Shape>,
     /// True if the copy is freed when its day is over.
     pub is_released: bool,
-    /// True if the copy is or was a standby. Its primary may have more writes under the same lineage, since only updates are steps.
+    /// True if the copy is or was a standby. Its primary may have more writes under the same
+    /// lineage, since only updates are steps.
     #[serde(default)]
     pub is_standby: bool,
 }
@@ -81,7 +86,8 @@ pub struct Held {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Survey {
-    /// The nodes whose copies have been compared with the volume. Any other is asked when it becomes Ready.
+    /// The nodes whose copies have been compared with the volume. Any other is asked when it
+    /// becomes Ready.
     pub heard: BTreeSet<String>,
     /// True once no node is waited for.
     pub is_complete: bool,
@@ -101,10 +107,12 @@ pub struct Newer {
     pub node: String,
     pub id: Option<String>,
     pub provenance: Provenance,
-    /// True if the copy is of a later volume of the claim, whose data need not have come from this one.
+    /// True if the copy is of a later volume of the claim, whose data need not have come from this
+    /// one.
     #[serde(default)]
     pub is_other_volume: bool,
-    /// True if the copy has sent the last update of the volume's standby, and so has all that the standby has, or more.
+    /// True if the copy has sent the last update of the volume's standby, and so has all that the
+    /// standby has, or more.
     #[serde(default)]
     pub leads_standby: bool,
 }

@@ -19,7 +19,10 @@ pub struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub fn new(annotations: &'a Annotations) -> Reader<'a> {
-        Reader { annotations, unreadable: None }
+        Reader {
+            annotations,
+            unreadable: None,
+        }
     }
 
     pub fn text(&self, key: &str) -> Option<String> {
@@ -30,8 +33,14 @@ impl<'a> Reader<'a> {
         self.valid(key, |_| true)
     }
 
-    pub fn valid<T: DeserializeOwned>(&mut self, key: &'static str, is_valid: impl FnOnce(&T) -> bool) -> Option<T> {
-        let value = serde_json::from_str(self.annotations.as_ref()?.get(key)?).ok().filter(is_valid);
+    pub fn valid<T: DeserializeOwned>(
+        &mut self,
+        key: &'static str,
+        is_valid: impl FnOnce(&T) -> bool,
+    ) -> Option<T> {
+        let value = serde_json::from_str(self.annotations.as_ref()?.get(key)?)
+            .ok()
+            .filter(is_valid);
         if value.is_none() {
             self.unreadable = Some(key);
         }

@@ -1,7 +1,8 @@
 //! Decides what changes in the objects of a backup before a restored cluster serves them.
 //!
-//! The disks have gone on since the backup. A request that was pending then may have been cancelled, and another node may have newer
-//! data than the volume's own. Each function returns annotations to set, in which null removes.
+//! The disks have gone on since the backup. A request that was pending then may have been
+//! cancelled, and another node may have newer data than the volume's own. Each function returns
+//! annotations to set, in which null removes.
 
 use keelson_objects::meta;
 use serde_json::{Map, Value, json};
@@ -25,7 +26,8 @@ pub fn claim_annotations(claim: &Value) -> Map<String, Value> {
     changes
 }
 
-/// A conversion and a switch that was committed go on, because the disks may have carried them out, and they lose nothing.
+/// A conversion and a switch that was committed go on, because the disks may have carried them out,
+/// and they lose nothing.
 pub fn volume_annotations(object: &Value) -> Map<String, Value> {
     let (volume, mut changes) = (Volume::of_value(object), Map::new());
     if volume.operation() == Some(Activity::RollBack) {
@@ -34,9 +36,15 @@ pub fn volume_annotations(object: &Value) -> Map<String, Value> {
     if volume.moves.request.is_some() {
         changes.insert(moves::REQUEST.into(), Value::Null);
     }
-    let pending = volume.failover.as_ref().filter(|it| volume.is_leader() && !matches!(it.stage, Stage::Committed(_)));
+    let pending = volume
+        .failover
+        .as_ref()
+        .filter(|it| volume.is_leader() && !matches!(it.stage, Stage::Committed(_)));
     if let Some(failover) = pending {
-        let abandoned = Abandoned { generation: failover.generation, why: WHY.to_owned() };
+        let abandoned = Abandoned {
+            generation: failover.generation,
+            why: WHY.to_owned(),
+        };
         changes.insert(FAILOVER.into(), Value::Null);
         changes.insert(ABANDONED.into(), json!(abandoned).to_string().into());
     }
@@ -44,7 +52,10 @@ pub fn volume_annotations(object: &Value) -> Map<String, Value> {
         changes.insert(SURVEY.into(), json!(Survey::default()).to_string().into());
     }
     if volume.pair.is_some() {
-        let report = Report { is_unconfirmed: true, ..volume.report.unwrap_or_default() };
+        let report = Report {
+            is_unconfirmed: true,
+            ..volume.report.unwrap_or_default()
+        };
         changes.insert(REPORT.into(), json!(report).to_string().into());
     }
     changes
@@ -60,8 +71,13 @@ mod tests {
     use crate::standby::PAIR;
 
     fn restored(annotations: Value) -> Volume {
-        let annotations = annotations.as_object().into_iter().flatten().map(|(key, it)| (key, it.to_string()));
-        let mut object = json!({"metadata": {"name": "v", "annotations": Value::from_iter(annotations)}});
+        let annotations = annotations
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(key, it)| (key, it.to_string()));
+        let mut object =
+            json!({"metadata": {"name": "v", "annotations": Value::from_iter(annotations)}});
         let patch = json!({"metadata": {"annotations": volume_annotations(&object)}});
         keelson_objects::value::merge_patch(&mut object, &patch);
         Volume::of_value(&object)
@@ -83,10 +99,29 @@ mod tests {
     #[test]
     fn a_volume_waits_until_its_standby_has_accepted_an_update_or_has_no_copy() {
         let volume = restored(json!({PAIR: {"id": "p", "node": "b", "members": ["v"]}}));
-        let (record, proof) = (Some(Record::default()), Some(Proof { generation: 0, at: Duration::ZERO, time: 0 }));
-        for (record, proof, waits) in [(record.clone(), None, true), (record, proof, false), (None, None, false)] {
-            let holding = Holding { record, proof, image_generation: None };
-            assert_eq!(replica::report(&volume, &holding, Duration::ZERO).is_unconfirmed, waits, "{holding:?}");
+        let (record, proof) = (
+            Some(Record::default()),
+            Some(Proof {
+                generation: 0,
+                at: Duration::ZERO,
+                time: 0,
+            }),
+        );
+        for (record, proof, waits) in [
+            (record.clone(), None, true),
+            (record, proof, false),
+            (None, None, false),
+        ] {
+            let holding = Holding {
+                record,
+                proof,
+                image_generation: None,
+            };
+            assert_eq!(
+                replica::report(&volume, &holding, Duration::ZERO).is_unconfirmed,
+                waits,
+                "{holding:?}"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Retired copies, and the one rule by which they are freed.
 //!
-//! No code erases or overwrites a copy of a volume. It retires the copy, which stays on its node's disk, and can become a claim again.
+//! No code erases or overwrites a copy of a volume. It retires the copy, which stays on its node's
+//! disk, and can become a claim again.
 
 use std::fmt;
 use std::time::Duration;
@@ -26,9 +27,11 @@ pub enum Kind {
     Standby,
     /// A standby as it was when it last equalled its primary.
     CheckedStandby,
-    /// A standby before its first update was complete, or the copy of a move that was not committed.
+    /// A standby before its first update was complete, or the copy of a move that was not
+    /// committed.
     Unfinished,
-    /// A copy in a volume's place, of which the cluster knows no volume on this node. It is retired only when a person names it.
+    /// A copy in a volume's place, of which the cluster knows no volume on this node. It is retired
+    /// only when a person names it.
     Leftover,
     /// The same for a snapshot, of which the cluster has no VolumeSnapshotContent.
     LeftoverSnapshot,
@@ -57,9 +60,11 @@ impl fmt::Display for Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fate {
-    /// The copy stays until a person erases it. An object that is missing from the API releases nothing.
+    /// The copy stays until a person erases it. An object that is missing from the API releases
+    /// nothing.
     Kept,
-    /// A person has given up just this data, or a copy that descends from it has been read back whole.
+    /// A person has given up just this data, or a copy that descends from it has been read back
+    /// whole.
     Released,
 }
 
@@ -91,35 +96,48 @@ pub struct Retired {
     pub owner: Option<Owner>,
     /// The shape of an image, or `None` for a directory.
     pub shape: Option<Shape>,
-    /// The bytes that it has, some of which it may share with other copies. A directory has none until it is measured.
+    /// The bytes that it has, some of which it may share with other copies. A directory has none
+    /// until it is measured.
     pub bytes: Option<u64>,
 }
 
 impl Retired {
     /// Returns when the copy is freed, in seconds since the epoch, or `None` if it stays.
     pub fn freed_at(&self) -> Option<i64> {
-        (self.fate == Fate::Released).then(|| self.since.saturating_add(KEPT_FOR.as_secs().cast_signed()))
+        (self.fate == Fate::Released)
+            .then(|| self.since.saturating_add(KEPT_FOR.as_secs().cast_signed()))
     }
 
-    /// Returns true if the copy will go without a person's help, and so may go early when its disk is short of room. A checked
-    /// standby is released by the next check.
+    /// Returns true if the copy will go without a person's help, and so may go early when its disk
+    /// is short of room. A checked standby is released by the next check.
     pub fn gives_way(&self) -> bool {
         self.fate == Fate::Released || self.kind == Kind::CheckedStandby
     }
 
     /// Returns `NAMESPACE/NAME` of the copy's owner, or else the name of its volume.
     pub fn title(&self) -> String {
-        self.owner.as_ref().map_or_else(|| self.volume.clone(), |owner| format!("{}/{}", owner.namespace, owner.name))
+        self.owner.as_ref().map_or_else(
+            || self.volume.clone(),
+            |owner| format!("{}/{}", owner.namespace, owner.name),
+        )
     }
 }
 
-/// Decides what becomes of the data of a PersistentVolume that has been deleted. Returns `None` if it is erased at once.
+/// Decides what becomes of the data of a PersistentVolume that has been deleted. Returns `None` if
+/// it is erased at once.
 ///
-/// `has_period` says that the volume was [kept](crate::storage::kept) until its time was over or a person deleted it.
-/// `claim` is the UID in its `claimRef`, and `owner` is what the disk remembers.
-pub fn fate_of_deleted(has_period: bool, claim: Option<&str>, owner: Option<&Owner>) -> Option<Fate> {
+/// `has_period` says that the volume was [kept](crate::storage::kept) until its time was over or a
+/// person deleted it. `claim` is the UID in its `claimRef`, and `owner` is what the disk remembers.
+pub fn fate_of_deleted(
+    has_period: bool,
+    claim: Option<&str>,
+    owner: Option<&Owner>,
+) -> Option<Fate> {
     // Restored objects can show a volume as released that another claim has used since.
-    if claim.zip(owner).is_some_and(|(claim, owner)| claim != owner.uid) {
+    if claim
+        .zip(owner)
+        .is_some_and(|(claim, owner)| claim != owner.uid)
+    {
         return Some(Fate::Kept);
     }
     (!has_period).then_some(Fate::Released)
@@ -131,11 +149,22 @@ mod tests {
 
     #[test]
     fn a_deletion_counts_only_for_the_claim_that_had_the_data_last() {
-        let owner = Owner { namespace: "a".into(), name: "data".into(), uid: "2".into(), ..Owner::default() };
-        for (has_period, claim, expected) in
-            [(true, "2", None), (false, "2", Some(Fate::Released)), (true, "1", Some(Fate::Kept))]
-        {
-            assert_eq!(fate_of_deleted(has_period, Some(claim), Some(&owner)), expected, "{has_period} {claim}");
+        let owner = Owner {
+            namespace: "a".into(),
+            name: "data".into(),
+            uid: "2".into(),
+            ..Owner::default()
+        };
+        for (has_period, claim, expected) in [
+            (true, "2", None),
+            (false, "2", Some(Fate::Released)),
+            (true, "1", Some(Fate::Kept)),
+        ] {
+            assert_eq!(
+                fate_of_deleted(has_period, Some(claim), Some(&owner)),
+                expected,
+                "{has_period} {claim}"
+            );
         }
     }
 }

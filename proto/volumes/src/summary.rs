@@ -29,13 +29,29 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Returns `None` for a volume that has asked for no standby. `find_node` returns a Node that the user may read.
-    pub fn of(object: &Value, find_node: impl FnOnce(&str) -> Option<Value>, now: i64) -> Option<Summary> {
+    /// Returns `None` for a volume that has asked for no standby. `find_node` returns a Node that
+    /// the user may read.
+    pub fn of(
+        object: &Value,
+        find_node: impl FnOnce(&str) -> Option<Value>,
+        now: i64,
+    ) -> Option<Summary> {
         let volume = Volume::of_value(object);
-        let checks = volume.report.as_ref().map(|report| report.checks).unwrap_or_default();
+        let checks = volume
+            .report
+            .as_ref()
+            .map(|report| report.checks)
+            .unwrap_or_default();
         let Some(node) = volume.standby() else {
             let (state, unprotected) = (volume.unplaced?, Some("it has no standby".to_owned()));
-            return Some(Summary { node: None, is_current: false, lag_seconds: None, state, unprotected, checks });
+            return Some(Summary {
+                node: None,
+                is_current: false,
+                lag_seconds: None,
+                state,
+                unprotected,
+                checks,
+            });
         };
         // A node that is down cannot correct its last report, so the report does not count then.
         let is_down = find_node(node).is_some_and(|node| !is_up(&node));
@@ -44,29 +60,59 @@ impl Summary {
             _ if volume.is_unconfirmed() => (None, "not heard since the restore".to_owned()),
             Freshness::Missing => (None, "no copy yet".to_owned()),
             Freshness::Ahead => (None, "newer than the volume".to_owned()),
-            Freshness::Current => (Some(CURRENT_WITHIN.as_secs()), format!("<{CURRENT_WITHIN:?} behind")),
+            Freshness::Current => (
+                Some(CURRENT_WITHIN.as_secs()),
+                format!("<{CURRENT_WITHIN:?} behind"),
+            ),
             Freshness::Behind { since } => {
-                let lag = now.saturating_sub(since).clamp(0, i32::MAX.into()).unsigned_abs();
-                (Some(lag), format!("{} behind", durations::text(Duration::from_secs(lag))))
+                let lag = now
+                    .saturating_sub(since)
+                    .clamp(0, i32::MAX.into())
+                    .unsigned_abs();
+                (
+                    Some(lag),
+                    format!("{} behind", durations::text(Duration::from_secs(lag))),
+                )
             }
         };
-        let is_current = !is_down && !volume.is_unconfirmed() && volume.freshness() == Freshness::Current;
-        let unprotected = match meta::annotation(object, PROTECTION).and_then(|text| serde_json::from_str(text).ok()) {
+        let is_current =
+            !is_down && !volume.is_unconfirmed() && volume.freshness() == Freshness::Current;
+        let unprotected = match meta::annotation(object, PROTECTION)
+            .and_then(|text| serde_json::from_str(text).ok())
+        {
             _ if is_down => Some(Obstacle::StandbyDown.to_string()),
-            Some(Protection { obstacle }) => obstacle.or((!is_current).then(|| Obstacle::NotCurrent.to_string())),
+            Some(Protection { obstacle }) => {
+                obstacle.or((!is_current).then(|| Obstacle::NotCurrent.to_string()))
+            }
             None => Some("the controllers have not checked it yet".to_owned()),
         };
-        Some(Summary { node: Some(node.to_owned()), is_current, lag_seconds, state, unprotected, checks })
+        Some(Summary {
+            node: Some(node.to_owned()),
+            is_current,
+            lag_seconds,
+            state,
+            unprotected,
+            checks,
+        })
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(to, "{} ({})", self.node.as_deref().unwrap_or("no node"), self.state)
+        write!(
+            to,
+            "{} ({})",
+            self.node.as_deref().unwrap_or("no node"),
+            self.state
+        )
     }
 }
 
 fn is_up(node: &Value) -> bool {
-    let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-    meta::annotation(node, FENCE).is_none() && conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+    let mut conditions = node["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    meta::annotation(node, FENCE).is_none()
+        && conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
 }

@@ -23,7 +23,8 @@ pub enum Activity {
     Restore,
 }
 
-/// The phases that all activities share, in their order. An activity skips the phases that it does not need.
+/// The phases that all activities share, in their order. An activity skips the phases that it does
+/// not need.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Phase {
     /// Somebody has asked for the activity, which has not begun.
@@ -38,7 +39,8 @@ pub enum Phase {
     CleanUp,
 }
 
-/// A state that restricts what may happen to a volume. A volume can be in several states at once, and is idle if it is in none.
+/// A state that restricts what may happen to a volume. A volume can be in several states at once,
+/// and is idle if it is in none.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum State {
     /// The annotation with this key cannot be parsed, so anything may be under way.
@@ -55,32 +57,41 @@ pub enum State {
 }
 
 impl State {
-    /// Returns true if the activity may begin in this state. docs/internals/volumes.md has the reasons.
+    /// Returns true if the activity may begin in this state. docs/internals/volumes.md has the
+    /// reasons.
     pub fn allows(self, activity: Activity) -> bool {
         let allowed: &[Activity] = match self {
             State::Busy(Grow | Snapshot | Clone | Pair | Unpair, _) => return true,
             State::Busy(own, Phase::CleanUp) => return activity != own,
             State::Busy(Populate, _) => &[Pair, Unpair, Restore],
-            State::Busy(Move, Phase::Requested) => &[Grow, Snapshot, Pair, Unpair, Move, FailOver, Restore],
+            State::Busy(Move, Phase::Requested) => {
+                &[Grow, Snapshot, Pair, Unpair, Move, FailOver, Restore]
+            }
             State::Busy(Move, Phase::Prepare | Phase::StopPods) => &[Snapshot, FailOver, Restore],
             State::Busy(RollBack, _) => &[Snapshot, Clone, Pair, Unpair, FailOver, Restore],
             State::Behind | State::Outdated => &[Snapshot, Unpair, FailOver, Restore],
             State::Unconfirmed => &[Snapshot, Pair, Unpair, Convert, FailOver, Restore],
             State::Lost => &[FailOver, Restore],
-            State::Busy(Move | Convert | FailOver | Restore, _) | State::Unreadable(_) => &[Restore],
+            State::Busy(Move | Convert | FailOver | Restore, _) | State::Unreadable(_) => {
+                &[Restore]
+            }
         };
         allowed.contains(&activity)
     }
 
     /// Returns true if no new pod gets the volume.
     pub fn holds_pods(self) -> bool {
-        !matches!(self, State::Busy(_, Phase::Requested | Phase::Prepare | Phase::CleanUp))
+        !matches!(
+            self,
+            State::Busy(_, Phase::Requested | Phase::Prepare | Phase::CleanUp)
+        )
     }
 
     /// Returns the word that `keelson volumes` shows in place of the claim's phase.
     pub fn status(self) -> Option<&'static str> {
         Some(match self {
-            State::Busy(Populate | Snapshot | Clone | Pair | Unpair, _) | State::Busy(_, Phase::CleanUp) => {
+            State::Busy(Populate | Snapshot | Clone | Pair | Unpair, _)
+            | State::Busy(_, Phase::CleanUp) => {
                 return None;
             }
             State::Busy(Grow, _) => "Resizing",
@@ -102,7 +113,12 @@ impl State {
 impl fmt::Display for State {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         to.write_str(match self {
-            State::Unreadable(key) => return write!(to, "in an unknown state until its annotation {key} is corrected"),
+            State::Unreadable(key) => {
+                return write!(
+                    to,
+                    "in an unknown state until its annotation {key} is corrected"
+                );
+            }
             State::Busy(Populate, _) => "being copied from its source",
             State::Busy(Grow, _) => "growing",
             State::Busy(Snapshot | Clone, _) => "being copied",
@@ -114,8 +130,12 @@ impl fmt::Display for State {
             State::Busy(Restore, _) => "being restored",
             State::Lost => "lost on its node",
             State::Behind => "older than its standby",
-            State::Outdated => "older than it has been (`keelson why` on its claim has the choices)",
-            State::Unconfirmed => "waiting for other nodes, which may have newer data since the cluster was restored",
+            State::Outdated => {
+                "older than it has been (`keelson why` on its claim has the choices)"
+            }
+            State::Unconfirmed => {
+                "waiting for other nodes, which may have newer data since the cluster was restored"
+            }
         })
     }
 }

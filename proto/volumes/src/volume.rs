@@ -10,8 +10,8 @@ use crate::outdated::{Newer, REMEMBERED, Remembered, SURVEY, Survey};
 use crate::reader::{Annotations, Reader};
 use crate::sharing::Sharing;
 use crate::standby::{
-    ABANDONED, Abandoned, FAILOVER, Failover, Freshness, GIVEN_UP, GivenUp, MAX_MEMBERS, PAIR, Pair, REPORT, Report,
-    SUPERSEDED, Stage, Superseded, UNPLACED,
+    ABANDONED, Abandoned, FAILOVER, Failover, Freshness, GIVEN_UP, GivenUp, MAX_MEMBERS, PAIR,
+    Pair, REPORT, Report, SUPERSEDED, Stage, Superseded, UNPLACED,
 };
 use crate::storage::backups::RESTORING;
 use crate::storage::directories;
@@ -42,7 +42,12 @@ pub struct Volume {
 }
 
 impl Volume {
-    pub fn new(name: Option<&str>, uid: Option<&str>, node: Option<&str>, annotations: &Annotations) -> Volume {
+    pub fn new(
+        name: Option<&str>,
+        uid: Option<&str>,
+        node: Option<&str>,
+        annotations: &Annotations,
+    ) -> Volume {
         let [name, uid, node] = [name, uid, node].map(|text| text.unwrap_or_default().to_owned());
         let is_valid = |pair: &Pair| {
             pair.members.len() <= MAX_MEMBERS
@@ -72,19 +77,30 @@ impl Volume {
     }
 
     pub fn of_value(volume: &Value) -> Volume {
-        let annotations = Annotations::deserialize(&volume["metadata"]["annotations"]).unwrap_or_default();
+        let annotations =
+            Annotations::deserialize(&volume["metadata"]["annotations"]).unwrap_or_default();
         let node = meta::label(volume, directories::NODE);
-        Volume::new(Some(meta::name(volume)), Some(meta::uid(volume)), node, &annotations)
+        Volume::new(
+            Some(meta::name(volume)),
+            Some(meta::uid(volume)),
+            node,
+            &annotations,
+        )
     }
 
     /// Returns all states that the volume is in, with the one that matters most first.
     pub fn states(&self) -> impl Iterator<Item = State> + use<> {
-        let preparing = |activity, applies: bool| applies.then_some(State::Busy(activity, Phase::Prepare));
+        let preparing =
+            |activity, applies: bool| applies.then_some(State::Busy(activity, Phase::Prepare));
         let failover = self.failover.as_ref().map(|failover| match failover.stage {
             Stage::Marked | Stage::Stopped => Phase::StopPods,
             Stage::Committed(_) => Phase::Commit,
         });
-        let phase_of_operation = if self.image.outcome().is_some() { Phase::Commit } else { Phase::StopPods };
+        let phase_of_operation = if self.image.outcome().is_some() {
+            Phase::Commit
+        } else {
+            Phase::StopPods
+        };
         let all = [
             self.unreadable.map(State::Unreadable),
             preparing(Activity::Restore, self.is_restoring),
@@ -93,44 +109,68 @@ impl Volume {
             (self.freshness() == Freshness::Ahead).then_some(State::Behind),
             self.is_outdated().then_some(State::Outdated),
             (self.is_unconfirmed() || self.awaits_nodes()).then_some(State::Unconfirmed),
-            self.operation().map(|activity| State::Busy(activity, phase_of_operation)),
-            self.moves.phase().map(|phase| State::Busy(Activity::Move, phase)),
+            self.operation()
+                .map(|activity| State::Busy(activity, phase_of_operation)),
+            self.moves
+                .phase()
+                .map(|phase| State::Busy(Activity::Move, phase)),
             preparing(Activity::Populate, self.image.source.is_some()),
             preparing(Activity::Grow, self.image.grow_to > self.image.report.grown),
-            self.superseded.as_ref().map(|_| State::Busy(Activity::FailOver, Phase::CleanUp)),
+            self.superseded
+                .as_ref()
+                .map(|_| State::Busy(Activity::FailOver, Phase::CleanUp)),
         ];
         all.into_iter().flatten()
     }
 
     /// Checks whether the activity may begin, and fails with the state that forbids it.
     pub fn may_begin(&self, activity: Activity) -> Result<(), State> {
-        self.states().find(|state| !state.allows(activity)).map_or(Ok(()), Err)
+        self.states()
+            .find(|state| !state.allows(activity))
+            .map_or(Ok(()), Err)
     }
 
-    /// Checks whether an activity that has begun may continue. It has to wait or give up if another activity or a fault has
-    /// overtaken it.
+    /// Checks whether an activity that has begun may continue. It has to wait or give up if another
+    /// activity or a fault has overtaken it.
     pub fn may_go_on(&self, activity: Activity) -> Result<(), State> {
         let counts = |state: &State| match *state {
             State::Busy(other, phase) => other != activity && phase != Phase::Requested,
             _ => true,
         };
-        self.states().filter(counts).find(|state| !state.allows(activity)).map_or(Ok(()), Err)
+        self.states()
+            .filter(counts)
+            .find(|state| !state.allows(activity))
+            .map_or(Ok(()), Err)
     }
 
-    /// Fails if the write that turns this volume into `after` begins an activity that may not begin. The API server calls it.
+    /// Fails if the write that turns this volume into `after` begins an activity that may not
+    /// begin. The API server calls it.
     pub fn may_become(&self, after: &Volume) -> Result<(), State> {
-        let id_of_move = |volume: &Volume| volume.moves.current.as_ref().map(|current| current.id.clone());
+        let id_of_move = |volume: &Volume| {
+            volume
+                .moves
+                .current
+                .as_ref()
+                .map(|current| current.id.clone())
+        };
         let id_of_pair = |volume: &Volume| volume.pair.as_ref().map(|pair| pair.id.clone());
-        let is_new = |id: fn(&Volume) -> Option<String>| id(after).is_some() && id(after) != id(self);
+        let is_new =
+            |id: fn(&Volume) -> Option<String>| id(after).is_some() && id(after) != id(self);
         let begun = [
             is_new(id_of_move).then_some(Activity::Move),
             is_new(id_of_pair).then_some(Activity::Pair),
             (self.pair.is_some() && after.pair.is_none()).then_some(Activity::Unpair),
-            after.operation().filter(|_| after.image.operation != self.image.operation),
+            after
+                .operation()
+                .filter(|_| after.image.operation != self.image.operation),
             (self.failover.is_none() && after.failover.is_some()).then_some(Activity::FailOver),
         ];
         let is_correction = self.unreadable.is_some() && after.unreadable != self.unreadable;
-        begun.into_iter().flatten().filter(|_| !is_correction).try_for_each(|activity| self.may_begin(activity))
+        begun
+            .into_iter()
+            .flatten()
+            .filter(|_| !is_correction)
+            .try_for_each(|activity| self.may_begin(activity))
     }
 
     /// Returns the state because of which no new pod gets the volume, if there is one.
@@ -148,7 +188,11 @@ impl Volume {
 
     /// Returns what the present primary has found wrong with its copy.
     pub fn fault(&self) -> Option<Fault> {
-        self.image.report.fault.filter(|(_, generation)| *generation == self.generation()).map(|(fault, _)| fault)
+        self.image
+            .report
+            .fault
+            .filter(|(_, generation)| *generation == self.generation())
+            .map(|(fault, _)| fault)
     }
 
     /// Returns the generation of the valid copy, which grows with each move and each failover.
@@ -158,7 +202,11 @@ impl Volume {
 
     /// Returns the generation up to which all failovers have either happened or been abandoned.
     pub fn settled_generation(&self) -> u64 {
-        self.generation().max(self.abandoned.as_ref().map_or(0, |abandoned| abandoned.generation))
+        self.generation().max(
+            self.abandoned
+                .as_ref()
+                .map_or(0, |abandoned| abandoned.generation),
+        )
     }
 
     pub fn is_shared(&self) -> bool {
@@ -179,27 +227,41 @@ impl Volume {
     }
 
     pub fn freshness(&self) -> Freshness {
-        self.report.as_ref().map_or(Freshness::Missing, |report| report.freshness)
+        self.report
+            .as_ref()
+            .map_or(Freshness::Missing, |report| report.freshness)
     }
 
     /// Returns true if the cluster was restored, and the standby may have newer data.
     pub fn is_unconfirmed(&self) -> bool {
-        self.pair.is_some() && self.report.as_ref().is_some_and(|report| report.is_unconfirmed)
+        self.pair.is_some()
+            && self
+                .report
+                .as_ref()
+                .is_some_and(|report| report.is_unconfirmed)
     }
 
     /// Returns what is remembered of the present primary.
     pub fn remembered(&self) -> Option<&Remembered> {
-        self.remembered.as_ref().filter(|it| it.generation == self.generation())
+        self.remembered
+            .as_ref()
+            .filter(|it| it.generation == self.generation())
     }
 
     /// Returns a copy that is newer than the present primary's.
     pub fn newer_copy(&self) -> Option<&Newer> {
-        self.survey.as_ref().filter(|survey| survey.generation == self.generation())?.newer.as_ref()
+        self.survey
+            .as_ref()
+            .filter(|survey| survey.generation == self.generation())?
+            .newer
+            .as_ref()
     }
 
-    /// Returns true if the standby has later writes than the volume, and the copy that sent them has not been found.
+    /// Returns true if the standby has later writes than the volume, and the copy that sent them
+    /// has not been found.
     pub fn should_follow_standby(&self) -> bool {
-        self.freshness() == Freshness::Ahead && self.newer_copy().is_none_or(|newer| !newer.leads_standby)
+        self.freshness() == Freshness::Ahead
+            && self.newer_copy().is_none_or(|newer| !newer.leads_standby)
     }
 
     pub fn is_outdated(&self) -> bool {
@@ -211,9 +273,12 @@ impl Volume {
         self.remembered().is_some_and(|it| it.is_lost)
     }
 
-    /// Returns true if the volume has failed over since a newer copy was found, which may be newer than the new primary too.
+    /// Returns true if the volume has failed over since a newer copy was found, which may be newer
+    /// than the new primary too.
     pub(crate) fn has_switched_since_survey(&self) -> bool {
-        self.survey.as_ref().is_some_and(|survey| survey.newer.is_some() && survey.generation != self.generation())
+        self.survey
+            .as_ref()
+            .is_some_and(|survey| survey.newer.is_some() && survey.generation != self.generation())
     }
 
     /// Returns true if the primary no longer has a copy, and the volume has no standby.
@@ -226,16 +291,24 @@ impl Volume {
         self.has_older_disk() || self.is_missing()
     }
 
-    /// Returns true if the cluster or the primary has gone back in time, and nodes have yet to say whether they have a newer copy.
+    /// Returns true if the cluster or the primary has gone back in time, and nodes have yet to say
+    /// whether they have a newer copy.
     pub fn awaits_nodes(&self) -> bool {
-        let Some(survey) = &self.survey else { return self.has_older_disk() };
-        !survey.is_complete || (self.has_older_disk() && !survey.is_lost) || self.has_switched_since_survey()
+        let Some(survey) = &self.survey else {
+            return self.has_older_disk();
+        };
+        !survey.is_complete
+            || (self.has_older_disk() && !survey.is_lost)
+            || self.has_switched_since_survey()
     }
 
-    /// Returns true if a switch accounts for a standby copy of this generation on the volume's own node: the node has yet to
-    /// activate it, or is handing over. Any other is from a time that these objects have forgotten.
+    /// Returns true if a switch accounts for a standby copy of this generation on the volume's own
+    /// node: the node has yet to activate it, or is handing over. Any other is from a time that
+    /// these objects have forgotten.
     pub fn explains_standby_at_home(&self, generation: u64) -> bool {
-        generation <= self.generation() || self.moves.current.is_some() || self.moves.left_for().is_some()
+        generation <= self.generation()
+            || self.moves.current.is_some()
+            || self.moves.left_for().is_some()
     }
 
     /// Returns true if the standby may have writes that the primary has lost.
@@ -244,7 +317,8 @@ impl Volume {
         self.pair.is_some() && (self.is_unconfirmed() || self.states().any(is_in_doubt))
     }
 
-    /// Returns the volume as it is after a move or a failover. If it goes to its standby, the two nodes change places.
+    /// Returns the volume as it is after a move or a failover. If it goes to its standby, the two
+    /// nodes change places.
     pub fn switched(&self, to: &str, arrival: moves::Arrival) -> Volume {
         let mut after = self.clone();
         if let Some(pair) = after.pair.as_mut().filter(|pair| pair.node == to) {
@@ -255,25 +329,50 @@ impl Volume {
             sharing.server = None;
         }
         if after.failover.take().is_some() {
-            after.superseded = Some(Superseded { node: self.node.clone(), generation: arrival.generation });
+            after.superseded = Some(Superseded {
+                node: self.node.clone(),
+                generation: arrival.generation,
+            });
             if let Some(rollback) = &self.image.operation {
-                let failure = Some(format!("it has failed over to {to}, and the snapshot is on {}", self.node));
-                after.image.report.outcome = Some(Outcome { id: rollback.id.clone(), failure });
+                let failure = Some(format!(
+                    "it has failed over to {to}, and the snapshot is on {}",
+                    self.node
+                ));
+                after.image.report.outcome = Some(Outcome {
+                    id: rollback.id.clone(),
+                    failure,
+                });
             }
         }
-        Volume { node: to.to_owned(), moves: moves::State { arrival: Some(arrival), ..Default::default() }, ..after }
+        Volume {
+            node: to.to_owned(),
+            moves: moves::State {
+                arrival: Some(arrival),
+                ..Default::default()
+            },
+            ..after
+        }
     }
 }
 
-/// Returns the pair if these are all of its members, in their order, and they agree on it and on their primary.
+/// Returns the pair if these are all of its members, in their order, and they agree on it and on
+/// their primary.
 pub fn common_pair(group: &[Volume]) -> Option<&Pair> {
     let leader = group.first()?;
     let agrees = |member: &Volume| member.pair == leader.pair && member.node == leader.node;
-    let is_whole = group.iter().map(|member| &member.name).eq(leader.members()) && group.iter().all(agrees);
-    leader.pair.as_ref().filter(|pair| is_whole && pair.node != leader.node)
+    let is_whole =
+        group.iter().map(|member| &member.name).eq(leader.members()) && group.iter().all(agrees);
+    leader
+        .pair
+        .as_ref()
+        .filter(|pair| is_whole && pair.node != leader.node)
 }
 
-/// Returns a generation that no member has had. The time, in microseconds, also puts it above those that a restore has forgotten.
+/// Returns a generation that no member has had. The time, in microseconds, also puts it above those
+/// that a restore has forgotten.
 pub fn next_generation(group: &[Volume], now: u64) -> u64 {
-    group.iter().map(|member| member.settled_generation().saturating_add(1)).fold(now, u64::max)
+    group
+        .iter()
+        .map(|member| member.settled_generation().saturating_add(1))
+        .fold(now, u64::max)
 }

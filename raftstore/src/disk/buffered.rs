@@ -1,10 +1,13 @@
-//! A database behind a buffer in memory: writes are made in large batches, by a thread of their own.
+//! A database behind a buffer in memory: writes are made in large batches, by a thread of their
+//! own.
 //!
-//! What is written is visible at once and goes to the database with the next sync, or when the buffer is full. So what is
-//! compacted before then, as most renewals of Leases are, is never written.
+//! What is written is visible at once and goes to the database with the next sync, or when the
+//! buffer is full. So what is compacted before then, as most renewals of Leases are, is never
+//! written.
 //!
-//! Batches keep their order and are never parted, so a crash leaves the database as it was after one of them; the log
-//! has the rest. sled writes to its file and wakes a pool of threads for each batch that it is given, however small it is.
+//! Batches keep their order and are never parted, so a crash leaves the database as it was after
+//! one of them; the log has the rest. sled writes to its file and wakes a pool of threads for each
+//! batch that it is given, however small it is.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -17,15 +20,17 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{Batch, Error, Records, Result, Storage};
 
-/// Bytes at which a buffer is written without delay. Of a megabyte that took up to a tick of the scheduler, for which whoever was
-/// woken on that core waited: the log's thread, or a client.
+/// Bytes at which a buffer is written without delay. Of a megabyte that took up to a tick of the
+/// scheduler, for which whoever was woken on that core waited: the log's thread, or a client.
 const FULL: usize = 256 << 10;
-/// The same for a buffer that took longer than [`TRICKLE`] to fill. It has room for all history of an idle cluster.
+/// The same for a buffer that took longer than [`TRICKLE`] to fill. It has room for all history of
+/// an idle cluster.
 const TRICKLE_FULL: usize = 1 << 20;
 const TRICKLE: Duration = Duration::from_secs(30);
 /// Bytes at which a writer waits for the thread: memory has a bound.
 const TOO_FULL: usize = 8 << 20;
-/// The size of removed values at which a buffer is written. sled holds several times as much until the batch has ended.
+/// The size of removed values at which a buffer is written. sled holds several times as much until
+/// the batch has ended.
 const REMOVALS_FULL: usize = 1 << 20;
 
 type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
@@ -72,12 +77,17 @@ impl Buffers {
 
     /// The change to this key, if one is on its way.
     fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.open.get(key).or_else(|| self.leaving.get(key)).cloned()
+        self.open
+            .get(key)
+            .or_else(|| self.leaving.get(key))
+            .cloned()
     }
 
     fn failure(&self) -> Result<()> {
         match &self.failed {
-            Some(cause) => Err(Error::Buffer { cause: cause.clone() }),
+            Some(cause) => Err(Error::Buffer {
+                cause: cause.clone(),
+            }),
             None => Ok(()),
         }
     }
@@ -85,13 +95,24 @@ impl Buffers {
 
 impl<Inner: Storage> Buffered<Inner> {
     pub fn new(inner: Inner) -> Result<Self> {
-        let shared =
-            Arc::new(Shared { inner, buffers: Mutex::default(), work: Condvar::new(), progress: Condvar::new() });
+        let shared = Arc::new(Shared {
+            inner,
+            buffers: Mutex::default(),
+            work: Condvar::new(),
+            progress: Condvar::new(),
+        });
         let worker = shared.clone();
-        let spawned = keelson_process::supervision::vital::spawn_thread("state-writer", move || worker.run());
-        let thread =
-            spawned.map_err(|source| Error::File { what: "start the writer of", path: "state".into(), source })?;
-        Ok(Self { shared, thread: Some(thread) })
+        let spawned =
+            keelson_process::supervision::vital::spawn_thread("state-writer", move || worker.run());
+        let thread = spawned.map_err(|source| Error::File {
+            what: "start the writer of",
+            path: "state".into(),
+            source,
+        })?;
+        Ok(Self {
+            shared,
+            thread: Some(thread),
+        })
     }
 }
 
@@ -119,7 +140,12 @@ impl<Inner: Storage> Shared<Inner> {
         buffers.leaving = changes.clone();
         buffers.taken += 1;
         buffers.hurry = false;
-        (buffers.open_bytes, buffers.removed_bytes, buffers.since, buffers.is_full) = (0, 0, None, false);
+        (
+            buffers.open_bytes,
+            buffers.removed_bytes,
+            buffers.since,
+            buffers.is_full,
+        ) = (0, 0, None, false);
         // Whoever found the buffer too full has room now, not only when the disk has all of it.
         self.progress.notify_all();
         let outcome = MutexGuard::unlocked(buffers, || {
@@ -159,13 +185,18 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
             let buffers = self.shared.buffers.lock();
             let of = |changes: &Changes| -> Changes {
                 let found = changes.range::<[u8], _>((start, end));
-                found.map(|(key, value)| (key.clone(), value.clone())).collect()
+                found
+                    .map(|(key, value)| (key.clone(), value.clone()))
+                    .collect()
             };
             let mut changes = of(&buffers.leaving);
             changes.extend(of(&buffers.open));
             changes
         };
-        Box::new(Merged { written: self.shared.inner.scan(start, end).peekable(), changes })
+        Box::new(Merged {
+            written: self.shared.inner.scan(start, end).peekable(),
+            changes,
+        })
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
@@ -200,7 +231,8 @@ impl<Inner: Storage> Storage for Buffered<Inner> {
     fn sync(&self) -> Result<()> {
         {
             let mut buffers = self.shared.buffers.lock();
-            // Later writes are not waited for. Under load the buffer is never empty, and no checkpoint would end.
+            // Later writes are not waited for. Under load the buffer is never empty, and no
+            // checkpoint would end.
             buffers.hurry = !buffers.open.is_empty();
             let last_batch = buffers.taken + u64::from(buffers.hurry);
             self.shared.work.notify_one();
@@ -295,7 +327,9 @@ mod tests {
         fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
             let records = self.records.lock();
             let found = records.range::<[u8], _>((start, end));
-            let found: Vec<_> = found.map(|(key, value)| Ok((key.clone().into(), value.clone()))).collect();
+            let found: Vec<_> = found
+                .map(|(key, value)| Ok((key.clone().into(), value.clone())))
+                .collect();
             Box::new(found.into_iter())
         }
 
@@ -303,7 +337,9 @@ mod tests {
             let _open = self.gate.lock();
             self.meanwhile.lock().iter().for_each(|call| call());
             if self.fails.load(Ordering::Relaxed) {
-                return Err(Error::Buffer { cause: "no".to_owned() });
+                return Err(Error::Buffer {
+                    cause: "no".to_owned(),
+                });
             }
             let mut records = self.records.lock();
             for (key, value) in batch.changes {
@@ -326,7 +362,9 @@ mod tests {
 
     fn batch(puts: &[(&str, &str)], removes: &[&str]) -> Batch {
         let mut batch = Batch::default();
-        puts.iter().for_each(|(key, value)| batch.put(key.as_bytes(), Bytes::copy_from_slice(value.as_bytes())));
+        puts.iter().for_each(|(key, value)| {
+            batch.put(key.as_bytes(), Bytes::copy_from_slice(value.as_bytes()))
+        });
         removes.iter().for_each(|key| batch.remove(key.as_bytes()));
         batch
     }
@@ -334,7 +372,10 @@ mod tests {
     fn all(storage: &dyn Storage) -> Vec<String> {
         let records = storage.scan(Bound::Unbounded, Bound::Unbounded);
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        records.map(|record| record.expect("a record")).map(|(key, value)| text(&key) + &text(&value)).collect()
+        records
+            .map(|record| record.expect("a record"))
+            .map(|(key, value)| text(&key) + &text(&value))
+            .collect()
     }
 
     #[test]
@@ -342,16 +383,28 @@ mod tests {
         let slow = Slow::default();
         let gate = slow.gate.clone();
         let storage = Buffered::new(slow).expect("a buffer");
-        storage.write(batch(&[("a", "1"), ("b", "1"), ("c", "1"), ("e", "1")], &[])).expect("written");
+        storage
+            .write(batch(
+                &[("a", "1"), ("b", "1"), ("c", "1"), ("e", "1")],
+                &[],
+            ))
+            .expect("written");
         storage.sync().expect("synced");
         let held = gate.lock();
-        storage.write(batch(&[("b", "2"), ("d", "2")], &["a"])).expect("written");
-        // Half of the time this is still open, half of the time it is leaving: it is the same to a reader.
-        storage.write(batch(&[("d", "3")], &["c"])).expect("written");
+        storage
+            .write(batch(&[("b", "2"), ("d", "2")], &["a"]))
+            .expect("written");
+        // Half of the time this is still open, half of the time it is leaving: it is the same to a
+        // reader.
+        storage
+            .write(batch(&[("d", "3")], &["c"]))
+            .expect("written");
         assert_eq!(all(&storage), ["b2", "d3", "e1"]);
         assert_eq!(storage.get(b"a").expect("read"), None);
         assert_eq!(storage.get(b"d").expect("read").as_deref(), Some(&b"3"[..]));
-        let found: Vec<_> = storage.scan(Bound::Excluded(b"b"), Bound::Included(b"d")).collect();
+        let found: Vec<_> = storage
+            .scan(Bound::Excluded(b"b"), Bound::Included(b"d"))
+            .collect();
         assert_eq!(found.len(), 1);
         drop(held);
         storage.sync().expect("synced");
@@ -365,11 +418,16 @@ mod tests {
         let value = "v".repeat(1 << 10);
         for number in 0..2_000 {
             storage
-                .write(batch(&[(&format!("{number:04}"), &value)], &[&format!("{:04}", number - 1)]))
+                .write(batch(
+                    &[(&format!("{number:04}"), &value)],
+                    &[&format!("{:04}", number - 1)],
+                ))
                 .expect("written");
         }
         assert!(!storage.shared.buffers.lock().is_due() && all(&storage.shared.inner).is_empty());
-        storage.write(batch(&[("a", &"v".repeat(TRICKLE_FULL))], &[])).expect("written");
+        storage
+            .write(batch(&[("a", &"v".repeat(TRICKLE_FULL))], &[]))
+            .expect("written");
         while storage.shared.inner.get(b"a").expect("read").is_none() {
             std::thread::yield_now();
         }
@@ -408,19 +466,28 @@ mod tests {
         assert!(storage.sync().is_err());
         assert!(storage.write(batch(&[("b", "1")], &[])).is_err());
         assert!(storage.sync().is_err());
-        assert_eq!(storage.get(b"a").expect("read").as_deref(), Some(&b"1"[..]), "readers keep what they had");
+        assert_eq!(
+            storage.get(b"a").expect("read").as_deref(),
+            Some(&b"1"[..]),
+            "readers keep what they had"
+        );
     }
 
     #[test]
     fn a_removal_counts_as_the_value_that_it_removes() {
         let storage = Buffered::new(Slow::default()).expect("a buffer");
-        storage.write(batch(&[("a", &"v".repeat(REMOVALS_FULL))], &[])).expect("written");
+        storage
+            .write(batch(&[("a", &"v".repeat(REMOVALS_FULL))], &[]))
+            .expect("written");
         storage.sync().expect("synced");
         let mut removal = Batch::default();
         removal.remove_sized(b"a".to_vec(), REMOVALS_FULL);
         storage.write(removal).expect("removed");
         storage.wait_for_removals().expect("no failure");
-        assert!(storage.shared.buffers.lock().open.is_empty(), "the removal is on its way without a sync");
+        assert!(
+            storage.shared.buffers.lock().open.is_empty(),
+            "the removal is on its way without a sync"
+        );
     }
 
     #[test]

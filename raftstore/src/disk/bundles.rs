@@ -1,9 +1,10 @@
 //! Small records, many to one record of the engine.
 //!
-//! sled keeps about 150 bytes in memory for each record that it holds, however small, and works longer at a record than at
-//! its bytes. The records of the history are small, many, and come in the order of their keys. So what follows each other
-//! is put together until it has [`BUNDLE_BYTES`]: a bundle, under the key of its first record. A record that is removed is
-//! cut out, and its bundle is written anew; a bundle never takes in what was in another.
+//! sled keeps about 150 bytes in memory for each record that it holds, however small, and works
+//! longer at a record than at its bytes. The records of the history are small, many, and come in
+//! the order of their keys. So what follows each other is put together until it has
+//! [`BUNDLE_BYTES`]: a bundle, under the key of its first record. A record that is removed is cut
+//! out, and its bundle is written anew; a bundle never takes in what was in another.
 //!
 //! ```text
 //! x <the first record's key without its kind>   of each record, in order: u32 length (little endian), key without its
@@ -29,8 +30,9 @@ const BUNDLE: u8 = b'x';
 const NAME: usize = 12;
 const LENGTH: usize = 4;
 const HEAD: usize = LENGTH + NAME;
-/// A bundle takes in no more when it would become larger. To read one record the engine may have to read a leaf of some
-/// bundles from the disk, and to remove one a bundle is written. It fits into one part of sled's.
+/// A bundle takes in no more when it would become larger. To read one record the engine may have to
+/// read a leaf of some bundles from the disk, and to remove one a bundle is written. It fits into
+/// one part of sled's.
 const BUNDLE_BYTES: usize = 2_700;
 
 type Name = [u8; NAME];
@@ -59,7 +61,11 @@ struct Writer {
 
 fn name_of(key: &[u8]) -> Option<Name> {
     let (kind, name) = key.split_first()?;
-    if *kind == RECORD { name.try_into().ok() } else { None }
+    if *kind == RECORD {
+        name.try_into().ok()
+    } else {
+        None
+    }
 }
 
 fn key_of(kind: u8, name: &[u8]) -> Vec<u8> {
@@ -70,7 +76,10 @@ fn key_of(kind: u8, name: &[u8]) -> Vec<u8> {
 }
 
 fn damaged() -> Error {
-    Error::Damaged { path: "state".into(), what: "a bundle ends in the middle of a record" }
+    Error::Damaged {
+        path: "state".into(),
+        what: "a bundle ends in the middle of a record",
+    }
 }
 
 /// A record within its bundle.
@@ -83,15 +92,23 @@ struct Record {
 
 /// The record that begins at this offset; none at the end.
 fn record_at(bundle: &[u8], start: usize) -> Result<Option<Record>> {
-    let Some(rest) = bundle.get(start..).filter(|rest| !rest.is_empty()) else { return Ok(None) };
-    let Some((head, rest)) = rest.split_first_chunk::<HEAD>() else { return Err(damaged()) };
+    let Some(rest) = bundle.get(start..).filter(|rest| !rest.is_empty()) else {
+        return Ok(None);
+    };
+    let Some((head, rest)) = rest.split_first_chunk::<HEAD>() else {
+        return Err(damaged());
+    };
     let [a, b, c, d, name @ ..] = *head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
     if rest.len() < length {
         return Err(damaged());
     }
     let value = start + HEAD..start + HEAD + length;
-    Ok(Some(Record { name, whole: start..value.end, value }))
+    Ok(Some(Record {
+        name,
+        whole: start..value.end,
+        value,
+    }))
 }
 
 fn find(bundle: &[u8], name: &Name) -> Result<Option<Record>> {
@@ -107,7 +124,9 @@ fn find(bundle: &[u8], name: &Name) -> Result<Option<Record>> {
 
 /// Cuts a record out; false if it is not there.
 fn cut_out(bundle: &mut Vec<u8>, name: &Name) -> Result<bool> {
-    let Some(found) = find(bundle, name)? else { return Ok(false) };
+    let Some(found) = find(bundle, name)? else {
+        return Ok(false);
+    };
     bundle.drain(found.whole);
     Ok(true)
 }
@@ -129,10 +148,16 @@ impl<Inner: Engine> Bundled<Inner> {
             }
             writer.open = Some((name, bundle.to_vec()));
         }
-        let single = inner.floor(&key_of(RECORD, &[u8::MAX; NAME]))?.and_then(|(key, _)| name_of(&key));
+        let single = inner
+            .floor(&key_of(RECORD, &[u8::MAX; NAME]))?
+            .and_then(|(key, _)| name_of(&key));
         // No record is in a bundle and by itself.
         writer.last = writer.last.max(single);
-        Ok(Self { inner, writer: Mutex::new(writer), has_single: AtomicBool::new(single.is_some()) })
+        Ok(Self {
+            inner,
+            writer: Mutex::new(writer),
+            has_single: AtomicBool::new(single.is_some()),
+        })
     }
 }
 
@@ -141,7 +166,11 @@ fn newest_at(inner: &impl Engine, name: &[u8]) -> Result<Option<(Name, Bytes)>> 
     let found = inner.floor(&key_of(BUNDLE, name))?;
     Ok(found.and_then(|(key, bundle)| {
         let (kind, name) = key.split_first()?;
-        if *kind == BUNDLE { Some((name.try_into().ok()?, bundle)) } else { None }
+        if *kind == BUNDLE {
+            Some((name.try_into().ok()?, bundle))
+        } else {
+            None
+        }
     }))
 }
 
@@ -161,8 +190,15 @@ impl<Inner: Engine> Draft<'_, Inner> {
         if self.writer.last.is_some_and(|last| last >= name) {
             return false;
         }
-        let has_room = |bundle: &Vec<u8>| bundle.is_empty() || bundle.len() + HEAD + value.len() <= BUNDLE_BYTES;
-        if !self.writer.open.as_ref().is_some_and(|(_, bundle)| has_room(bundle)) {
+        let has_room = |bundle: &Vec<u8>| {
+            bundle.is_empty() || bundle.len() + HEAD + value.len() <= BUNDLE_BYTES
+        };
+        if !self
+            .writer
+            .open
+            .as_ref()
+            .is_some_and(|(_, bundle)| has_room(bundle))
+        {
             self.close();
         }
         let (_, bundle) = self.writer.open.get_or_insert_with(|| (name, Vec::new()));
@@ -195,7 +231,9 @@ impl<Inner: Engine> Draft<'_, Inner> {
         {
             return cut_out(bundle, name);
         }
-        let Some((stored, bundle)) = stored else { return Ok(false) };
+        let Some((stored, bundle)) = stored else {
+            return Ok(false);
+        };
         let mut bundle = bundle.to_vec();
         let is_cut = cut_out(&mut bundle, name)?;
         if is_cut {
@@ -214,23 +252,38 @@ impl<Inner: Engine> Draft<'_, Inner> {
         self.writer.open.take_if(|(_, bundle)| bundle.is_empty());
         for (name, bundle) in self.changed {
             let key = key_of(BUNDLE, &name);
-            if bundle.is_empty() { batch.remove(key) } else { batch.put(key, bundle) }
+            if bundle.is_empty() {
+                batch.remove(key)
+            } else {
+                batch.put(key, bundle)
+            }
         }
     }
 }
 
 impl<Inner: Engine> Storage for Bundled<Inner> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let Some(name) = name_of(key) else { return self.inner.get(key) };
+        let Some(name) = name_of(key) else {
+            return self.inner.get(key);
+        };
         if let Some((_, bundle)) = newest_at(&self.inner, &name)?
             && let Some(found) = find(&bundle, &name)?
         {
-            // Copy a small value, so that a caller who keeps it does not keep a bundle of many times its size alive.
+            // Copy a small value, so that a caller who keeps it does not keep a bundle of many
+            // times its size alive.
             let is_most = found.value.len() * 2 >= bundle.len();
             let value = bundle.slice(found.value);
-            return Ok(Some(if is_most { value } else { Bytes::copy_from_slice(&value) }));
+            return Ok(Some(if is_most {
+                value
+            } else {
+                Bytes::copy_from_slice(&value)
+            }));
         }
-        if self.has_single.load(Ordering::Acquire) { self.inner.get(key) } else { Ok(None) }
+        if self.has_single.load(Ordering::Acquire) {
+            self.inner.get(key)
+        } else {
+            Ok(None)
+        }
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
@@ -242,13 +295,28 @@ impl<Inner: Engine> Storage for Bundled<Inner> {
             Bound::Included(end) | Bound::Excluded(end) => end < &[BUNDLE][..],
             Bound::Unbounded => false,
         };
-        let others = self.inner.scan(start, if is_before_bundles { end } else { Bound::Excluded(&[BUNDLE]) });
-        Box::new(Merged { one: others.peekable(), other: bundled.peekable() })
+        let others = self.inner.scan(
+            start,
+            if is_before_bundles {
+                end
+            } else {
+                Bound::Excluded(&[BUNDLE])
+            },
+        );
+        Box::new(Merged {
+            one: others.peekable(),
+            other: bundled.peekable(),
+        })
     }
 
     fn write(&self, batch: Batch) -> Result<()> {
         let mut writer = self.writer.lock();
-        let mut draft = Draft { inner: &self.inner, writer: &mut writer, is_touched: false, changed: BTreeMap::new() };
+        let mut draft = Draft {
+            inner: &self.inner,
+            writer: &mut writer,
+            is_touched: false,
+            changed: BTreeMap::new(),
+        };
         let mut changes = Batch::default();
         for (key, value) in batch.changes {
             if let Some(name) = name_of(&key) {
@@ -299,7 +367,9 @@ impl Unbundled {
             _ => vec![BUNDLE],
         };
         let last = match end {
-            Bound::Included(key) | Bound::Excluded(key) if key.first() == Some(&RECORD) => key_of(BUNDLE, &key[1..]),
+            Bound::Included(key) | Bound::Excluded(key) if key.first() == Some(&RECORD) => {
+                key_of(BUNDLE, &key[1..])
+            }
             Bound::Included(key) | Bound::Excluded(key) if key < &[RECORD][..] => vec![BUNDLE],
             _ => vec![BUNDLE + 1],
         };
@@ -309,7 +379,12 @@ impl Unbundled {
             inner.scan(Bound::Included(&first), Bound::Included(&last))
         };
         let bounds = (start.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec));
-        Ok(Self { bundles, bundle: Bytes::new(), at: 0, bounds })
+        Ok(Self {
+            bundles,
+            bundle: Bytes::new(),
+            at: 0,
+            bounds,
+        })
     }
 
     fn advance(&mut self) -> Result<Option<(Bytes, Bytes)>> {
@@ -322,7 +397,9 @@ impl Unbundled {
                 }
                 continue;
             }
-            let Some(next) = self.bundles.next() else { return Ok(None) };
+            let Some(next) = self.bundles.next() else {
+                return Ok(None);
+            };
             (self.bundle, self.at) = (next?.1, 0);
         }
     }
@@ -351,7 +428,11 @@ impl Iterator for Merged {
             (Some(Err(_)), _) | (_, None) => true,
             _ => false,
         };
-        if one_is_next { self.one.next() } else { self.other.next() }
+        if one_is_next {
+            self.one.next()
+        } else {
+            self.other.next()
+        }
     }
 }
 
@@ -393,7 +474,10 @@ mod tests {
     }
 
     fn all(storage: &impl Storage, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Vec<(Bytes, Bytes)> {
-        storage.scan(start, end).collect::<Result<_>>().expect("read")
+        storage
+            .scan(start, end)
+            .collect::<Result<_>>()
+            .expect("read")
     }
 
     proptest! {
@@ -462,7 +546,8 @@ mod tests {
     #[test]
     fn many_records_are_few_of_the_engine() {
         let directory = tempfile::tempdir().expect("a directory");
-        let storage = Bundled::new(SledStorage::open(directory.path(), 1 << 20).expect("it opens")).expect("it opens");
+        let storage = Bundled::new(SledStorage::open(directory.path(), 1 << 20).expect("it opens"))
+            .expect("it opens");
         for first in (0..3_000).step_by(10) {
             let mut batch = Batch::default();
             (first..first + 10).for_each(|number| batch.put(record(number), vec![7; 300]));
@@ -474,10 +559,28 @@ mod tests {
         batch.put(record(5_001), vec![9; 300]);
         storage.write(batch).expect("written");
         let bundles = 3_000_usize.div_ceil(BUNDLE_BYTES / (HEAD + 300)) + 2;
-        assert_eq!(all(&storage.inner, Bound::Unbounded, Bound::Unbounded).len(), bundles);
-        assert_eq!(all(&storage, Bound::Unbounded, Bound::Unbounded).len(), 3_002);
-        assert_eq!(storage.get(&record(5_000)).expect("read").map(|value| value.len()), Some(200_000));
-        assert_eq!(storage.get(&record(5_001)).expect("read").map(|value| value.len()), Some(300));
+        assert_eq!(
+            all(&storage.inner, Bound::Unbounded, Bound::Unbounded).len(),
+            bundles
+        );
+        assert_eq!(
+            all(&storage, Bound::Unbounded, Bound::Unbounded).len(),
+            3_002
+        );
+        assert_eq!(
+            storage
+                .get(&record(5_000))
+                .expect("read")
+                .map(|value| value.len()),
+            Some(200_000)
+        );
+        assert_eq!(
+            storage
+                .get(&record(5_001))
+                .expect("read")
+                .map(|value| value.len()),
+            Some(300)
+        );
         assert_eq!(storage.get(&record(4_000)).expect("read"), None);
         let mut batch = Batch::default();
         (0..6_000).for_each(|number| batch.remove(record(number)));

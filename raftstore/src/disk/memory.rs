@@ -1,4 +1,5 @@
-//! Databases in memory that crash as the real ones do: what was not synced is there afterwards up to some batch.
+//! Databases in memory that crash as the real ones do: what was not synced is there afterwards up
+//! to some batch.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -39,8 +40,16 @@ impl MemoryStorage {
         let database = self.0.lock();
         let mut certain = database.certain.clone();
         let kept = random.random_range(0..=database.uncertain.len());
-        database.uncertain.iter().take(kept).for_each(|batch| apply(&mut certain, batch));
-        Self(Mutex::new(Database { present: certain.clone(), certain, uncertain: Vec::new() }))
+        database
+            .uncertain
+            .iter()
+            .take(kept)
+            .for_each(|batch| apply(&mut certain, batch));
+        Self(Mutex::new(Database {
+            present: certain.clone(),
+            certain,
+            uncertain: Vec::new(),
+        }))
     }
 }
 
@@ -52,7 +61,9 @@ impl Storage for MemoryStorage {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
         let database = self.0.lock();
         let found = database.present.range::<[u8], _>((start, end));
-        let found: Vec<_> = found.map(|(key, value)| Ok((key.clone().into(), value.clone()))).collect();
+        let found: Vec<_> = found
+            .map(|(key, value)| Ok((key.clone().into(), value.clone())))
+            .collect();
         Box::new(found.into_iter())
     }
 
@@ -64,20 +75,31 @@ impl Storage for MemoryStorage {
     }
 
     fn sync(&self) -> Result<()> {
-        let Database { certain, uncertain, .. } = &mut *self.0.lock();
+        let Database {
+            certain, uncertain, ..
+        } = &mut *self.0.lock();
         uncertain.drain(..).for_each(|batch| apply(certain, &batch));
         Ok(())
     }
 
     fn size_on_disk(&self) -> Result<u64> {
-        Ok(self.0.lock().present.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())
+        Ok(self
+            .0
+            .lock()
+            .present
+            .iter()
+            .map(|(key, value)| (key.len() + value.len()) as u64)
+            .sum())
     }
 }
 
 impl Engine for MemoryStorage {
     fn floor(&self, key: &[u8]) -> Result<Option<(Bytes, Bytes)>> {
         let database = self.0.lock();
-        let found = database.present.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        let found = database
+            .present
+            .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
+            .next_back();
         Ok(found.map(|(key, value)| (key.clone().into(), value.clone())))
     }
 }
@@ -102,7 +124,12 @@ fn opened(storage: MemoryStorage) -> Arc<State> {
 impl Default for MemoryStates {
     fn default() -> Self {
         let used = opened(MemoryStorage::default());
-        Self(Arc::new(Mutex::new(Directories { used, begun: BTreeMap::new(), kept: None, newest: 0 })))
+        Self(Arc::new(Mutex::new(Directories {
+            used,
+            begun: BTreeMap::new(),
+            kept: None,
+            newest: 0,
+        })))
     }
 }
 
@@ -117,9 +144,13 @@ impl MemoryStates {
     pub fn crash(&self, random: &mut StdRng) {
         let mut directories = self.0.lock();
         directories.used = opened(directories.used.inner.survived(random));
-        let kept = directories.kept.and_then(|kept| Some((kept, directories.begun.remove(&kept)?)));
-        directories.begun =
-            kept.map(|(kept, state)| (kept, opened(state.inner.survived(random)))).into_iter().collect();
+        let kept = directories
+            .kept
+            .and_then(|kept| Some((kept, directories.begun.remove(&kept)?)));
+        directories.begun = kept
+            .map(|(kept, state)| (kept, opened(state.inner.survived(random))))
+            .into_iter()
+            .collect();
     }
 }
 
@@ -138,8 +169,12 @@ impl States for MemoryStates {
 
     fn adopt(&mut self, next: &NextState) -> Result<()> {
         let mut directories = self.0.lock();
-        // An adopted directory that is gone is a directory that is not there: it reads as an empty database.
-        directories.used = directories.begun.remove(&next.number).unwrap_or_else(|| opened(MemoryStorage::default()));
+        // An adopted directory that is gone is a directory that is not there: it reads as an empty
+        // database.
+        directories.used = directories
+            .begun
+            .remove(&next.number)
+            .unwrap_or_else(|| opened(MemoryStorage::default()));
         directories.kept.take_if(|kept| *kept == next.number);
         Ok(())
     }
@@ -151,7 +186,10 @@ impl States for MemoryStates {
 
     fn take_kept(&mut self) -> Result<Option<NextState>> {
         let mut directories = self.0.lock();
-        let kept = directories.kept.take().and_then(|kept| Some((kept, directories.begun.get(&kept)?.clone())));
+        let kept = directories
+            .kept
+            .take()
+            .and_then(|kept| Some((kept, directories.begun.get(&kept)?.clone())));
         Ok(kept.map(|(number, storage)| NextState::new(number, storage, None)))
     }
 }

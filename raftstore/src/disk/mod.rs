@@ -1,8 +1,8 @@
 //! What the store asks of a disk: ordered records, atomic batches, one durability barrier.
 //!
-//! The replicated state is a database behind this trait. A batch is all there or not at all after a crash; it is on the
-//! disk for certain only after [`Storage::sync`] has returned. The engine is sled and stays behind this interface. The log is
-//! no database: see [`journal`](crate::journal).
+//! The replicated state is a database behind this trait. A batch is all there or not at all after a
+//! crash; it is on the disk for certain only after [`Storage::sync`] has returned. The engine is
+//! sled and stays behind this interface. The log is no database: see [`journal`](crate::journal).
 
 mod buffered;
 mod bundles;
@@ -39,11 +39,19 @@ pub enum Error {
     #[error("the database in {path} failed: {}", describe_engine(.path, .source))]
     Engine { path: PathBuf, source: sled::Error },
     #[error("cannot {what} {path}: {}", keelson_files::describe(.path, .source))]
-    File { what: &'static str, path: PathBuf, source: std::io::Error },
+    File {
+        what: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("{path} is in use by another process")]
     InUse { path: PathBuf },
     #[error("{path} holds {found}, which this version cannot read: {advice}")]
-    Foreign { path: PathBuf, found: String, advice: &'static str },
+    Foreign {
+        path: PathBuf,
+        found: String,
+        advice: &'static str,
+    },
     #[error("{path} is damaged: {what}")]
     Damaged { path: PathBuf, what: &'static str },
     #[error("the state cannot be written: {cause}")]
@@ -62,11 +70,19 @@ fn describe_engine(path: &Path, error: &sled::Error) -> String {
 impl AsEvidence for Error {
     fn evidence(&self) -> Evidence {
         match self {
-            Self::Engine { source: sled::Error::Io(source), .. } | Self::File { what: "read", source, .. } => {
-                source.evidence()
+            Self::Engine {
+                source: sled::Error::Io(source),
+                ..
             }
+            | Self::File {
+                what: "read",
+                source,
+                ..
+            } => source.evidence(),
             Self::Engine { .. } | Self::Damaged { .. } | Self::Record(_) => Evidence::WrongBytes,
-            Self::File { .. } | Self::InUse { .. } | Self::Foreign { .. } | Self::Buffer { .. } => Evidence::Nothing,
+            Self::File { .. } | Self::InUse { .. } | Self::Foreign { .. } | Self::Buffer { .. } => {
+                Evidence::Nothing
+            }
         }
     }
 }
@@ -99,7 +115,8 @@ impl Batch {
         self.changes.push((key.into(), None));
     }
 
-    /// Removes a record whose value is known to have `value_bytes`. The engine needs memory for all that a batch removes.
+    /// Removes a record whose value is known to have `value_bytes`. The engine needs memory for all
+    /// that a batch removes.
     pub fn remove_sized(&mut self, key: Vec<u8>, value_bytes: usize) {
         if value_bytes >= LARGE_RECORD_BYTES {
             self.large_removals.push((key.clone(), value_bytes));
@@ -133,7 +150,11 @@ impl<'a> Filler<'a> {
     const MAX_BYTES: usize = 1 << 20;
 
     pub fn new(storage: &'a dyn Storage) -> Self {
-        Self { storage, batch: Batch::default(), bytes: 0 }
+        Self {
+            storage,
+            batch: Batch::default(),
+            bytes: 0,
+        }
     }
 
     pub fn put(&mut self, key: Vec<u8>, value: Bytes) -> Result<()> {
@@ -168,8 +189,9 @@ pub trait Storage: Send + Sync + 'static {
     /// Returns when all that was written before is on the disk.
     fn sync(&self) -> Result<()>;
 
-    /// Blocks while a buffer holds as many large removals as one batch of the engine should have. [`write`](Self::write) does
-    /// not wait for that, because clients wait for it. So a compaction calls this before each step.
+    /// Blocks while a buffer holds as many large removals as one batch of the engine should have.
+    /// [`write`](Self::write) does not wait for that, because clients wait for it. So a compaction
+    /// calls this before each step.
     fn wait_for_removals(&self) -> Result<()> {
         Ok(())
     }
@@ -181,23 +203,24 @@ pub trait Storage: Send + Sync + 'static {
 pub trait States: Send {
     fn open(&self) -> Result<Arc<dyn Storage>>;
 
-    /// An empty database beside the one in use, to be filled and then adopted. It is nobody else's: others may be filled
-    /// at the same time.
+    /// An empty database beside the one in use, to be filled and then adopted. It is nobody else's:
+    /// others may be filled at the same time.
     fn begin(&mut self) -> Result<NextState>;
 
     /// From now on this one is the one in use. It must have been synced.
     fn adopt(&mut self, next: &NextState) -> Result<()>;
 
-    /// From now on this one is left behind when the process ends, however it ends, until it is adopted or
-    /// [let go](NextState::let_go), or another one is kept.
+    /// From now on this one is left behind when the process ends, however it ends, until it is
+    /// adopted or [let go](NextState::let_go), or another one is kept.
     fn keep(&mut self, next: &NextState) -> Result<()>;
 
-    /// The one that an earlier process kept, once: as if it had just been begun. Nobody knows what is in it.
+    /// The one that an earlier process kept, once: as if it had just been begun. Nobody knows what
+    /// is in it.
     fn take_kept(&mut self) -> Result<Option<NextState>>;
 }
 
-/// A database that may take the place of the one in use. One that is dropped before it was adopted leaves nothing behind,
-/// unless it is [kept](States::keep).
+/// A database that may take the place of the one in use. One that is dropped before it was adopted
+/// leaves nothing behind, unless it is [kept](States::keep).
 #[derive(Clone)]
 pub struct NextState {
     number: u64,
@@ -214,8 +237,17 @@ struct Leftover {
 impl NextState {
     /// Creates the next state. `path` is its directory, or None if the state is in memory.
     fn new(number: u64, storage: Arc<dyn Storage>, path: Option<PathBuf>) -> Self {
-        let leftover = path.map(|path| Arc::new(Leftover { path, is_kept: AtomicBool::new(false) }));
-        Self { number, storage, leftover }
+        let leftover = path.map(|path| {
+            Arc::new(Leftover {
+                path,
+                is_kept: AtomicBool::new(false),
+            })
+        });
+        Self {
+            number,
+            storage,
+            leftover,
+        }
     }
 
     fn stay(&self) {

@@ -1,4 +1,5 @@
-//! A database whose first failed read is remembered, whoever made it: a member must not go on serving from a damaged disk.
+//! A database whose first failed read is remembered, whoever made it: a member must not go on
+//! serving from a damaged disk.
 
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
@@ -34,7 +35,10 @@ impl Damage {
     }
 
     pub fn monitor(&self, storage: Arc<dyn Storage>) -> Arc<dyn Storage> {
-        Arc::new(Monitored { storage, damage: self.clone() })
+        Arc::new(Monitored {
+            storage,
+            damage: self.clone(),
+        })
     }
 }
 
@@ -50,7 +54,11 @@ impl Storage for Monitored {
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
         let damage = self.damage.clone();
-        Box::new(self.storage.scan(start, end).map(move |record| damage.note(record)))
+        Box::new(
+            self.storage
+                .scan(start, end)
+                .map(move |record| damage.note(record)),
+        )
     }
 
     fn write(&self, batch: Batch) -> Result<()> {

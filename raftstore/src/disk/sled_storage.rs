@@ -1,10 +1,12 @@
 //! sled behind [`Storage`].
 //!
-//! [`synchronous`] says why it survives a power cut. sled's `flush` alone is no barrier, so `sync` follows it with `fdatasync`.
+//! [`synchronous`] says why it survives a power cut. sled's `flush` alone is no barrier, so `sync`
+//! follows it with `fdatasync`.
 //!
-//! sled moves a leaf that is larger than a quarter of a segment into a blob file. It never syncs those, and may remove one before its
-//! replacement is written (`Segment::remove_blob`). So values are cut into parts of [`PART`] bytes, and a leaf stays inside its segment.
-//! Segments are small: sled writes through buffers of their size, and some dozens of them wait to be freed at any time.
+//! sled moves a leaf that is larger than a quarter of a segment into a blob file. It never syncs
+//! those, and may remove one before its replacement is written (`Segment::remove_blob`). So values
+//! are cut into parts of [`PART`] bytes, and a leaf stays inside its segment. Segments are small:
+//! sled writes through buffers of their size, and some dozens of them wait to be freed at any time.
 
 use std::fs::File;
 use std::hash::{Hash as _, Hasher as _};
@@ -24,10 +26,12 @@ use super::quiesce::{WRITE_EACH_ID, quiesce, run_deferred};
 use super::{Batch, Error, Records, Result, Storage, synchronous};
 
 const SEGMENT: usize = 256 << 10;
-/// A leaf has up to 17 records, and takes in 3 of a neighbour before it is split (`Node::should_split`, `should_merge`). Even with two
-/// neighbours at once, these 23 parts and their keys are less than a quarter of a segment. Earlier releases wrote parts of 3,500 bytes.
+/// A leaf has up to 17 records, and takes in 3 of a neighbour before it is split
+/// (`Node::should_split`, `should_merge`). Even with two neighbours at once, these 23 parts and
+/// their keys are less than a quarter of a segment. Earlier releases wrote parts of 3,500 bytes.
 const PART: usize = 2_700;
-/// The first byte of each stored value: all of it, the first part of some (two bytes say how many follow), or another part.
+/// The first byte of each stored value: all of it, the first part of some (two bytes say how many
+/// follow), or another part.
 const WHOLE: u8 = 0;
 const IS_HEAD: u8 = 1;
 const IS_PART: u8 = 255;
@@ -57,8 +61,14 @@ struct Reader {
 /// sled asserts what it reads from its file, so damage can show as a panic.
 fn guarded<T>(path: &Path, call: impl FnOnce() -> sled::Result<T>) -> Result<T> {
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(call)) {
-        Ok(outcome) => outcome.map_err(|source| Error::Engine { path: path.to_owned(), source }),
-        Err(_) => Err(Error::Damaged { path: path.to_owned(), what: "sled panicked on it" }),
+        Ok(outcome) => outcome.map_err(|source| Error::Engine {
+            path: path.to_owned(),
+            source,
+        }),
+        Err(_) => Err(Error::Damaged {
+            path: path.to_owned(),
+            what: "sled panicked on it",
+        }),
     }
 }
 
@@ -90,7 +100,8 @@ impl Reader {
         head.map(|head| self.assemble(key, head)).transpose()
     }
 
-    /// The whole value that begins with `head`. If parts follow, it must have been read with [`Self::batches`] held.
+    /// The whole value that begins with `head`. If parts follow, it must have been read with
+    /// [`Self::batches`] held.
     fn assemble(&self, key: &[u8], head: sled::IVec) -> Result<Bytes> {
         self.settle(key, head.len());
         let parts = self.following(&head)?;
@@ -103,12 +114,17 @@ impl Reader {
         for part in 1..=parts {
             let found = self.get(&Self::part_key(key, part))?;
             let found = found.ok_or_else(|| self.damaged("a value lacks a part"))?;
-            value.extend_from_slice(found.get(1..).ok_or_else(|| self.damaged("an empty part"))?);
+            value.extend_from_slice(
+                found
+                    .get(1..)
+                    .ok_or_else(|| self.damaged("an empty part"))?,
+            );
         }
         Ok(value.freeze())
     }
 
-    /// Lets the cache forget what it need not keep, when a record was read that may have brought a page with it.
+    /// Lets the cache forget what it need not keep, when a record was read that may have brought a
+    /// page with it.
     fn settle(&self, key: &[u8], length: usize) {
         if self.visits.is_settling_due(key, length) {
             for _ in 0..ACCESSES_TO_SETTLE {
@@ -119,7 +135,10 @@ impl Reader {
     }
 
     fn damaged(&self, what: &'static str) -> Error {
-        Error::Damaged { path: self.path.clone(), what }
+        Error::Damaged {
+            path: self.path.clone(),
+            what,
+        }
     }
 
     fn parts_of(&self, key: &[u8]) -> Result<usize> {
@@ -128,13 +147,15 @@ impl Reader {
     }
 }
 
-/// sled's cache has 256 parts, and looks at the size of one only when 64 accesses to it have come together: up to then
-/// 16,384 pages stay that were read once, whatever [`SledStorage::open`] was told. So after some bytes of records that
-/// were not read lately, the page of the last one is accessed that often, and its part of the cache comes to its size.
+/// sled's cache has 256 parts, and looks at the size of one only when 64 accesses to it have come
+/// together: up to then 16,384 pages stay that were read once, whatever [`SledStorage::open`] was
+/// told. So after some bytes of records that were not read lately, the page of the last one is
+/// accessed that often, and its part of the cache comes to its size.
 struct Visits {
     /// The hashes of the keys of recently read records.
     lately: [AtomicU64; Self::LATELY],
-    /// The bytes of records that were read and were not in `lately`, since the cache was last settled.
+    /// The bytes of records that were read and were not in `lately`, since the cache was last
+    /// settled.
     bytes: AtomicUsize,
 }
 
@@ -163,35 +184,58 @@ impl Visits {
 
 impl Default for Visits {
     fn default() -> Self {
-        Self { lately: [const { AtomicU64::new(0) }; Self::LATELY], bytes: AtomicUsize::new(0) }
+        Self {
+            lately: [const { AtomicU64::new(0) }; Self::LATELY],
+            bytes: AtomicUsize::new(0),
+        }
     }
 }
 
 impl SledStorage {
     /// Opens or makes the database in `path`; `cache` bounds sled's page cache in bytes.
     pub fn open(path: &Path, cache: u64) -> Result<Self> {
-        let config = sled::Config::new().path(path).cache_capacity(cache).segment_size(SEGMENT).flush_every_ms(None);
+        let config = sled::Config::new()
+            .path(path)
+            .cache_capacity(cache)
+            .segment_size(SEGMENT)
+            .flush_every_ms(None);
         let config = config.idgen_persist_interval(WRITE_EACH_ID);
-        let file =
-            synchronous::open(path).map_err(|source| Error::File { what: "open", path: path.to_owned(), source })?;
+        let file = synchronous::open(path).map_err(|source| Error::File {
+            what: "open",
+            path: path.to_owned(),
+            source,
+        })?;
         let started = Instant::now();
         let database = loop {
             match guarded(path, || config.open()) {
                 // Worded by sled, as an error of no kind of its own.
                 Err(error) if error.to_string().contains("could not acquire lock") => {
                     if started.elapsed() > LOCK_TIMEOUT {
-                        return Err(Error::InUse { path: path.to_owned() });
+                        return Err(Error::InUse {
+                            path: path.to_owned(),
+                        });
                     }
                     std::thread::sleep(Duration::from_millis(20));
                 }
                 opened => break opened?,
             }
         };
-        let reader = Reader { path: path.to_owned(), database, visits: Arc::default(), batches: Arc::default() };
+        let reader = Reader {
+            path: path.to_owned(),
+            database,
+            visits: Arc::default(),
+            batches: Arc::default(),
+        };
         let writes = Work::of_disk("a write to the database", file.try_clone().ok());
-        let storage = Self { reader, file, blobs: path.join("blobs"), writes };
+        let storage = Self {
+            reader,
+            file,
+            blobs: path.join("blobs"),
+            writes,
+        };
         storage.sync()?;
-        // sled syncs neither its settings nor the names of its files, among which is the page table that its recovery has just written.
+        // sled syncs neither its settings nor the names of its files, among which is the page table
+        // that its recovery has just written.
         for unsynced in [&path.join("conf"), path, path.parent().unwrap_or(path)] {
             keelson_files::sync(unsynced).map_err(|source| Error::File {
                 what: "sync",
@@ -203,13 +247,21 @@ impl SledStorage {
     }
 
     fn sync_blobs(&self) -> Result<()> {
-        let failed = |source| Error::File { what: "sync", path: self.blobs.clone(), source };
+        let failed = |source| Error::File {
+            what: "sync",
+            path: self.blobs.clone(),
+            source,
+        };
         let mut any = false;
-        let Ok(files) = std::fs::read_dir(&self.blobs) else { return Ok(()) };
+        let Ok(files) = std::fs::read_dir(&self.blobs) else {
+            return Ok(());
+        };
         for file in files {
             let path = file.map_err(failed)?.path();
             // sled may remove one meanwhile.
-            let Ok(file) = File::open(&path) else { continue };
+            let Ok(file) = File::open(&path) else {
+                continue;
+            };
             file.sync_all().map_err(failed)?;
             any = true;
         }
@@ -229,8 +281,12 @@ impl Storage for SledStorage {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Records {
         let reader = self.reader.clone();
         let bounds = (start.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec));
-        let (mut range, path) = (self.reader.database.range::<Vec<u8>, _>(bounds), self.reader.path.clone());
-        let records = std::iter::from_fn(move || guarded(&path, || range.next().transpose()).transpose());
+        let (mut range, path) = (
+            self.reader.database.range::<Vec<u8>, _>(bounds),
+            self.reader.path.clone(),
+        );
+        let records =
+            std::iter::from_fn(move || guarded(&path, || range.next().transpose()).transpose());
         Box::new(records.filter_map(move |record| {
             let (key, head) = match record {
                 Ok(record) => record,
@@ -238,7 +294,8 @@ impl Storage for SledStorage {
             };
             let value = match head.first() {
                 Some(&IS_PART) => return None,
-                // The iterator shows a page as it was when it came there: the value may have changed or gone since.
+                // The iterator shows a page as it was when it came there: the value may have
+                // changed or gone since.
                 Some(&IS_HEAD) => {
                     let _no_batch = reader.batches.read();
                     reader.read(&key).transpose()?
@@ -261,20 +318,28 @@ impl Storage for SledStorage {
             };
             let following = value.len().saturating_sub(1) / PART;
             if following > MAX_PARTS {
-                return Err(self.reader.damaged("a value is larger than any request may be"));
+                return Err(self
+                    .reader
+                    .damaged("a value is larger than any request may be"));
             }
             let (first, rest) = value.split_at(value.len().min(PART));
             for (part, bytes) in rest.chunks(PART).enumerate() {
                 changes.insert(Reader::part_key(&key, part + 1), marked(&[IS_PART], bytes));
             }
             let [high, low] = (following as u16).to_be_bytes();
-            let mark: &[u8] = if following == 0 { &[WHOLE] } else { &[IS_HEAD, high, low] };
+            let mark: &[u8] = if following == 0 {
+                &[WHOLE]
+            } else {
+                &[IS_HEAD, high, low]
+            };
             changes.insert(key, marked(mark, first));
         }
         let _pending = self.writes.begin();
         guarded(&self.reader.path, || quiesce(&self.reader.database))?;
         let no_reader = self.reader.batches.write();
-        guarded(&self.reader.path, || self.reader.database.apply_batch(changes))?;
+        guarded(&self.reader.path, || {
+            self.reader.database.apply_batch(changes)
+        })?;
         drop(no_reader);
         run_deferred();
         Ok(())
@@ -285,7 +350,11 @@ impl Storage for SledStorage {
         guarded(&self.reader.path, || self.reader.database.flush())?;
         self.sync_blobs()?;
         let path = || self.reader.path.join("db");
-        self.file.sync_data().map_err(|source| Error::File { what: "sync", path: path(), source })
+        self.file.sync_data().map_err(|source| Error::File {
+            what: "sync",
+            path: path(),
+            source,
+        })
     }
 
     fn size_on_disk(&self) -> Result<u64> {
@@ -299,12 +368,21 @@ impl Storage for SledStorage {
 impl Engine for SledStorage {
     fn floor(&self, key: &[u8]) -> Result<Option<(Bytes, Bytes)>> {
         let _no_batch = self.reader.batches.read();
-        let found = guarded(&self.reader.path, || self.reader.database.range(..=key).next_back().transpose())?;
-        let Some((found, head)) = found else { return Ok(None) };
+        let found = guarded(&self.reader.path, || {
+            self.reader.database.range(..=key).next_back().transpose()
+        })?;
+        let Some((found, head)) = found else {
+            return Ok(None);
+        };
         if head.first() == Some(&IS_PART) {
             // The last part of the record that is looked for.
-            let key = found.get(..found.len().saturating_sub(PART_KEY)).unwrap_or_default();
-            return Ok(self.reader.read(key)?.map(|value| (Bytes::copy_from_slice(key), value)));
+            let key = found
+                .get(..found.len().saturating_sub(PART_KEY))
+                .unwrap_or_default();
+            return Ok(self
+                .reader
+                .read(key)?
+                .map(|value| (Bytes::copy_from_slice(key), value)));
         }
         let value = self.reader.assemble(&found, head)?;
         Ok(Some((Bytes::from_owner(found), value)))
@@ -330,7 +408,16 @@ mod tests {
     fn values_of_every_size_come_back_and_go_away_whole() {
         let directory = tempfile::tempdir().expect("a directory");
         let storage = open(directory.path());
-        let sizes = [0, 1, PART - 1, PART, PART + 1, 3 * PART, 300 * PART, 1_500_000];
+        let sizes = [
+            0,
+            1,
+            PART - 1,
+            PART,
+            PART + 1,
+            3 * PART,
+            300 * PART,
+            1_500_000,
+        ];
         let value = |size: usize| Bytes::from((0..size).map(|at| at as u8).collect::<Vec<_>>());
         let mut batch = Batch::default();
         for (number, size) in sizes.into_iter().enumerate() {
@@ -341,8 +428,10 @@ mod tests {
         drop(storage);
 
         let storage = open(directory.path());
-        let found: Vec<_> =
-            storage.scan(Bound::Unbounded, Bound::Unbounded).collect::<Result<_>>().expect("all readable");
+        let found: Vec<_> = storage
+            .scan(Bound::Unbounded, Bound::Unbounded)
+            .collect::<Result<_>>()
+            .expect("all readable");
         assert_eq!(found.len(), sizes.len());
         for (number, size) in sizes.into_iter().enumerate() {
             assert_eq!(found[number].1, value(size), "size {size}");
@@ -384,7 +473,9 @@ mod tests {
             storage.write(batch).expect("written");
         }
         storage.sync().expect("synced");
-        let blobs = std::fs::read_dir(directory.path().join("blobs")).expect("listed").count();
+        let blobs = std::fs::read_dir(directory.path().join("blobs"))
+            .expect("listed")
+            .count();
         assert_eq!(blobs, 0);
     }
 
@@ -393,12 +484,22 @@ mod tests {
         use rand::{RngExt as _, SeedableRng as _};
         let directory = tempfile::tempdir().expect("a directory");
         let storage = open(directory.path());
-        let changed = || directory.path().join("blobs").metadata().and_then(|blobs| blobs.modified()).expect("a time");
+        let changed = || {
+            directory
+                .path()
+                .join("blobs")
+                .metadata()
+                .and_then(|blobs| blobs.modified())
+                .expect("a time")
+        };
         let (before, mut random) = (changed(), rand::rngs::StdRng::seed_from_u64(1));
         for _ in 0..60 {
             let mut batch = Batch::default();
             for _ in 0..200 {
-                batch.put(random.random_range(0..2_000_u32).to_be_bytes(), vec![0; PART]);
+                batch.put(
+                    random.random_range(0..2_000_u32).to_be_bytes(),
+                    vec![0; PART],
+                );
             }
             storage.write(std::mem::take(&mut batch)).expect("written");
             for first in (0..10).map(|_| random.random_range(0..2_000_u32)) {

@@ -17,7 +17,11 @@ pub enum Lock {
 }
 
 fn failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> Error {
-    move |source| Error::File { what, path: path.to_owned(), source }
+    move |source| Error::File {
+        what,
+        path: path.to_owned(),
+        source,
+    }
 }
 
 /// Takes the lock that sled takes, `flock` on its file.
@@ -51,7 +55,12 @@ fn files(path: &Path) -> Result<Vec<PathBuf>> {
 
 /// Returns the total size of the files that can be listed, in bytes.
 pub fn size(path: &Path) -> u64 {
-    files(path).unwrap_or_default().iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()
+    files(path)
+        .unwrap_or_default()
+        .iter()
+        .filter_map(|file| file.metadata().ok())
+        .map(|file| file.len())
+        .sum()
 }
 
 /// The copy's content is durable. Its names become so when the database is opened.
@@ -60,19 +69,24 @@ pub fn copy(from: &Path, to: &Path) -> Result<()> {
         let target = to.join(source.strip_prefix(from).unwrap_or(&source));
         fs::create_dir_all(target.parent().unwrap_or(to)).map_err(failed("make", to))?;
         let mut file = File::create_new(&target).map_err(failed("make", &target))?;
-        read(&source, |bytes| file.write_all(bytes).map_err(failed("write", &target)))?;
+        read(&source, |bytes| {
+            file.write_all(bytes).map_err(failed("write", &target))
+        })?;
         file.sync_all().map_err(failed("sync", &target))?;
     }
     Ok(())
 }
 
 pub fn read_through(state: &Path) -> Result<()> {
-    files(state)?.iter().try_for_each(|file| read(file, |_| Ok(())))
+    files(state)?
+        .iter()
+        .try_for_each(|file| read(file, |_| Ok(())))
 }
 
 /// Not `io::copy`, which cannot say whether the read or the write has failed.
 fn read(path: &Path, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
-    let mut reader = BufReader::with_capacity(COPY_BUFFER, File::open(path).map_err(failed("read", path))?);
+    let mut reader =
+        BufReader::with_capacity(COPY_BUFFER, File::open(path).map_err(failed("read", path))?);
     loop {
         let bytes = reader.fill_buf().map_err(failed("read", path))?;
         let length = bytes.len();
@@ -85,11 +99,13 @@ fn read(path: &Path, mut take: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
 }
 
 pub fn has_room(directory: &Path, bytes: u64) -> bool {
-    File::open(directory).and_then(|directory| free_space(&directory)).is_ok_and(|free| free >= bytes + HEADROOM)
+    File::open(directory)
+        .and_then(|directory| free_space(&directory))
+        .is_ok_and(|free| free >= bytes + HEADROOM)
 }
 
-/// Bytes that are free to us on the file system of this file or directory. It is open, since to find it by its path anew
-/// each time would take longer than the lookup.
+/// Bytes that are free to us on the file system of this file or directory. It is open, since to
+/// find it by its path anew each time would take longer than the lookup.
 pub fn free_space(on: &File) -> io::Result<u64> {
     use std::os::fd::AsRawFd as _;
     // SAFETY: statvfs is plain data for which all zeroes is a value.

@@ -1,4 +1,5 @@
-//! The databases in a data directory: how the one in use is opened, and how another takes its place.
+//! The databases in a data directory: how the one in use is opened, and how another takes its
+//! place.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -20,7 +21,11 @@ pub struct StateDirectory {
 
 impl StateDirectory {
     pub fn new(directory: DataDirectory, cache: u64) -> Self {
-        Self { directory, cache, lock: None }
+        Self {
+            directory,
+            cache,
+            lock: None,
+        }
     }
 
     /// Waits until no other process uses the state of `directory`, and keeps others from it.
@@ -33,7 +38,11 @@ impl StateDirectory {
             directory = DataDirectory::take(&root)?.unwrap_or(directory);
             match lock {
                 Lock::Taken(lock) if directory.current_state_path() == path => {
-                    return Ok(Self { directory, cache, lock });
+                    return Ok(Self {
+                        directory,
+                        cache,
+                        lock,
+                    });
                 }
                 _ if started.elapsed() > LOCK_TIMEOUT => return Err(Error::InUse { path }),
                 _ => std::thread::sleep(Duration::from_millis(20)),
@@ -43,11 +52,15 @@ impl StateDirectory {
 
     /// A copy of the state in use, which is left as it is; None if the disk has no room for one.
     ///
-    /// sled's recovery takes a read that fails, and a segment that is damaged, for the end of its log, and overwrites all that follows
-    /// (`LogIter::next`, `advance_snapshot`). So it opens a copy, which is adopted when it has passed all checks.
+    /// sled's recovery takes a read that fails, and a segment that is damaged, for the end of its
+    /// log, and overwrites all that follows (`LogIter::next`, `advance_snapshot`). So it opens a
+    /// copy, which is adopted when it has passed all checks.
     pub(crate) fn open_copy(&mut self) -> Result<Option<NextState>> {
         let number = self.directory.next_state()?;
-        let (from, to) = (self.directory.current_state_path(), self.directory.state_path(number));
+        let (from, to) = (
+            self.directory.current_state_path(),
+            self.directory.state_path(number),
+        );
         if !state_files::has_room(self.directory.root(), state_files::size(&from)) {
             return Ok(None);
         }
@@ -55,13 +68,18 @@ impl StateDirectory {
             Ok(state) => Ok(Some(NextState::new(number, Arc::new(state), Some(to)))),
             Err(error) => {
                 directory::remove_state(&to);
-                if is_lack_of_room(&error) { Ok(None) } else { Err(error) }
+                if is_lack_of_room(&error) {
+                    Ok(None)
+                } else {
+                    Err(error)
+                }
             }
         }
     }
 
-    /// For a full disk, on which the store must start so that something can be deleted. A read that fails does so before sled has
-    /// written anything, and sled's own reads then come from the page cache.
+    /// For a full disk, on which the store must start so that something can be deleted. A read that
+    /// fails does so before sled has written anything, and sled's own reads then come from the page
+    /// cache.
     pub(crate) fn open_in_place(&mut self) -> Result<Arc<dyn Storage>> {
         state_files::read_through(&self.directory.current_state_path())?;
         self.lock = None;
@@ -72,7 +90,8 @@ impl StateDirectory {
         &self.directory
     }
 
-    /// Makes `next`, the newest state that was begun, another member's: see [`DataDirectory::become_another`].
+    /// Makes `next`, the newest state that was begun, another member's: see
+    /// [`DataDirectory::become_another`].
     pub(crate) fn become_another(self, next: &NextState, identity: Identity) -> Result<PathBuf> {
         next.stay();
         self.directory.become_another(identity)
@@ -81,10 +100,18 @@ impl StateDirectory {
 
 /// A quota does not show in the free space.
 fn is_lack_of_room(error: &Error) -> bool {
-    let (Error::File { source, .. } | Error::Engine { source: sled::Error::Io(source), .. }) = error else {
+    let (Error::File { source, .. }
+    | Error::Engine {
+        source: sled::Error::Io(source),
+        ..
+    }) = error
+    else {
         return false;
     };
-    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    matches!(
+        source.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+    )
 }
 
 impl States for StateDirectory {
@@ -94,7 +121,11 @@ impl States for StateDirectory {
 
     fn begin(&mut self) -> Result<NextState> {
         let (number, state) = self.directory.begin_state(self.cache)?;
-        Ok(NextState::new(number, Arc::new(state), Some(self.directory.state_path(number))))
+        Ok(NextState::new(
+            number,
+            Arc::new(state),
+            Some(self.directory.state_path(number)),
+        ))
     }
 
     fn adopt(&mut self, next: &NextState) -> Result<()> {
@@ -114,7 +145,13 @@ impl States for StateDirectory {
 
     fn take_kept(&mut self) -> Result<Option<NextState>> {
         let kept = self.directory.take_kept_state(self.cache)?;
-        Ok(kept.map(|(number, state)| NextState::new(number, Arc::new(state), Some(self.directory.state_path(number)))))
+        Ok(kept.map(|(number, state)| {
+            NextState::new(
+                number,
+                Arc::new(state),
+                Some(self.directory.state_path(number)),
+            )
+        }))
     }
 }
 
@@ -123,7 +160,11 @@ mod tests {
     use super::*;
 
     fn identity(member_id: u64) -> Identity {
-        Identity { cluster_id: 7, member_id, name: format!("m{member_id}") }
+        Identity {
+            cluster_id: 7,
+            member_id,
+            name: format!("m{member_id}"),
+        }
     }
 
     #[test]
@@ -131,7 +172,10 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let directory = DataDirectory::open(root.path(), &identity(1)).expect("a new one");
         let mut states = StateDirectory::new(directory, 1 << 20);
-        let (given_up, adopted) = (states.begin().expect("one"), states.begin().expect("another"));
+        let (given_up, adopted) = (
+            states.begin().expect("one"),
+            states.begin().expect("another"),
+        );
         let directories = [2, 3].map(|number| root.path().join(format!("state-{number}")));
         let there = || directories.each_ref().map(|path| path.exists());
         assert_eq!(there(), [true, true]);
@@ -156,7 +200,10 @@ mod tests {
         let mut states = open();
         drop(states.open().expect("the state in use"));
         assert!(states.take_kept().expect("read").is_none());
-        let (first, second) = (states.begin().expect("one"), states.begin().expect("another"));
+        let (first, second) = (
+            states.begin().expect("one"),
+            states.begin().expect("another"),
+        );
         states.keep(&first).expect("kept");
         // One is kept at a time. The other is let go by who began it.
         states.keep(&second).expect("kept");
@@ -169,7 +216,11 @@ mod tests {
         let kept = states.take_kept().expect("read").expect("it is there");
         assert!(states.take_kept().expect("read").is_none());
         let next = states.begin().expect("the next");
-        assert_eq!(there(), [false, true, true], "their places are not the same");
+        assert_eq!(
+            there(),
+            [false, true, true],
+            "their places are not the same"
+        );
         drop(next);
         // Should what was kept end this process, the next one does not take it up again.
         std::mem::forget(kept);

@@ -1,4 +1,5 @@
-//! Finds the watches that cover a key: by hash for single keys, and by a walk over the distinct ranges for the others.
+//! Finds the watches that cover a key: by hash for single keys, and by a walk over the distinct
+//! ranges for the others.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +14,10 @@ pub struct Interest<Id> {
 
 impl<Id: Copy + PartialEq> Interest<Id> {
     pub fn new() -> Self {
-        Self { single: HashMap::new(), ranges: BTreeMap::new() }
+        Self {
+            single: HashMap::new(),
+            ranges: BTreeMap::new(),
+        }
     }
 
     pub fn add(&mut self, range: &KeyRange, id: Id) {
@@ -46,8 +50,17 @@ impl<Id: Copy + PartialEq> Interest<Id> {
     }
 
     pub fn of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = Id> + 'a {
-        let ranges = self.ranges.iter().filter(move |(range, _)| range.contains(key)).flat_map(|(_, ids)| ids);
-        self.single.get(key).into_iter().flatten().chain(ranges).copied()
+        let ranges = self
+            .ranges
+            .iter()
+            .filter(move |(range, _)| range.contains(key))
+            .flat_map(|(_, ids)| ids);
+        self.single
+            .get(key)
+            .into_iter()
+            .flatten()
+            .chain(ranges)
+            .copied()
     }
 }
 

@@ -18,7 +18,9 @@ use crate::mvcc::{Change, KeyRange, Writer};
 /// The ring's bounds. What has left it is read from the database.
 const RING_BYTES: usize = 4 << 20;
 const RING_CHANGES: usize = 16 << 10;
-/// How long a watch event is delayed if its client already knows of the change from the write's response. The client takes less time than this to handle the response, and needs the CPUs for that.
+/// How long a watch event is delayed if its client already knows of the change from the write's
+/// response. The client takes less time than this to handle the response, and needs the CPUs for
+/// that.
 const LATER: Duration = Duration::from_millis(3);
 
 /// What a bell was rung for since it was heard last.
@@ -62,7 +64,8 @@ pub struct Bell {
     knows_own_changes: bool,
 }
 
-/// A transaction whose client knows of the change from the response, for as long as it is under way.
+/// A transaction whose client knows of the change from the response, for as long as it is under
+/// way.
 pub struct Knowing<'h>(&'h Hub);
 
 impl Drop for Knowing<'_> {
@@ -92,7 +95,8 @@ impl Bell {
 /// What the hub has of a span of revisions.
 pub enum Taken {
     Changes(Vec<Arc<Change>>),
-    /// The first of them have left the ring, or they are visible and on their way into it: the database has them.
+    /// The first of them have left the ring, or they are visible and on their way into it: the
+    /// database has them.
     NotHere,
 }
 
@@ -126,7 +130,8 @@ impl Hub {
         self.inner.lock().max_bytes = bytes;
     }
 
-    /// Takes in the changes that have become visible. Called under the writer's permit; then [`Self::ring`] is due.
+    /// Takes in the changes that have become visible. Called under the writer's permit; then
+    /// [`Self::ring`] is due.
     pub fn publish(&self, revision: i64, changes: Vec<Arc<Change>>) {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
@@ -137,7 +142,9 @@ impl Hub {
             for event in &change.events {
                 let Some(kv) = &event.event.kv else { continue };
                 for stream in inner.interest.of(&kv.key) {
-                    let Some(bell) = inner.streams.get(&stream) else { continue };
+                    let Some(bell) = inner.streams.get(&stream) else {
+                        continue;
+                    };
                     if is_known && bell.knows_own_changes {
                         if bell.claim(WHAT_IS_KNOWN) {
                             inner.due_later.push(bell.clone());
@@ -162,18 +169,24 @@ impl Hub {
     /// Drops the changes before the compacted revision, which no watch can ask for any more.
     pub fn forget_before(&self, compacted: i64) {
         let mut inner = self.inner.lock();
-        while let Some((_, weight)) = inner.ring.pop_front_if(|(change, _)| change.revision < compacted) {
+        while let Some((_, weight)) = inner
+            .ring
+            .pop_front_if(|(change, _)| change.revision < compacted)
+        {
             inner.bytes -= weight;
         }
     }
 
-    /// Whether these changes are one of one key that was asked for by a client that knows of it from the response. Such clients
-    /// know only of what is alone: after a moment of silence, with no other transaction under way. A second API server at this
-    /// store, which is here only while its own is gone, hears of it as late.
+    /// Whether these changes are one of one key that was asked for by a client that knows of it
+    /// from the response. Such clients know only of what is alone: after a moment of silence, with
+    /// no other transaction under way. A second API server at this store, which is here only while
+    /// its own is gone, hears of it as late.
     fn is_known(&self, before: Option<Instant>, changes: &[Arc<Change>]) -> bool {
         // The API server puts the author of a write beside its object.
         let is_alone = matches!(changes, [change] if change.events.len() <= 2);
-        is_alone && self.knowing.load(Ordering::Relaxed) == 1 && before.is_none_or(|before| before.elapsed() >= LATER)
+        is_alone
+            && self.knowing.load(Ordering::Relaxed) == 1
+            && before.is_none_or(|before| before.elapsed() >= LATER)
     }
 
     /// Counts until it is dropped.
@@ -186,7 +199,10 @@ impl Hub {
     pub fn ring(&self) {
         let (due, due_later) = {
             let mut inner = self.inner.lock();
-            (std::mem::take(&mut inner.due), std::mem::take(&mut inner.due_later))
+            (
+                std::mem::take(&mut inner.due),
+                std::mem::take(&mut inner.due_later),
+            )
         };
         due.iter().for_each(|bell| bell.notify.notify_one());
         if !due_later.is_empty() {
@@ -209,12 +225,15 @@ impl Hub {
     /// The changes from revision `first` on, as many as weigh about `limit` bytes.
     pub fn take(&self, first: i64, limit: usize) -> Taken {
         let inner = self.inner.lock();
-        // Whoever asks has seen a view that reaches as far as it asks; views become visible before the ring grows.
+        // Whoever asks has seen a view that reaches as far as it asks; views become visible before
+        // the ring grows.
         if first > inner.revision {
             return Taken::NotHere;
         }
         let oldest = inner.ring.front().map(|(change, _)| change.revision);
-        let Some(skip) = oldest.and_then(|oldest| usize::try_from(first - oldest).ok()) else { return Taken::NotHere };
+        let Some(skip) = oldest.and_then(|oldest| usize::try_from(first - oldest).ok()) else {
+            return Taken::NotHere;
+        };
         let mut bytes = 0;
         let mut changes = Vec::new();
         for (change, weight) in inner.ring.iter().skip(skip) {
@@ -230,7 +249,10 @@ impl Hub {
     /// Such a stream's client knows of its own changes from their responses.
     pub fn join(&self, knows_own_changes: bool) -> (u64, Arc<Bell>) {
         let id = self.next_stream.fetch_add(1, Ordering::Relaxed);
-        let bell = Arc::new(Bell { knows_own_changes, ..Bell::default() });
+        let bell = Arc::new(Bell {
+            knows_own_changes,
+            ..Bell::default()
+        });
         self.inner.lock().streams.insert(id, bell.clone());
         self.streams.inc();
         (id, bell)
@@ -242,8 +264,15 @@ impl Hub {
         }
     }
 
-    /// While the writer is lent, no change can become visible: what comes after its state is heard of.
-    pub fn register(&self, writer: &mut Writer, stream: u64, range: &KeyRange, with_previous: bool) {
+    /// While the writer is lent, no change can become visible: what comes after its state is heard
+    /// of.
+    pub fn register(
+        &self,
+        writer: &mut Writer,
+        stream: u64,
+        range: &KeyRange,
+        with_previous: bool,
+    ) {
         let mut inner = self.inner.lock();
         inner.interest.add(range, stream);
         inner.with_previous += usize::from(with_previous);
@@ -251,7 +280,13 @@ impl Hub {
         self.watches.inc();
     }
 
-    pub fn deregister(&self, writer: &mut Writer, stream: u64, range: &KeyRange, with_previous: bool) {
+    pub fn deregister(
+        &self,
+        writer: &mut Writer,
+        stream: u64,
+        range: &KeyRange,
+        with_previous: bool,
+    ) {
         let mut inner = self.inner.lock();
         inner.interest.remove(range, stream);
         inner.with_previous -= usize::from(with_previous);
@@ -261,8 +296,14 @@ impl Hub {
 }
 
 fn weight(change: &Change) -> usize {
-    let kv = |kv: &Option<keelson_grpc::mvccpb::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
-    change.events.iter().map(|event| 256 + kv(&event.event.kv) + kv(&event.event.prev_kv)).sum()
+    let kv = |kv: &Option<keelson_grpc::mvccpb::KeyValue>| {
+        kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len())
+    };
+    change
+        .events
+        .iter()
+        .map(|event| 256 + kv(&event.event.kv) + kv(&event.event.prev_kv))
+        .sum()
 }
 
 #[cfg(test)]
@@ -276,28 +317,57 @@ mod tests {
     fn what_has_not_come_into_the_ring_yet_is_not_taken_for_nothing() {
         let hub = Hub::default();
         hub.reset(5);
-        let change = |revision| Arc::new(Change { revision, events: Vec::new() });
-        assert!(matches!(hub.take(6, 100), Taken::NotHere), "revision 6 may be visible, and is not in the ring");
+        let change = |revision| {
+            Arc::new(Change {
+                revision,
+                events: Vec::new(),
+            })
+        };
+        assert!(
+            matches!(hub.take(6, 100), Taken::NotHere),
+            "revision 6 may be visible, and is not in the ring"
+        );
         hub.publish(7, vec![change(6), change(7)]);
         assert!(matches!(hub.take(6, 100), Taken::Changes(changes) if changes.len() == 2));
-        assert!(matches!(hub.take(5, 100), Taken::NotHere), "revision 5 was there before the ring");
+        assert!(
+            matches!(hub.take(5, 100), Taken::NotHere),
+            "revision 5 was there before the ring"
+        );
         assert!(matches!(hub.take(8, 100), Taken::NotHere));
         hub.forget_before(7);
-        assert!(matches!((hub.take(6, 100), hub.take(7, 100)), (Taken::NotHere, Taken::Changes(_))));
+        assert!(matches!(
+            (hub.take(6, 100), hub.take(7, 100)),
+            (Taken::NotHere, Taken::Changes(_))
+        ));
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_knows_of_a_lone_change_hears_of_it_later_and_of_all_else_at_once() {
         let hub = Hub::default();
         let change = |revision| {
-            let kv = KeyValue { key: "a".into(), ..Default::default() };
-            let event = ChangeEvent { event: Event { kv: Some(kv), ..Default::default() }, previous: None };
-            vec![Arc::new(Change { revision, events: vec![event] })]
+            let kv = KeyValue {
+                key: "a".into(),
+                ..Default::default()
+            };
+            let event = ChangeEvent {
+                event: Event {
+                    kv: Some(kv),
+                    ..Default::default()
+                },
+                previous: None,
+            };
+            vec![Arc::new(Change {
+                revision,
+                events: vec![event],
+            })]
         };
         let (accepting, its_bell) = hub.join(true);
         let (other, others_bell) = hub.join(false);
         for stream in [accepting, other] {
-            hub.inner.lock().interest.add(&KeyRange::new("a".into(), "b".into()), stream);
+            hub.inner
+                .lock()
+                .interest
+                .add(&KeyRange::new("a".into(), "b".into()), stream);
         }
         let publish = async |revision| {
             let begun = Instant::now();
@@ -308,7 +378,11 @@ mod tests {
             its_bell.wait().await;
             begun.elapsed()
         };
-        assert_eq!(publish(1).await, Duration::ZERO, "somebody else has made it");
+        assert_eq!(
+            publish(1).await,
+            Duration::ZERO,
+            "somebody else has made it"
+        );
 
         tokio::time::advance(LATER).await;
         let knowing = hub.knowing();
@@ -316,7 +390,11 @@ mod tests {
         tokio::time::advance(LATER).await;
         hub.publish(3, change(3));
         hub.ring();
-        assert_eq!(publish(4).await, Duration::ZERO, "what was to wait does not hold up the next one");
+        assert_eq!(
+            publish(4).await,
+            Duration::ZERO,
+            "what was to wait does not hold up the next one"
+        );
         drop(knowing);
     }
 }

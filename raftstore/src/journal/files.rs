@@ -1,6 +1,8 @@
-//! The file operations that the journal needs, and no others: what a power cut can undo is decided here.
+//! The file operations that the journal needs, and no others: what a power cut can undo is decided
+//! here.
 //!
-//! A write is certain after [`File::sync`], a new name or a changed one after [`Files::sync_directory`].
+//! A write is certain after [`File::sync`], a new name or a changed one after
+//! [`Files::sync_directory`].
 
 use std::fs;
 use std::io;
@@ -18,7 +20,8 @@ pub trait Files: Send + Sync + 'static {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
     fn sync_directory(&self) -> io::Result<()>;
-    /// Returns a checksum salt for a new segment, which tells its frames from stale ones in a reused file.
+    /// Returns a checksum salt for a new segment, which tells its frames from stale ones in a
+    /// reused file.
     fn salt(&self) -> u32 {
         rand::random()
     }
@@ -39,26 +42,41 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory, creating it if needed, and syncs its parent so that it survives a power loss.
+    /// Opens the directory, creating it if needed, and syncs its parent so that it survives a power
+    /// loss.
     pub fn open(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
         path.parent().map_or(Ok(()), keelson_files::sync)?;
-        Ok(Self { path: path.to_owned() })
+        Ok(Self {
+            path: path.to_owned(),
+        })
     }
 }
 
 impl Files for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
-        fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        fs::read_dir(&self.path)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(fs::File::options().read(true).write(true).open(self.path.join(name))?))
+        Ok(Arc::new(
+            fs::File::options()
+                .read(true)
+                .write(true)
+                .open(self.path.join(name))?,
+        ))
     }
 
     fn create(&self, name: &str, length: u64) -> io::Result<Arc<dyn File>> {
         let path = self.path.join(name);
-        let file = fs::File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
+        let file = fs::File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .open(&path)?;
         let reserved = reserve(&file, length);
         if reserved.is_err() {
             // A partly allocated file would only waste space on a full disk.
@@ -81,7 +99,8 @@ impl Files for Directory {
     }
 }
 
-/// Allocates the file's disk space now, so that a full disk shows when a file is created and not in the middle of a write.
+/// Allocates the file's disk space now, so that a full disk shows when a file is created and not in
+/// the middle of a write.
 fn reserve(file: &fs::File, length: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
     let length = libc::off_t::try_from(length).map_err(io::Error::other)?;
@@ -107,7 +126,12 @@ impl File for fs::File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()?;
-        // A file that somebody has deleted takes writes and syncs as before, and loses them all when it is closed.
-        if self.metadata()?.nlink() == 0 { Err(io::Error::other("its file has been deleted")) } else { Ok(()) }
+        // A file that somebody has deleted takes writes and syncs as before, and loses them all
+        // when it is closed.
+        if self.metadata()?.nlink() == 0 {
+            Err(io::Error::other("its file has been deleted"))
+        } else {
+            Ok(())
+        }
     }
 }

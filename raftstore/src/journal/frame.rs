@@ -4,8 +4,9 @@
 //! segment  magic: 8 | format: 4 | salt: 4 | sequence of its first frame: 8 | CRC-32 of these: 4 | zero: 4 | frames
 //! frame    magic: 4 | length of the payload: 4 | sequence: 8 | CRC-32: 4 | zero: 4 | payload | zeroes up to 8
 //! ```
-//! Numbers are little-endian. A frame's checksum begins with the segment's salt, which is random: neither what a file held
-//! before it was used again nor bytes that a client put into a value can pass for a frame.
+//! Numbers are little-endian. A frame's checksum begins with the segment's salt, which is random:
+//! neither what a file held before it was used again nor bytes that a client put into a value can
+//! pass for a frame.
 
 use crc32fast::Hasher;
 
@@ -20,7 +21,8 @@ const SEGMENT_MAGIC: [u8; 8] = *b"KEELSLOG";
 const SEGMENT_FORMAT: u32 = 1;
 const FRAME_MAGIC: u32 = 0x4b46_524d;
 
-/// The start of a segment file: the salt of its checksums, and the sequence number of its first frame.
+/// The start of a segment file: the salt of its checksums, and the sequence number of its first
+/// frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     pub salt: u32,
@@ -53,12 +55,20 @@ impl SegmentHeader {
         if start.iter().all(|byte| *byte == 0) {
             return SegmentStart::Unwritten;
         }
-        let Some(bytes) = bytes.get(..SEGMENT_HEADER_BYTES) else { return SegmentStart::Damaged };
+        let Some(bytes) = bytes.get(..SEGMENT_HEADER_BYTES) else {
+            return SegmentStart::Damaged;
+        };
         let checksum = crc32fast::hash(&bytes[..24]);
-        if bytes[..8] != SEGMENT_MAGIC || read_u32(bytes, 8) != SEGMENT_FORMAT || read_u32(bytes, 24) != checksum {
+        if bytes[..8] != SEGMENT_MAGIC
+            || read_u32(bytes, 8) != SEGMENT_FORMAT
+            || read_u32(bytes, 24) != checksum
+        {
             return SegmentStart::Damaged;
         }
-        SegmentStart::Header(Self { salt: read_u32(bytes, 12), first_sequence: read_u64(bytes, 16) })
+        SegmentStart::Header(Self {
+            salt: read_u32(bytes, 12),
+            first_sequence: read_u64(bytes, 16),
+        })
     }
 }
 
@@ -82,11 +92,16 @@ pub fn frame_size(payload: usize) -> usize {
     (FRAME_HEADER_BYTES + payload).next_multiple_of(ALIGNMENT)
 }
 
-/// Completes the frame at `start`: fills in its header and pads it. The payload is all of `buffer` after the space for
-/// the header.
+/// Completes the frame at `start`: fills in its header and pads it. The payload is all of `buffer`
+/// after the space for the header.
 pub fn close(buffer: &mut Vec<u8>, start: usize, salt: u32, sequence: u64) {
     let length = (buffer.len() - start - FRAME_HEADER_BYTES) as u32;
-    let checksum = checksum(salt, length, sequence, &buffer[start + FRAME_HEADER_BYTES..]);
+    let checksum = checksum(
+        salt,
+        length,
+        sequence,
+        &buffer[start + FRAME_HEADER_BYTES..],
+    );
     let header = &mut buffer[start..start + FRAME_HEADER_BYTES];
     header[..4].copy_from_slice(&FRAME_MAGIC.to_le_bytes());
     header[4..8].copy_from_slice(&length.to_le_bytes());
@@ -97,7 +112,8 @@ pub fn close(buffer: &mut Vec<u8>, start: usize, salt: u32, sequence: u64) {
     buffer.resize(padded, 0);
 }
 
-/// Parses the frame at the start of `bytes`. Returns `None` if there is none, or it is incomplete or fails its checksum.
+/// Parses the frame at the start of `bytes`. Returns `None` if there is none, or it is incomplete
+/// or fails its checksum.
 pub fn parse(bytes: &[u8], salt: u32) -> Option<ValidFrame> {
     let header = bytes.get(..FRAME_HEADER_BYTES)?;
     let length = read_u32(header, 4) as usize;
@@ -142,7 +158,13 @@ mod tests {
     fn a_frame_comes_back_only_as_it_was_written() {
         let good = frame(b"payload", 7, 42);
         assert_eq!(good.len(), 32);
-        assert_eq!(parse(&good, 7), Some(ValidFrame { sequence: 42, length: 7 }));
+        assert_eq!(
+            parse(&good, 7),
+            Some(ValidFrame {
+                sequence: 42,
+                length: 7
+            })
+        );
         assert_eq!(parse(&good, 8), None, "another salt");
         for cut in 0..FRAME_HEADER_BYTES + 7 {
             assert_eq!(parse(&good[..cut], 7), None, "cut at {cut}");
@@ -157,15 +179,25 @@ mod tests {
 
     #[test]
     fn a_segment_says_what_it_is() {
-        let header = SegmentHeader { salt: 9, first_sequence: 77 };
+        let header = SegmentHeader {
+            salt: 9,
+            first_sequence: 77,
+        };
         let bytes = header.encode();
         assert_eq!(SegmentHeader::parse(&bytes), SegmentStart::Header(header));
-        assert_eq!(SegmentHeader::parse(&[0; SEGMENT_HEADER_BYTES]), SegmentStart::Unwritten);
+        assert_eq!(
+            SegmentHeader::parse(&[0; SEGMENT_HEADER_BYTES]),
+            SegmentStart::Unwritten
+        );
         assert_eq!(SegmentHeader::parse(&bytes[..31]), SegmentStart::Damaged);
         for at in 0..28 {
             let mut bad = bytes;
             bad[at] ^= 1;
-            assert_eq!(SegmentHeader::parse(&bad), SegmentStart::Damaged, "a flipped bit at {at}");
+            assert_eq!(
+                SegmentHeader::parse(&bad),
+                SegmentStart::Damaged,
+                "a flipped bit at {at}"
+            );
         }
     }
 }

@@ -37,8 +37,15 @@ pub struct Index {
 }
 
 impl Index {
-    /// Applies a frame's truncation, new entries and purge to the index. The frame is at `offset` in `segment`.
-    pub fn apply(&mut self, frame: &JournalFrame, segment: &Arc<Segment>, offset: u64, size: usize) {
+    /// Applies a frame's truncation, new entries and purge to the index. The frame is at `offset`
+    /// in `segment`.
+    pub fn apply(
+        &mut self,
+        frame: &JournalFrame,
+        segment: &Arc<Segment>,
+        offset: u64,
+        size: usize,
+    ) {
         if let Some(from) = frame.truncate_from {
             self.runs.split_off(&from);
             if let Some((first, location)) = self.runs.iter_mut().next_back() {
@@ -46,7 +53,12 @@ impl Index {
             }
         }
         for run in frame.runs.iter().filter(|run| run.count > 0) {
-            let location = Location { segment: segment.clone(), offset, size, count: run.count };
+            let location = Location {
+                segment: segment.clone(),
+                offset,
+                size,
+                count: run.count,
+            };
             self.runs.insert(run.first, location);
         }
         if let Some(purged) = &frame.purged {
@@ -63,20 +75,27 @@ impl Index {
         self.runs.keys().next().copied()
     }
 
-    /// Returns the index of the last entry on disk, the first index of its run, and the run's location.
+    /// Returns the index of the last entry on disk, the first index of its run, and the run's
+    /// location.
     pub fn last(&self) -> Option<(u64, u64, Location)> {
         let (first, location) = self.runs.iter().next_back()?;
         Some((first + location.count - 1, *first, location.clone()))
     }
 
-    /// Returns the first index and the location of the run that holds entry `index`, or of the next run if none holds it.
+    /// Returns the first index and the location of the run that holds entry `index`, or of the next
+    /// run if none holds it.
     pub fn at(&self, index: u64) -> Option<(u64, Location)> {
-        let around = self.runs.range(..=index).next_back().filter(|(first, location)| index < **first + location.count);
+        let around = self
+            .runs
+            .range(..=index)
+            .next_back()
+            .filter(|(first, location)| index < **first + location.count);
         let found = around.or_else(|| self.runs.range(index..).next());
         found.map(|(first, location)| (*first, location.clone()))
     }
 
-    /// Returns the index of the last entry that lies before the newest segments that have `bytes` together.
+    /// Returns the index of the last entry that lies before the newest segments that have `bytes`
+    /// together.
     pub fn last_beyond(&self, bytes: u64) -> Option<u64> {
         let mut newer_bytes = 0;
         let newest = self.segments.iter().rev().take_while(|segment| {
@@ -88,15 +107,32 @@ impl Index {
         if newest.len() == self.segments.len() {
             return None;
         }
-        let is_older = |location: &Location| !newest.iter().any(|segment| Arc::ptr_eq(segment, &location.segment));
-        let (first, location) = self.runs.iter().take_while(|(_, location)| is_older(location)).last()?;
+        let is_older = |location: &Location| {
+            !newest
+                .iter()
+                .any(|segment| Arc::ptr_eq(segment, &location.segment))
+        };
+        let (first, location) = self
+            .runs
+            .iter()
+            .take_while(|(_, location)| is_older(location))
+            .last()?;
         Some(first + location.count - 1)
     }
 
-    /// Removes and returns the oldest segment if it holds no live entry. The newest segment always stays.
+    /// Removes and returns the oldest segment if it holds no live entry. The newest segment always
+    /// stays.
     pub fn take_unused(&mut self) -> Option<Arc<Segment>> {
         let oldest = self.segments.front()?;
-        let needed = self.runs.first_key_value().map(|(_, location)| &location.segment).or(self.segments.back())?;
-        if Arc::ptr_eq(oldest, needed) { None } else { self.segments.pop_front() }
+        let needed = self
+            .runs
+            .first_key_value()
+            .map(|(_, location)| &location.segment)
+            .or(self.segments.back())?;
+        if Arc::ptr_eq(oldest, needed) {
+            None
+        } else {
+            self.segments.pop_front()
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! A directory in memory that loses power: what was not synced is there after the cut, or not, sector by sector.
+//! A directory in memory that loses power: what was not synced is there after the cut, or not,
+//! sector by sector.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,12 +48,14 @@ enum NameChange {
 
 type Names = BTreeMap<String, Arc<MemoryFile>>;
 
-/// The simulated directory's synced entries, its unsynced changes, and the countdown to the power cut.
+/// The simulated directory's synced entries, its unsynced changes, and the countdown to the power
+/// cut.
 #[derive(Default)]
 struct State {
     synced: Names,
     unsynced: Vec<NameChange>,
-    /// How many more operations succeed. `Some(0)` means that the power is off, and `None` that no cut is planned.
+    /// How many more operations succeed. `Some(0)` means that the power is off, and `None` that no
+    /// cut is planned.
     budget: Option<usize>,
     salts: u32,
 }
@@ -61,7 +64,9 @@ impl State {
     /// Returns the directory's entries as they appear now, including unsynced changes.
     fn present(&self) -> Names {
         let mut names = self.synced.clone();
-        self.unsynced.iter().for_each(|change| apply(&mut names, change));
+        self.unsynced
+            .iter()
+            .for_each(|change| apply(&mut names, change));
         names
     }
 
@@ -110,13 +115,16 @@ impl PowerDirectory {
         self.0.lock().budget == Some(0)
     }
 
-    /// Simulates a power cut and the restart after it. Each unsynced sector survives at random. Unsynced name changes
-    /// survive up to a random point, because a file system's journal keeps their order.
+    /// Simulates a power cut and the restart after it. Each unsynced sector survives at random.
+    /// Unsynced name changes survive up to a random point, because a file system's journal keeps
+    /// their order.
     pub fn cut(&self, random: &mut StdRng) {
         let mut state = self.0.lock();
         let kept = random.random_range(0..=state.unsynced.len());
         let changes: Vec<NameChange> = state.unsynced.drain(..).take(kept).collect();
-        changes.iter().for_each(|change| apply(&mut state.synced, change));
+        changes
+            .iter()
+            .for_each(|change| apply(&mut state.synced, change));
         state.budget = None;
         for file in state.synced.values() {
             let mut content = file.0.lock();
@@ -131,9 +139,12 @@ impl PowerDirectory {
             for (offset, written) in written {
                 let mut at = 0;
                 while at < written.len() {
-                    let end = written.len().min(at + SECTOR_BYTES - (offset + at) % SECTOR_BYTES);
+                    let end = written
+                        .len()
+                        .min(at + SECTOR_BYTES - (offset + at) % SECTOR_BYTES);
                     if random.random_bool(0.5) {
-                        content.synced[offset + at..offset + end].copy_from_slice(&written[at..end]);
+                        content.synced[offset + at..offset + end]
+                            .copy_from_slice(&written[at..end]);
                     }
                     at = end;
                 }
@@ -141,7 +152,8 @@ impl PowerDirectory {
         }
     }
 
-    /// Simulates a killed process: every unsynced change survives, because the kernel still writes it out.
+    /// Simulates a killed process: every unsynced change survives, because the kernel still writes
+    /// it out.
     pub fn killed(&self) {
         let mut state = self.0.lock();
         state.synced = state.present();
@@ -159,10 +171,22 @@ impl PowerDirectory {
         let state = self.0.lock();
         let copy = |file: &MemoryFile| {
             let synced = file.0.lock().synced.clone();
-            Arc::new(MemoryFile(Mutex::new(Content { length: synced.len(), synced, unsynced: Vec::new() })))
+            Arc::new(MemoryFile(Mutex::new(Content {
+                length: synced.len(),
+                synced,
+                unsynced: Vec::new(),
+            })))
         };
-        let synced = state.synced.iter().map(|(name, file)| (name.clone(), copy(file))).collect();
-        Self(Arc::new(Mutex::new(State { synced, salts: state.salts, ..State::default() })))
+        let synced = state
+            .synced
+            .iter()
+            .map(|(name, file)| (name.clone(), copy(file)))
+            .collect();
+        Self(Arc::new(Mutex::new(State {
+            synced,
+            salts: state.salts,
+            ..State::default()
+        })))
     }
 
     /// Flips one bit of a file at `offset`, to simulate corruption rather than a torn write.
@@ -193,7 +217,11 @@ impl File for Handle {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let spent = self.directory.0.lock().spend();
         // The write during which the power fails may still reach the disk in part.
-        self.file.0.lock().unsynced.push((offset as usize, bytes.to_vec()));
+        self.file
+            .0
+            .lock()
+            .unsynced
+            .push((offset as usize, bytes.to_vec()));
         spent
     }
 
@@ -214,23 +242,33 @@ impl Files for PowerDirectory {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let found = self.0.lock().present().get(name).cloned();
         let file = found.ok_or(io::ErrorKind::NotFound)?;
-        Ok(Arc::new(Handle { directory: self.clone(), file }))
+        Ok(Arc::new(Handle {
+            directory: self.clone(),
+            file,
+        }))
     }
 
     fn create(&self, name: &str, length: u64) -> io::Result<Arc<dyn File>> {
         let file = Arc::new(MemoryFile(Mutex::default()));
         let mut state = self.0.lock();
         state.spend()?;
-        state.unsynced.push(NameChange::Create(name.to_owned(), file.clone()));
+        state
+            .unsynced
+            .push(NameChange::Create(name.to_owned(), file.clone()));
         state.spend()?;
         file.0.lock().length = length as usize;
-        Ok(Arc::new(Handle { directory: self.clone(), file }))
+        Ok(Arc::new(Handle {
+            directory: self.clone(),
+            file,
+        }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.0.lock();
         state.spend()?;
-        state.unsynced.push(NameChange::Rename(from.to_owned(), to.to_owned()));
+        state
+            .unsynced
+            .push(NameChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 

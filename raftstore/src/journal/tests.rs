@@ -26,7 +26,12 @@ struct Model {
 impl Model {
     fn next(&self) -> u64 {
         let purged = self.head.purged.map_or(0, |id| id.index);
-        self.entries.last().and_then(|entry| entry.log_id).map_or(purged, |id| id.index).max(purged) + 1
+        self.entries
+            .last()
+            .and_then(|entry| entry.log_id)
+            .map_or(purged, |id| id.index)
+            .max(purged)
+            + 1
     }
 
     fn take(&mut self, frame: &JournalFrame) {
@@ -38,7 +43,8 @@ impl Model {
         for run in &frame.runs {
             let mut encoded = run.entries.clone();
             while !encoded.is_empty() {
-                self.entries.push(Entry::decode_length_delimited(&mut encoded).expect("an entry"));
+                self.entries
+                    .push(Entry::decode_length_delimited(&mut encoded).expect("an entry"));
             }
         }
         if let Some(purged) = frame.purged {
@@ -55,10 +61,19 @@ fn run(first: u64, sizes: &[usize]) -> JournalRun {
     let mut entries = Vec::new();
     for (index, size) in (first..).zip(sizes) {
         let command = Payload::Command(vec![index as u8; *size].into());
-        let entry = Entry { log_id: Some(log_id(index)), payload: Some(command) };
-        entry.encode_length_delimited(&mut entries).expect("encoded");
+        let entry = Entry {
+            log_id: Some(log_id(index)),
+            payload: Some(command),
+        };
+        entry
+            .encode_length_delimited(&mut entries)
+            .expect("encoded");
     }
-    JournalRun { first, count: sizes.len() as u64, entries: entries.into() }
+    JournalRun {
+        first,
+        count: sizes.len() as u64,
+        entries: entries.into(),
+    }
 }
 
 fn open(directory: &PowerDirectory) -> Result<Journal, Error> {
@@ -67,28 +82,50 @@ fn open(directory: &PowerDirectory) -> Result<Journal, Error> {
 
 /// With small files.
 fn open_on_disk(path: &Path) -> Result<Journal, Error> {
-    Journal::recover(path, Box::new(super::Directory::open(path).expect("opened")), 2 << 10)
+    Journal::recover(
+        path,
+        Box::new(super::Directory::open(path).expect("opened")),
+        2 << 10,
+    )
 }
 
 fn files_in(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let entries = std::fs::read_dir(path).expect("listed").flatten();
-    entries.map(|entry| (entry.path(), std::fs::read(entry.path()).expect("read"))).collect()
+    entries
+        .map(|entry| (entry.path(), std::fs::read(entry.path()).expect("read")))
+        .collect()
 }
 
 fn content(journal: &Journal) -> Model {
     let start = journal.head().purged.map_or(0, |id| id.index) + 1;
     // A run may begin before what was purged; and after a purge beyond the end there is a gap.
-    let entries = journal.reader().read(start, u64::MAX, usize::MAX).expect("readable");
-    Model { head: journal.head().clone(), entries }
+    let entries = journal
+        .reader()
+        .read(start, u64::MAX, usize::MAX)
+        .expect("readable");
+    Model {
+        head: journal.head().clone(),
+        entries,
+    }
 }
 
 /// What a log does: appends of all sizes, votes, truncations, purges.
 fn random_frame(random: &mut StdRng, model: &Model) -> JournalFrame {
     let mut frame = JournalFrame::default();
     let next = model.next();
-    let first = model.entries.first().and_then(|entry| entry.log_id).map_or(next, |id| id.index);
+    let first = model
+        .entries
+        .first()
+        .and_then(|entry| entry.log_id)
+        .map_or(next, |id| id.index);
     match random.random_range(0..10) {
-        0 => frame.vote = Some(Vote { term: random.random(), node: 1, committed: false }),
+        0 => {
+            frame.vote = Some(Vote {
+                term: random.random(),
+                node: 1,
+                committed: false,
+            })
+        }
         1 if first < next => frame.truncate_from = Some(random.random_range(first..next)),
         2 | 3 if first < next => frame.purged = Some(log_id(random.random_range(first..next))),
         _ => {}
@@ -100,14 +137,17 @@ fn random_frame(random: &mut StdRng, model: &Model) -> JournalFrame {
             1..5 => 5_000,
             _ => random.random_range(0..200),
         };
-        let sizes: Vec<usize> = (0..random.random_range(1..8)).map(|_| size(random)).collect();
+        let sizes: Vec<usize> = (0..random.random_range(1..8))
+            .map(|_| size(random))
+            .collect();
         frame.runs.push(run(next, &sizes));
         frame.committed = Some(log_id(next));
     }
     frame
 }
 
-/// Every acknowledged frame is there after the cut; the one under way is there as a whole or not at all.
+/// Every acknowledged frame is there after the cut; the one under way is there as a whole or not at
+/// all.
 #[test]
 fn power_cuts_lose_nothing_that_was_acknowledged() {
     for seed in 0..400 {
@@ -116,9 +156,13 @@ fn power_cuts_lose_nothing_that_was_acknowledged() {
         let mut model = Model::default();
         let mut with_last = model.clone();
         for life in 0..4 {
-            let mut journal = open(&directory).unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
+            let mut journal = open(&directory)
+                .unwrap_or_else(|error| panic!("seed {seed}, life {life}: {error}"));
             let found = content(&journal);
-            assert!(found == model || found == with_last, "seed {seed}, life {life}: an acknowledged frame is lost");
+            assert!(
+                found == model || found == with_last,
+                "seed {seed}, life {life}: an acknowledged frame is lost"
+            );
             model = found;
             directory.fail_after(random.random_range(0..120));
             loop {
@@ -141,37 +185,61 @@ fn damage_of_what_was_acknowledged_is_refused() {
     let directory = PowerDirectory::default();
     let mut journal = open(&directory).expect("new");
     for index in 1..=3 {
-        let frame = JournalFrame { runs: vec![run(index, &[100])], ..JournalFrame::default() };
+        let frame = JournalFrame {
+            runs: vec![run(index, &[100])],
+            ..JournalFrame::default()
+        };
         journal.write(frame).expect("written");
     }
     drop(journal);
     // Damage the second of three frames.
     directory.damage("0000000000000000.journal", 32 + 168 + 40);
     let error = open(&directory).err().expect("damage in the middle");
-    assert!(error.to_string().contains("a frame before the last one is broken"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("a frame before the last one is broken"),
+        "{error}"
+    );
 
     directory.damage("0000000000000000.journal", 32 + 168 + 40);
     assert_eq!(content(&open(&directory).expect("healed")).entries.len(), 3);
     directory.damage("0000000000000000.journal", 20);
     let error = open(&directory).err().expect("a broken header");
-    assert!(error.to_string().contains("a file's header is broken"), "{error}");
+    assert!(
+        error.to_string().contains("a file's header is broken"),
+        "{error}"
+    );
 }
 
-/// A flipped bit, zeroes, a cut or a missing file, anywhere: the log is whole, or it is refused and left as it was.
+/// A flipped bit, zeroes, a cut or a missing file, anywhere: the log is whole, or it is refused and
+/// left as it was.
 #[test]
 fn no_damage_loses_a_frame_silently() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (open, files) = (|| open_on_disk(directory.path()), || files_in(directory.path()));
+    let (open, files) = (
+        || open_on_disk(directory.path()),
+        || files_in(directory.path()),
+    );
     let mut journal = open().expect("new");
     for index in 1..=20 {
-        journal.write(JournalFrame { runs: vec![run(index, &[200])], ..JournalFrame::default() }).expect("written");
+        journal
+            .write(JournalFrame {
+                runs: vec![run(index, &[200])],
+                ..JournalFrame::default()
+            })
+            .expect("written");
     }
     let (whole, good) = (content(&journal), files());
     let mut refused = 0;
     for seed in 0..300 {
         let mut random = seeded(seed);
-        good.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).expect("written"));
-        let (path, bytes) = good.iter().nth(random.random_range(0..good.len())).expect("a file");
+        good.iter()
+            .for_each(|(path, bytes)| std::fs::write(path, bytes).expect("written"));
+        let (path, bytes) = good
+            .iter()
+            .nth(random.random_range(0..good.len()))
+            .expect("a file");
         let (mut bytes, at) = (bytes.clone(), random.random_range(0..bytes.len()));
         match seed % 4 {
             0 => bytes[at] ^= 1 << random.random_range(0..8),
@@ -179,12 +247,20 @@ fn no_damage_loses_a_frame_silently() {
             2 => bytes.truncate(at),
             _ => bytes.fill(0),
         }
-        if seed % 8 == 7 { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }.expect("damaged");
+        if seed % 8 == 7 {
+            std::fs::remove_file(path)
+        } else {
+            std::fs::write(path, bytes)
+        }
+        .expect("damaged");
         let damaged = files();
         match open() {
             Ok(journal) => assert!(content(&journal) == whole, "seed {seed}: {path:?} at {at}"),
             Err(error) => {
-                assert!(error.evidence() == Evidence::WrongBytes && files() == damaged, "seed {seed}: {error}");
+                assert!(
+                    error.evidence() == Evidence::WrongBytes && files() == damaged,
+                    "seed {seed}: {error}"
+                );
                 refused += 1;
             }
         }
@@ -197,7 +273,11 @@ fn append_and_purge(journal: &mut Journal, indices: std::ops::Range<u64>) {
     for index in indices {
         let purged = index.checked_sub(5).map(log_id);
         journal
-            .write(JournalFrame { runs: vec![run(index, &[200])], purged, ..JournalFrame::default() })
+            .write(JournalFrame {
+                runs: vec![run(index, &[200])],
+                purged,
+                ..JournalFrame::default()
+            })
             .expect("written");
     }
 }
@@ -222,7 +302,8 @@ fn files_that_the_log_has_dropped_may_come_back_in_any_condition() {
             }
             std::fs::write(path, bytes).expect("written");
         }
-        let journal = open_on_disk(directory.path()).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let journal =
+            open_on_disk(directory.path()).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert!(content(&journal) == whole, "seed {seed}");
     }
 }
@@ -238,7 +319,13 @@ fn the_files_of_an_earlier_journal_do_not_pass_for_the_log() {
     for (path, bytes) in first_pass.iter().filter(|(path, _)| !path.exists()) {
         std::fs::write(path, bytes).expect("written");
     }
-    assert_eq!(open_on_disk(directory.path()).err().expect("two journals").evidence(), Evidence::WrongBytes);
+    assert_eq!(
+        open_on_disk(directory.path())
+            .err()
+            .expect("two journals")
+            .evidence(),
+        Evidence::WrongBytes
+    );
 }
 
 #[test]
@@ -246,39 +333,75 @@ fn files_go_when_the_log_is_purged_and_one_is_used_again() {
     let directory = PowerDirectory::default();
     let names = || {
         let names = super::Files::list(&directory).expect("listed");
-        names.into_iter().filter(|name| name != super::mark::NAME).collect::<Vec<_>>()
+        names
+            .into_iter()
+            .filter(|name| name != super::mark::NAME)
+            .collect::<Vec<_>>()
     };
     let mut journal = open(&directory).expect("new");
     let mut next = 1;
     for _ in 0..40 {
-        journal.write(JournalFrame { runs: vec![run(next, &[8_000])], ..JournalFrame::default() }).expect("written");
+        journal
+            .write(JournalFrame {
+                runs: vec![run(next, &[8_000])],
+                ..JournalFrame::default()
+            })
+            .expect("written");
         next += 1;
     }
     assert_eq!(names().len(), 5, "{:?}", names());
-    journal.write(JournalFrame { purged: Some(log_id(next - 2)), ..JournalFrame::default() }).expect("purged");
+    journal
+        .write(JournalFrame {
+            purged: Some(log_id(next - 2)),
+            ..JournalFrame::default()
+        })
+        .expect("purged");
     assert!(names().iter().any(|name| name == "spare"), "{:?}", names());
     // One with each frame, and one with each step between them.
     assert_eq!(names().len(), 5, "{:?}", names());
-    journal.write(JournalFrame { vote: Some(Vote::default()), ..JournalFrame::default() }).expect("written");
+    journal
+        .write(JournalFrame {
+            vote: Some(Vote::default()),
+            ..JournalFrame::default()
+        })
+        .expect("written");
     assert_eq!(names().len(), 4, "{:?}", names());
     assert!(journal.reclaim_step().expect("a step"));
     assert_eq!(names().len(), 3, "{:?}", names());
     assert!(journal.reclaim_step().expect("a step"));
     assert!(!journal.reclaim_step().expect("nothing is left"));
-    assert_eq!(names().len(), 2, "the one in use and the spare: {:?}", names());
+    assert_eq!(
+        names().len(),
+        2,
+        "the one in use and the spare: {:?}",
+        names()
+    );
     drop(journal);
 
     let mut journal = open(&directory).expect("again");
     assert_eq!(journal.head().purged, Some(log_id(next - 2)));
     for _ in 0..8 {
-        journal.write(JournalFrame { runs: vec![run(next, &[8_000])], ..JournalFrame::default() }).expect("written");
+        journal
+            .write(JournalFrame {
+                runs: vec![run(next, &[8_000])],
+                ..JournalFrame::default()
+            })
+            .expect("written");
         next += 1;
     }
     assert!(!names().iter().any(|name| name == "spare"), "{:?}", names());
     let expected: Vec<u64> = (40..next).collect();
     drop(journal);
     let found = content(&open(&directory).expect("a third time"));
-    assert_eq!(found.entries.iter().filter_map(|entry| entry.log_id).map(|id| id.index).collect::<Vec<_>>(), expected);
+    assert_eq!(
+        found
+            .entries
+            .iter()
+            .filter_map(|entry| entry.log_id)
+            .map(|id| id.index)
+            .collect::<Vec<_>>(),
+        expected
+    );
 }
 
 #[test]
@@ -286,18 +409,34 @@ fn a_reader_gets_what_it_asks_for() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut journal = Journal::open(&directory.path().join("log")).expect("new");
     for first in [1, 6, 11] {
-        journal.write(JournalFrame { runs: vec![run(first, &[100; 5])], ..JournalFrame::default() }).expect("written");
+        journal
+            .write(JournalFrame {
+                runs: vec![run(first, &[100; 5])],
+                ..JournalFrame::default()
+            })
+            .expect("written");
     }
-    let truncated = JournalFrame { truncate_from: Some(9), runs: vec![run(9, &[200])], ..JournalFrame::default() };
+    let truncated = JournalFrame {
+        truncate_from: Some(9),
+        runs: vec![run(9, &[200])],
+        ..JournalFrame::default()
+    };
     journal.write(truncated).expect("truncated");
     let reader = journal.reader();
     let read = |start, end, limit| -> Vec<u64> {
         let entries = reader.read(start, end, limit).expect("read");
-        entries.iter().filter_map(|entry| entry.log_id).map(|id| id.index).collect()
+        entries
+            .iter()
+            .filter_map(|entry| entry.log_id)
+            .map(|id| id.index)
+            .collect()
     };
     assert_eq!(read(1, 100, usize::MAX), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert_eq!(read(4, 8, usize::MAX), [4, 5, 6, 7]);
     assert_eq!(read(4, 100, 150), [4, 5], "about as much as the limit");
     assert_eq!(read(10, 100, usize::MAX), [0u64; 0]);
-    assert_eq!(reader.last().expect("read").and_then(|entry| entry.log_id), Some(log_id(9)));
+    assert_eq!(
+        reader.last().expect("read").and_then(|entry| entry.log_id),
+        Some(log_id(9))
+    );
 }

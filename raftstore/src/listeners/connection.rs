@@ -1,9 +1,10 @@
 //! What one connection says, written together where it is said together.
 //!
-//! The HTTP/2 layer flushes when it has nothing more to say, and before each frame that it does not copy. When many
-//! streams have something to say at one moment (a change that many watch, responses to one batch of writes), that is a
-//! system call for each, which costs more than all that led to it. So what is flushed waits for the connection's next
-//! turn, behind those who are ready to run; what they have to say goes with it.
+//! The HTTP/2 layer flushes when it has nothing more to say, and before each frame that it does not
+//! copy. When many streams have something to say at one moment (a change that many watch, responses
+//! to one batch of writes), that is a system call for each, which costs more than all that led to
+//! it. So what is flushed waits for the connection's next turn, behind those who are ready to run;
+//! what they have to say goes with it.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -20,20 +21,26 @@ const TOGETHER: usize = 16 << 10;
 /// A larger buffer is given back: most connections are silent most of the time.
 const KEPT: usize = 1 << 10;
 
-/// Turns of a connection's task, counted by who polls the layer above it; and when the other end was heard last.
+/// Turns of a connection's task, counted by who polls the layer above it; and when the other end
+/// was heard last.
 #[derive(Clone)]
 pub struct Turns(Arc<Clock>);
 
 struct Clock {
     turn: AtomicU64,
     begun: Instant,
-    /// Milliseconds since then, the one that was begun as a whole: a response is heard later than its question was put.
+    /// Milliseconds since then, the one that was begun as a whole: a response is heard later than
+    /// its question was put.
     heard: AtomicU64,
 }
 
 impl Default for Turns {
     fn default() -> Self {
-        Self(Arc::new(Clock { turn: AtomicU64::new(0), begun: Instant::now(), heard: AtomicU64::new(0) }))
+        Self(Arc::new(Clock {
+            turn: AtomicU64::new(0),
+            begun: Instant::now(),
+            heard: AtomicU64::new(0),
+        }))
     }
 }
 
@@ -47,7 +54,10 @@ impl Turns {
     }
 
     fn hear(&self) {
-        self.0.heard.store(self.0.begun.elapsed().as_millis() as u64 + 1, Ordering::Relaxed);
+        self.0.heard.store(
+            self.0.begun.elapsed().as_millis() as u64 + 1,
+            Ordering::Relaxed,
+        );
     }
 
     pub fn heard(&self) -> Instant {
@@ -67,14 +77,22 @@ pub struct Connection<Stream> {
 
 impl<Stream> Connection<Stream> {
     pub fn new(stream: Stream, turns: Turns) -> Self {
-        Self { stream, turns, waiting: Vec::new(), written: 0, flushed: None }
+        Self {
+            stream,
+            turns,
+            waiting: Vec::new(),
+            written: 0,
+            flushed: None,
+        }
     }
 }
 
 impl<Stream: AsyncWrite + Unpin> Connection<Stream> {
     fn poll_write_waiting(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.waiting.len() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.waiting[self.written..]))?;
+            let written = ready!(
+                Pin::new(&mut self.stream).poll_write(context, &self.waiting[self.written..])
+            )?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -106,7 +124,11 @@ impl<Stream: AsyncRead + Unpin> AsyncRead for Connection<Stream> {
 }
 
 impl<Stream: AsyncWrite + Unpin> AsyncWrite for Connection<Stream> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
@@ -117,7 +139,9 @@ impl<Stream: AsyncWrite + Unpin> AsyncWrite for Connection<Stream> {
     ) -> Poll<io::Result<usize>> {
         let count = buffers.iter().map(|buffer| buffer.len()).sum::<usize>();
         if self.waiting.len() + count <= TOGETHER {
-            buffers.iter().for_each(|buffer| self.waiting.extend_from_slice(buffer));
+            buffers
+                .iter()
+                .for_each(|buffer| self.waiting.extend_from_slice(buffer));
             return Poll::Ready(Ok(count));
         }
         ready!(self.poll_write_waiting(context))?;
@@ -132,7 +156,8 @@ impl<Stream: AsyncWrite + Unpin> AsyncWrite for Connection<Stream> {
         let now = self.turns.now();
         if !self.waiting.is_empty() && self.flushed.is_none_or(|flushed| flushed == now) {
             if self.flushed.replace(now).is_none() {
-                // For another turn, in which the layer above flushes again: it does so at the end of each.
+                // For another turn, in which the layer above flushes again: it does so at the end
+                // of each.
                 context.waker().wake_by_ref();
             }
             return Poll::Ready(Ok(()));
@@ -160,7 +185,11 @@ mod tests {
     struct Told(Vec<Vec<u8>>);
 
     impl AsyncWrite for Told {
-        fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        fn poll_write(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            bytes: &[u8],
+        ) -> Poll<io::Result<usize>> {
             self.0.push(bytes.to_vec());
             Poll::Ready(Ok(bytes.len()))
         }
@@ -175,7 +204,9 @@ mod tests {
     }
 
     async fn flush(connection: &mut Connection<Told>) {
-        poll_fn(|context| Pin::new(&mut *connection).poll_flush(context)).await.expect("it is well");
+        poll_fn(|context| Pin::new(&mut *connection).poll_flush(context))
+            .await
+            .expect("it is well");
     }
 
     #[tokio::test]
@@ -185,7 +216,10 @@ mod tests {
         turns.begin();
         // As HTTP/2 does it: a flush before each frame that is not copied, and one at the end.
         for frame in ["one", "two", "three"] {
-            connection.write_all(frame.as_bytes()).await.expect("it is well");
+            connection
+                .write_all(frame.as_bytes())
+                .await
+                .expect("it is well");
             flush(&mut connection).await;
         }
         flush(&mut connection).await;
@@ -207,7 +241,10 @@ mod tests {
     async fn much_goes_out_at_once_and_the_rest_at_the_end() {
         let mut connection = Connection::new(Told::default(), Turns::default());
         connection.write_all(b"head").await.expect("it is well");
-        connection.write_all(&vec![0; TOGETHER]).await.expect("it is well");
+        connection
+            .write_all(&vec![0; TOGETHER])
+            .await
+            .expect("it is well");
         assert_eq!(connection.stream.0.len(), 2);
         connection.write_all(b"tail").await.expect("it is well");
         connection.shutdown().await.expect("it is well");

@@ -1,8 +1,9 @@
 //! The peer listener of a member that does not take part yet.
 //!
-//! The socket is open from the start, so that founding members find each other while each of them checks whether it is new
-//! ([`novelty`](crate::novelty)); but nothing of Raft is served before that is known: a member that has lost its data
-//! would vote a second time, and would count for entries that it no longer has.
+//! The socket is open from the start, so that founding members find each other while each of them
+//! checks whether it is new ([`novelty`](crate::novelty)); but nothing of Raft is served before
+//! that is known: a member that has lost its data would vote a second time, and would count for
+//! entries that it no longer has.
 
 use std::future::{Ready, ready};
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,8 @@ use crate::raft::PeerService;
 /// Cheap to clone: all clones open together.
 #[derive(Clone, Default)]
 pub struct Entrance {
-    /// The cluster that this member's flags make, while it has no data and does not know that it had some.
+    /// The cluster that this member's flags make, while it has no data and does not know that it
+    /// had some.
     young: Arc<Mutex<Option<u64>>>,
     services: Arc<OnceLock<Services>>,
 }
@@ -54,7 +56,9 @@ impl Handler for Entrance {
         let young = self.young.lock().map(|cluster_id| Young { cluster_id });
         Box::pin(async move {
             match young.filter(|_| request.uri().path().ends_with("/Identify")) {
-                Some(young) => Ok(Grpc::new(FittingCodec::default()).unary(young, request).await),
+                Some(young) => Ok(Grpc::new(FittingCodec::default())
+                    .unary(young, request)
+                    .await),
                 None => Ok(Status::unavailable("this member is starting").into_http()),
             }
         })
@@ -72,6 +76,11 @@ impl UnaryService<wire::IdentifyRequest> for Young {
 
     fn call(&mut self, _: Request<wire::IdentifyRequest>) -> Self::Future {
         let (cluster_id, members) = (self.cluster_id, Vec::new());
-        ready(Ok(Response::new(wire::IdentifyResponse { cluster_id, members, is_young: true, knows_asker: None })))
+        ready(Ok(Response::new(wire::IdentifyResponse {
+            cluster_id,
+            members,
+            is_young: true,
+            knows_asker: None,
+        })))
     }
 }

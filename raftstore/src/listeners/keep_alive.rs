@@ -1,6 +1,8 @@
-//! Whether the other end of a connection is still there: asked by a ping when nothing was heard of it.
+//! Whether the other end of a connection is still there: asked by a ping when nothing was heard of
+//! it.
 //!
-//! Whatever comes is a sign of life. A pong may be long on its way, behind all that was said before it.
+//! Whatever comes is a sign of life. A pong may be long on its way, behind all that was said before
+//! it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -22,7 +24,11 @@ pub struct KeepAlive {
 
 impl KeepAlive {
     pub fn new(pings: PingPong) -> Self {
-        Self { pings, asked: None, time: Box::pin(sleep(INTERVAL)) }
+        Self {
+            pings,
+            asked: None,
+            time: Box::pin(sleep(INTERVAL)),
+        }
     }
 
     /// Ready when the connection is to be given up. `heard`: when anything came last.
@@ -60,10 +66,16 @@ mod tests {
     /// Both ends of a connection, the server's watched by pings. Its task ends with the connection.
     async fn ends(
         wire: (DuplexStream, DuplexStream),
-    ) -> (h2::client::Connection<DuplexStream, Bytes>, tokio::task::JoinHandle<bool>) {
+    ) -> (
+        h2::client::Connection<DuplexStream, Bytes>,
+        tokio::task::JoinHandle<bool>,
+    ) {
         let served = tokio::spawn(async move {
             let turns = Turns::default();
-            let mut greeting = Box::pin(h2::server::handshake(Connection::new(wire.1, turns.clone())));
+            let mut greeting = Box::pin(h2::server::handshake(Connection::new(
+                wire.1,
+                turns.clone(),
+            )));
             let greeted = poll_fn(|context| {
                 turns.begin();
                 greeting.as_mut().poll(context)
@@ -91,7 +103,11 @@ mod tests {
         let (alive, mut kept) = ends(tokio::io::duplex(1 << 16)).await;
         tokio::spawn(alive);
         assert!(given_up.await.expect("it ends"));
-        assert!(tokio::time::timeout(10 * (INTERVAL + TIMEOUT), &mut kept).await.is_err());
+        assert!(
+            tokio::time::timeout(10 * (INTERVAL + TIMEOUT), &mut kept)
+                .await
+                .is_err()
+        );
         kept.abort();
         drop(silent);
     }
@@ -99,14 +115,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn whoever_is_heard_is_there_though_its_pong_is_late() {
         let (client, server) = tokio::io::duplex(1 << 16);
-        let (greeted, _client) = tokio::join!(h2::server::handshake::<_>(server), h2::client::handshake(client));
+        let (greeted, _client) = tokio::join!(
+            h2::server::handshake::<_>(server),
+            h2::client::handshake(client)
+        );
         let mut connection: h2::server::Connection<_, Bytes> = greeted.expect("greeted");
         // Nobody carries pings or pongs here.
         let mut keep_alive = KeepAlive::new(connection.ping_pong().expect("the first"));
         let mut heard = Instant::now();
         for _ in 0..20 {
             let check = poll_fn(|context| keep_alive.poll_broken(heard, context));
-            assert!(tokio::time::timeout(INTERVAL + TIMEOUT / 2, check).await.is_err());
+            assert!(
+                tokio::time::timeout(INTERVAL + TIMEOUT / 2, check)
+                    .await
+                    .is_err()
+            );
             heard = Instant::now();
         }
         let begun = Instant::now();

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use keelson_grpc::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, TxnRequest, TxnResponse, kv_server,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse, kv_server,
 };
 use prost::Message;
 use tonic::{Request, Response, Status};
@@ -19,27 +19,43 @@ pub struct Kv(pub Arc<Requests>);
 
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(unary("Range", self.0.range(request.get_ref())).await?))
+    async fn range(
+        &self,
+        request: Request<RangeRequest>,
+    ) -> Result<Response<RangeResponse>, Status> {
+        Ok(Response::new(
+            unary("Range", self.0.range(request.get_ref())).await?,
+        ))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        Ok(Response::new(unary("Put", self.0.put(request.into_inner())).await?))
+        Ok(Response::new(
+            unary("Put", self.0.put(request.into_inner())).await?,
+        ))
     }
 
     async fn delete_range(
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        Ok(Response::new(unary("DeleteRange", self.0.delete_range(request.into_inner())).await?))
+        Ok(Response::new(
+            unary("DeleteRange", self.0.delete_range(request.into_inner())).await?,
+        ))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        Ok(Response::new(unary("Txn", self.0.txn(request.into_inner())).await?))
+        Ok(Response::new(
+            unary("Txn", self.0.txn(request.into_inner())).await?,
+        ))
     }
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        Ok(Response::new(unary("Compact", self.0.compact(request.into_inner())).await?))
+    async fn compact(
+        &self,
+        request: Request<CompactionRequest>,
+    ) -> Result<Response<CompactionResponse>, Status> {
+        Ok(Response::new(
+            unary("Compact", self.0.compact(request.into_inner())).await?,
+        ))
     }
 }
 
@@ -56,7 +72,9 @@ pub fn put(requests: Arc<Requests>, message: Bytes) -> MessageReply {
 }
 
 pub fn delete_range(requests: Arc<Requests>, message: Bytes) -> MessageReply {
-    Box::pin(async move { framed(&unary("DeleteRange", requests.delete_range(decoded(message)?)).await?) })
+    Box::pin(async move {
+        framed(&unary("DeleteRange", requests.delete_range(decoded(message)?)).await?)
+    })
 }
 
 pub fn txn(requests: Arc<Requests>, message: Bytes) -> MessageReply {

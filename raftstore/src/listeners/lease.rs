@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use keelson_grpc::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse, lease_server,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, lease_server,
 };
 use keelson_grpc::raft::command::Change;
 use keelson_grpc::raft::outcome::Result as Outcome;
@@ -28,7 +28,10 @@ fn random_id() -> i64 {
 
 #[tonic::async_trait]
 impl lease_server::Lease for Lease {
-    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
+    async fn lease_grant(
+        &self,
+        request: Request<LeaseGrantRequest>,
+    ) -> Result<Response<LeaseGrantResponse>, Status> {
         let mut request = request.into_inner();
         if request.ttl > MAX_TTL {
             return Err(Rejection::LeaseTtlTooLarge.into());
@@ -37,7 +40,8 @@ impl lease_server::Lease for Lease {
         if request.id == 0 {
             request.id = random_id();
         }
-        let Outcome::LeaseGrant(mut response) = self.0.propose(Change::LeaseGrant(request)).await? else {
+        let Outcome::LeaseGrant(mut response) = self.0.propose(Change::LeaseGrant(request)).await?
+        else {
             return Err(Status::internal("unexpected result for a lease grant"));
         };
         self.0.complete(&mut response.header);
@@ -48,7 +52,10 @@ impl lease_server::Lease for Lease {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        let outcome = self.0.propose(Change::LeaseRevoke(request.into_inner())).await?;
+        let outcome = self
+            .0
+            .propose(Change::LeaseRevoke(request.into_inner()))
+            .await?;
         let Outcome::LeaseRevoke(mut response) = outcome else {
             return Err(Status::internal("unexpected result for a lease revocation"));
         };
@@ -69,7 +76,11 @@ impl lease_server::Lease for Lease {
             let _call = crate::metrics::Call::stream("etcdserverpb.Lease", "LeaseKeepAlive");
             while let Ok(Some(LeaseKeepAliveRequest { id })) = incoming.message().await {
                 let response = match requests.leases().renew(id).await {
-                    Ok(ttl) => Ok(LeaseKeepAliveResponse { header: requests.header_now(), id, ttl }),
+                    Ok(ttl) => Ok(LeaseKeepAliveResponse {
+                        header: requests.header_now(),
+                        id,
+                        ttl,
+                    }),
                     Err(rejection) => Err(rejection.into()),
                 };
                 let failed = response.is_err();
@@ -94,7 +105,13 @@ impl lease_server::Lease for Lease {
             _ => Vec::new(),
         };
         let header = Some(self.0.header(state.revision));
-        Ok(Response::new(LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }))
+        Ok(Response::new(LeaseTimeToLiveResponse {
+            header,
+            id,
+            ttl,
+            granted_ttl,
+            keys,
+        }))
     }
 
     async fn lease_leases(
@@ -103,7 +120,14 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         self.0.consensus().read_barrier().await?;
         let state = self.0.machine().state();
-        let leases = state.leases.keys().map(|id| LeaseStatus { id: *id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header(state.revision)), leases }))
+        let leases = state
+            .leases
+            .keys()
+            .map(|id| LeaseStatus { id: *id })
+            .collect();
+        Ok(Response::new(LeaseLeasesResponse {
+            header: Some(self.0.header(state.revision)),
+            leases,
+        }))
     }
 }

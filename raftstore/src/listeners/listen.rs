@@ -1,8 +1,9 @@
 //! Sockets, TLS and who may come in.
 //!
-//! Identities are checked once, when a connection is made: whoever is not on the list reaches no service but that for guests. A listener has
-//! so many slots; who comes when all are taken is turned away, for the files of the log and of the state need descriptors
-//! too. And who says nothing has no slot for long.
+//! Identities are checked once, when a connection is made: whoever is not on the list reaches no
+//! service but that for guests. A listener has so many slots; who comes when all are taken is
+//! turned away, for the files of the log and of the state need descriptors too. And who says
+//! nothing has no slot for long.
 
 use std::io;
 use std::net::SocketAddr;
@@ -44,8 +45,13 @@ pub struct EndpointTls {
     pub guests: Option<Arc<Guests>>,
 }
 
-/// Binds the listener and serves it until the shutdown. Returns the bound address, if it is one, at once.
-pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdown) -> io::Result<Option<SocketAddr>> {
+/// Binds the listener and serves it until the shutdown. Returns the bound address, if it is one, at
+/// once.
+pub async fn listen(
+    endpoint: Endpoint,
+    handler: impl Handler,
+    shutdown: Shutdown,
+) -> io::Result<Option<SocketAddr>> {
     let Endpoint { name, slots, .. } = endpoint;
     let address = match endpoint.address {
         ListenAddress::Address(address) => address,
@@ -61,15 +67,21 @@ pub async fn listen(endpoint: Endpoint, handler: impl Handler, shutdown: Shutdow
         Some(tls) => {
             let tls = Arc::new(tls);
             let ending = shutdown.clone();
-            keelson_process::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
-                let (tls, handler, ending) = (tls.clone(), handler.clone(), ending.clone());
-                async move {
-                    if let Some(stream) = handshake(name, &tls, stream, &ending).await {
-                        drop(greeting_slot);
-                        serve(stream, handler, ending).await;
+            keelson_process::spawn(accept(
+                name,
+                listener,
+                shutdown,
+                slots,
+                move |stream, greeting_slot| {
+                    let (tls, handler, ending) = (tls.clone(), handler.clone(), ending.clone());
+                    async move {
+                        if let Some(stream) = handshake(name, &tls, stream, &ending).await {
+                            drop(greeting_slot);
+                            serve(stream, handler, ending).await;
+                        }
                     }
-                }
-            }));
+                },
+            ));
         }
     }
     Ok(Some(bound))
@@ -84,18 +96,24 @@ fn serve_as_it_is(
     slots: Arc<Semaphore>,
 ) {
     let ending = shutdown.clone();
-    keelson_process::spawn(accept(name, listener, shutdown, slots, move |stream, greeting_slot| {
-        let (handler, ending) = (handler.clone(), ending.clone());
-        async move {
-            let greeting = stream.greeting().await;
-            drop(greeting_slot);
-            match greeting {
-                Some(Greeting::Http2) => serve(stream, handler, ending).await,
-                Some(Greeting::Other) => handler.serve_line(stream, ending).await,
-                None => {}
+    keelson_process::spawn(accept(
+        name,
+        listener,
+        shutdown,
+        slots,
+        move |stream, greeting_slot| {
+            let (handler, ending) = (handler.clone(), ending.clone());
+            async move {
+                let greeting = stream.greeting().await;
+                drop(greeting_slot);
+                match greeting {
+                    Some(Greeting::Http2) => serve(stream, handler, ending).await,
+                    Some(Greeting::Other) => handler.serve_line(stream, ending).await,
+                    None => {}
+                }
             }
-        }
-    }));
+        },
+    ));
 }
 
 async fn accept<Source, Welcome>(
@@ -128,7 +146,9 @@ async fn accept_all<Source, Welcome>(
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     let mut complained: Option<Instant> = None;
     loop {
-        let Ok(greeting_slot) = handshakes.clone().acquire_owned().await else { return };
+        let Ok(greeting_slot) = handshakes.clone().acquire_owned().await else {
+            return;
+        };
         let stream = tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok(stream) => stream,
@@ -167,7 +187,11 @@ async fn accept_all<Source, Welcome>(
 
 async fn handshake(
     endpoint: &str,
-    EndpointTls { config, allowed, guests }: &EndpointTls,
+    EndpointTls {
+        config,
+        allowed,
+        guests,
+    }: &EndpointTls,
     stream: TcpStream,
     shutdown: &Shutdown,
 ) -> Option<TlsStream<TcpStream>> {
@@ -189,7 +213,11 @@ async fn handshake(
     if allowed.is_empty() {
         return Some(stream);
     }
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certificate = stream
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
     let identity = certificate.and_then(|certificate| Identity::of_certificate(certificate));
     match identity {
         Some(identity) if allowed.contains(&identity.common_name) => Some(stream),
@@ -197,7 +225,12 @@ async fn handshake(
             let name = identity.map(|identity| identity.common_name);
             let guest = guests.as_ref().zip(name.as_ref());
             if !guest.is_some_and(|(guests, name)| guests.admit(name, stream, shutdown.clone())) {
-                tracing::warn!(?peer, ?name, listener = endpoint, "rejected a client whose certificate is not allowed");
+                tracing::warn!(
+                    ?peer,
+                    ?name,
+                    listener = endpoint,
+                    "rejected a client whose certificate is not allowed"
+                );
             }
             None
         }

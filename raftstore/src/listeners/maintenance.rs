@@ -6,21 +6,23 @@ use std::sync::Arc;
 use futures::Stream;
 use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
 use keelson_grpc::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, HashKvRequest,
-    HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest,
-    SnapshotResponse, StatusRequest, StatusResponse, maintenance_server,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+    maintenance_server,
 };
 use tonic::{Request, Response, Status};
 
 use super::Requests;
 use crate::mvcc::hash_kv;
 
-/// The version of etcd's API that this is; clients choose by it what they may ask. It is the first of 3.5 of which a
-/// kube-apiserver asks that a watch tell its progress.
+/// The version of etcd's API that this is; clients choose by it what they may ask. It is the first
+/// of 3.5 of which a kube-apiserver asks that a watch tell its progress.
 const API_VERSION: &str = "3.5.13";
 
-/// Metadata of a defragmentation that also erases what was compacted from the Raft log. The response repeats it, by which a client
-/// tells a member that has done so from one that does not know it.
+/// Metadata of a defragmentation that also erases what was compacted from the Raft log. The
+/// response repeats it, by which a client tells a member that has done so from one that does not
+/// know it.
 const ERASE_COMPACTED: &str = "keelson-erase-compacted";
 
 pub struct Maintenance(pub Arc<Requests>);
@@ -34,7 +36,9 @@ impl Maintenance {
     async fn hash(&self, revision: i64) -> Result<HashKvResponse, Status> {
         let state = self.0.machine().state();
         let now = state.revision;
-        let hashed = keelson_process::spawn_blocking(move || hash_kv(&state, revision)).await.map_err(failed)?;
+        let hashed = keelson_process::spawn_blocking(move || hash_kv(&state, revision))
+            .await
+            .map_err(failed)?;
         let hashed = hashed.map_err(|error| match error {
             crate::mvcc::Error::Refused(rejection) => rejection.into(),
             crate::mvcc::Error::Disk(error) => failed(error),
@@ -43,7 +47,11 @@ impl Maintenance {
             header: Some(self.0.header(now)),
             hash: hashed.hash,
             // etcd's word for "never".
-            compact_revision: if hashed.compacted == 0 { -1 } else { hashed.compacted },
+            compact_revision: if hashed.compacted == 0 {
+                -1
+            } else {
+                hashed.compacted
+            },
             hash_revision: hashed.revision,
         })
     }
@@ -51,7 +59,10 @@ impl Maintenance {
 
 #[tonic::async_trait]
 impl maintenance_server::Maintenance for Maintenance {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+    async fn alarm(
+        &self,
+        request: Request<AlarmRequest>,
+    ) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
         if request.action() != AlarmAction::Get {
             return Ok(Response::new(self.0.alarm(request).await?));
@@ -62,11 +73,19 @@ impl maintenance_server::Maintenance for Maintenance {
                 && (request.alarm == AlarmType::None as i32 || request.alarm == *alarm)
         };
         let alarms = state.alarms.iter().copied().filter(asked);
-        let alarms = alarms.map(|(member_id, alarm)| AlarmMember { member_id, alarm }).collect();
-        Ok(Response::new(AlarmResponse { header: Some(self.0.header(state.revision)), alarms }))
+        let alarms = alarms
+            .map(|(member_id, alarm)| AlarmMember { member_id, alarm })
+            .collect();
+        Ok(Response::new(AlarmResponse {
+            header: Some(self.0.header(state.revision)),
+            alarms,
+        }))
     }
 
-    async fn status(&self, _request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(
+        &self,
+        _request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
         let consensus = self.0.consensus();
         let has_quorum = consensus.has_quorum().await;
         let mut leadership = consensus.leadership();
@@ -78,13 +97,20 @@ impl maintenance_server::Maintenance for Maintenance {
             .iter()
             .filter_map(|(member_id, alarm)| {
                 let alarm = AlarmType::try_from(*alarm).ok()?;
-                Some(format!("memberID:{member_id} alarm:{} ", alarm.as_str_name()))
+                Some(format!(
+                    "memberID:{member_id} alarm:{} ",
+                    alarm.as_str_name()
+                ))
             })
             .collect();
         if leadership.leader.is_none() {
             errors.push(crate::rejection::Rejection::NoLeader.to_string());
         }
-        errors.extend(keelson_process::liveness::stall().filter(|stall| stall.is_failure()).map(|it| it.to_string()));
+        errors.extend(
+            keelson_process::liveness::stall()
+                .filter(|stall| stall.is_failure())
+                .map(|it| it.to_string()),
+        );
         Ok(Response::new(StatusResponse {
             header: Some(self.0.header(state.revision)),
             version: API_VERSION.to_owned(),
@@ -99,37 +125,68 @@ impl maintenance_server::Maintenance for Maintenance {
         }))
     }
 
-    async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+    async fn defragment(
+        &self,
+        request: Request<DefragmentRequest>,
+    ) -> Result<Response<DefragmentResponse>, Status> {
         if let Some(asked) = request.metadata().get(ERASE_COMPACTED).cloned() {
             self.0.consensus().erase_compacted().await.map_err(failed)?;
-            let mut response = Response::new(DefragmentResponse { header: self.0.header_now() });
+            let mut response = Response::new(DefragmentResponse {
+                header: self.0.header_now(),
+            });
             response.metadata_mut().insert(ERASE_COMPACTED, asked);
             return Ok(response);
         }
         let machine = self.0.machine().clone();
-        let done = keelson_process::spawn_blocking(move || machine.defragment()).await.map_err(failed)?;
+        let done = keelson_process::spawn_blocking(move || machine.defragment())
+            .await
+            .map_err(failed)?;
         done.map_err(failed)?;
-        Ok(Response::new(DefragmentResponse { header: self.0.header_now() }))
+        Ok(Response::new(DefragmentResponse {
+            header: self.0.header_now(),
+        }))
     }
 
     async fn hash(&self, _request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let hashed = self.hash(0).await?;
-        Ok(Response::new(HashResponse { header: hashed.header, hash: hashed.hash }))
+        Ok(Response::new(HashResponse {
+            header: hashed.header,
+            hash: hashed.hash,
+        }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        Ok(Response::new(self.hash(request.into_inner().revision).await?))
+    async fn hash_kv(
+        &self,
+        request: Request<HashKvRequest>,
+    ) -> Result<Response<HashKvResponse>, Status> {
+        Ok(Response::new(
+            self.hash(request.into_inner().revision).await?,
+        ))
     }
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
-    async fn snapshot(&self, _request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+    async fn snapshot(
+        &self,
+        _request: Request<SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
         let requests = self.0.clone();
-        Ok(Response::new(crate::backup::stream(self.0.machine().clone(), move |revision| requests.header(revision))))
+        Ok(Response::new(crate::backup::stream(
+            self.0.machine().clone(),
+            move |revision| requests.header(revision),
+        )))
     }
 
-    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {
-        self.0.consensus().move_leader(request.into_inner().target_id).await?;
-        Ok(Response::new(MoveLeaderResponse { header: self.0.header_now() }))
+    async fn move_leader(
+        &self,
+        request: Request<MoveLeaderRequest>,
+    ) -> Result<Response<MoveLeaderResponse>, Status> {
+        self.0
+            .consensus()
+            .move_leader(request.into_inner().target_id)
+            .await?;
+        Ok(Response::new(MoveLeaderResponse {
+            header: self.0.header_now(),
+        }))
     }
 }

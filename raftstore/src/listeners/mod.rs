@@ -1,4 +1,5 @@
-//! The listeners of a member: etcd's v3 API and the pipeline for clients, the raft transport for the other members.
+//! The listeners of a member: etcd's v3 API and the pipeline for clients, the raft transport for
+//! the other members.
 
 mod cluster;
 mod connection;

@@ -1,6 +1,7 @@
 //! Tries the peer ports of the other members, for `keelson why`.
 //!
-//! Followers do not talk to each other, so a closed port between two of them would otherwise show only at the next election.
+//! Followers do not talk to each other, so a closed port between two of them would otherwise show
+//! only at the next election.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -17,11 +18,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
 
 #[tonic::async_trait]
 impl MemberPaths for Cluster {
-    async fn probe(&self, _: Request<MemberProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
+    async fn probe(
+        &self,
+        _: Request<MemberProbeRequest>,
+    ) -> Result<Response<ProbeResponse>, Status> {
         let mut others = self.members();
         others.retain(|member| member.id != self.0.consensus().id());
         let paths = futures::future::join_all(others.into_iter().map(connect)).await;
-        Ok(Response::new(ProbeResponse { paths: paths.into_iter().flatten().collect() }))
+        Ok(Response::new(ProbeResponse {
+            paths: paths.into_iter().flatten().collect(),
+        }))
     }
 }
 

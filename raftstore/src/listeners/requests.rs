@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 
 use keelson_grpc::etcdserverpb::request_op::Request;
 use keelson_grpc::etcdserverpb::{
-    AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
-    DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+    AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
+    DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    ResponseHeader, TxnRequest, TxnResponse,
 };
 use keelson_grpc::raft as wire;
 use keelson_grpc::raft::command::Change;
@@ -16,7 +17,8 @@ use tonic::{Code, Status};
 
 use crate::failpoints::{Bug, planted};
 use crate::mvcc::{
-    self, Limits, State, check_delete_range, check_put, check_range, check_txn, is_read_only, is_serializable, read_txn,
+    self, Limits, State, check_delete_range, check_put, check_range, check_txn, is_read_only,
+    is_serializable, read_txn,
 };
 use crate::raft::leases::Leases;
 use crate::raft::{Consensus, Machine};
@@ -34,7 +36,11 @@ fn unexpected() -> Status {
 
 impl Requests {
     pub fn new(consensus: Arc<Consensus>, leases: Leases, limits: Limits) -> Self {
-        Self { consensus, leases, limits }
+        Self {
+            consensus,
+            leases,
+            limits,
+        }
     }
 
     pub fn consensus(&self) -> &Arc<Consensus> {
@@ -78,7 +84,11 @@ impl Requests {
             self.consensus.read_barrier().await?;
         }
         let state = self.machine().state();
-        match state.alarms.iter().any(|(_, alarm)| *alarm == AlarmType::Corrupt as i32) {
+        match state
+            .alarms
+            .iter()
+            .any(|(_, alarm)| *alarm == AlarmType::Corrupt as i32)
+        {
             true => Err(Rejection::Corrupt),
             false => Ok(state),
         }
@@ -96,7 +106,11 @@ impl Requests {
     }
 
     /// Reads from a view, and from the next one if a compaction has overtaken it.
-    async fn read<T>(&self, serializable: bool, from: impl Fn(&State) -> Result<T, mvcc::Error>) -> Result<T, Status> {
+    async fn read<T>(
+        &self,
+        serializable: bool,
+        from: impl Fn(&State) -> Result<T, mvcc::Error>,
+    ) -> Result<T, Status> {
         let _present = self.consensus.enter();
         loop {
             let state = self.view(serializable).await?;
@@ -109,7 +123,11 @@ impl Requests {
 
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
         check_range(request)?;
-        let mut response = self.read(request.serializable, |state| mvcc::range(state, state, request)).await?;
+        let mut response = self
+            .read(request.serializable, |state| {
+                mvcc::range(state, state, request)
+            })
+            .await?;
         self.complete(&mut response.header);
         Ok(response)
     }
@@ -129,9 +147,13 @@ impl Requests {
         Ok(response)
     }
 
-    pub async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
+    pub async fn delete_range(
+        &self,
+        request: DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, Status> {
         check_delete_range(&request)?;
-        let Outcome::DeleteRange(mut response) = self.propose(Change::DeleteRange(request)).await? else {
+        let Outcome::DeleteRange(mut response) = self.propose(Change::DeleteRange(request)).await?
+        else {
             return Err(unexpected());
         };
         self.complete(&mut response.header);
@@ -141,7 +163,8 @@ impl Requests {
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
         check_txn(&request, self.limits)?;
         let mut response = if is_read_only(&request) {
-            self.read(is_serializable(&request), |state| read_txn(state, &request)).await?
+            self.read(is_serializable(&request), |state| read_txn(state, &request))
+                .await?
         } else {
             let Outcome::Txn(response) = self.propose(Change::Txn(request)).await? else {
                 return Err(unexpected());
@@ -154,7 +177,8 @@ impl Requests {
 
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Status> {
         let physical = request.physical;
-        let Outcome::Compaction(mut response) = self.propose(Change::Compaction(request)).await? else {
+        let Outcome::Compaction(mut response) = self.propose(Change::Compaction(request)).await?
+        else {
             return Err(unexpected());
         };
         if physical {
@@ -163,7 +187,9 @@ impl Requests {
                 while machine.compact_step()? {}
                 Ok::<_, crate::disk::Error>(())
             });
-            let outcome = swept.await.map_err(|error| Status::internal(error.to_string()))?;
+            let outcome = swept
+                .await
+                .map_err(|error| Status::internal(error.to_string()))?;
             outcome.map_err(|error| Status::internal(error.to_string()))?;
         }
         self.complete(&mut response.header);
@@ -181,7 +207,8 @@ impl Requests {
     /// Commits a change and returns its result. A rejection is an error.
     pub async fn propose(&self, change: Change) -> Result<Outcome, Status> {
         let _present = self.consensus.enter();
-        if !matches!(change, Change::Alarm(_)) && self.machine().space(AlarmType::Corrupt as i32).0 {
+        if !matches!(change, Change::Alarm(_)) && self.machine().space(AlarmType::Corrupt as i32).0
+        {
             return Err(Rejection::Corrupt.into());
         }
         if grows(&change) {
@@ -190,16 +217,24 @@ impl Requests {
             }
             self.check_space(&change).await?;
         }
-        let outcome = self.consensus.propose(wire::Command { change: Some(change) }).await?;
+        let outcome = self
+            .consensus
+            .propose(wire::Command {
+                change: Some(change),
+            })
+            .await?;
         match outcome.result {
-            Some(Outcome::Rejection(rejection)) => Err(Status::new(Code::from_i32(rejection.code), rejection.message)),
+            Some(Outcome::Rejection(rejection)) => Err(Status::new(
+                Code::from_i32(rejection.code),
+                rejection.message,
+            )),
             Some(outcome) => Ok(outcome),
             None => Err(unexpected()),
         }
     }
 
-    /// Returns the message of an error, followed by the limit that caused it. Only the pipeline adds that, because etcd's clients
-    /// compare the whole message.
+    /// Returns the message of an error, followed by the limit that caused it. Only the pipeline
+    /// adds that, because etcd's clients compare the whole message.
     pub fn explain(&self, status: &Status) -> String {
         let (message, largest) = (status.message(), self.limits.max_request_bytes as u64);
         if message == Rejection::RequestTooLarge.to_string() {
@@ -208,19 +243,30 @@ impl Requests {
         if message != Rejection::NoSpace.to_string() {
             return message.to_owned();
         }
-        let (live_bytes, quota) = (self.machine().space(AlarmType::Nospace as i32).1, self.consensus.settings().quota);
-        let usage = format!("objects and their recent revisions take {} of {} MiB", live_bytes >> 20, quota >> 20);
+        let (live_bytes, quota) = (
+            self.machine().space(AlarmType::Nospace as i32).1,
+            self.consensus.settings().quota,
+        );
+        let usage = format!(
+            "objects and their recent revisions take {} of {} MiB",
+            live_bytes >> 20,
+            quota >> 20
+        );
         if live_bytes + largest > quota {
             return format!("{message}: the store has reached its limit, {usage}");
         }
         format!("{message}: a member's disk is full, or the store was full a moment ago ({usage})")
     }
 
-    /// With the alarm raised nothing may grow, on any member, until it is disarmed. Deletes and compactions go on, and so do
-    /// essential writes, within a further tenth of the quota and most of the disk's reserve.
+    /// With the alarm raised nothing may grow, on any member, until it is disarmed. Deletes and
+    /// compactions go on, and so do essential writes, within a further tenth of the quota and most
+    /// of the disk's reserve.
     async fn check_space(&self, change: &Change) -> Result<(), Status> {
         let (raised, live_bytes) = self.machine().space(AlarmType::Nospace as i32);
-        let (quota, progress) = (self.consensus.settings().quota, self.consensus.log().progress());
+        let (quota, progress) = (
+            self.consensus.settings().quota,
+            self.consensus.log().progress(),
+        );
         let needed = live_bytes + change_len(change) as u64;
         let low_space = progress.low_space.load(Ordering::Acquire);
         if !raised && needed <= quota && !low_space {
@@ -228,19 +274,32 @@ impl Requests {
         }
         if !raised {
             tracing::warn!(live_bytes, quota, low_space, "no space: raising the alarm");
-            self.consensus.set_alarm(self.consensus.id(), AlarmType::Nospace, true).await?;
+            self.consensus
+                .set_alarm(self.consensus.id(), AlarmType::Nospace, true)
+                .await?;
         }
-        let has_room = needed <= quota.saturating_add(quota / 10) && !progress.no_space.load(Ordering::Acquire);
-        if is_essential(change) && has_room { Ok(()) } else { Err(Rejection::NoSpace.into()) }
+        let has_room = needed <= quota.saturating_add(quota / 10)
+            && !progress.no_space.load(Ordering::Acquire);
+        if is_essential(change) && has_room {
+            Ok(())
+        } else {
+            Err(Rejection::NoSpace.into())
+        }
     }
 }
 
 fn is_essential(change: &Change) -> bool {
-    let Change::Txn(txn) = change else { return false };
-    let Some(Request::RequestRange(mark)) = txn.failure.last().and_then(|last| last.request.as_ref()) else {
+    let Change::Txn(txn) = change else {
         return false;
     };
-    [keelson_grpc::ESSENTIAL, keelson_grpc::RENEWAL].iter().any(|key| mark.key == key.as_bytes())
+    let Some(Request::RequestRange(mark)) =
+        txn.failure.last().and_then(|last| last.request.as_ref())
+    else {
+        return false;
+    };
+    [keelson_grpc::ESSENTIAL, keelson_grpc::RENEWAL]
+        .iter()
+        .any(|key| mark.key == key.as_bytes())
 }
 
 /// The part of a change that its size depends on.
@@ -261,9 +320,12 @@ fn grows(change: &Change) -> bool {
 }
 
 fn has_put(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
-        Some(Request::RequestPut(_)) => true,
-        Some(Request::RequestTxn(nested)) => has_put(nested),
-        _ => false,
-    })
+    txn.success
+        .iter()
+        .chain(&txn.failure)
+        .any(|operation| match &operation.request {
+            Some(Request::RequestPut(_)) => true,
+            Some(Request::RequestTxn(nested)) => has_put(nested),
+            _ => false,
+        })
 }

@@ -40,8 +40,8 @@ struct All {
 }
 
 impl Services {
-    /// The health service says SERVING of the whole server, whose name is empty: the listener opens when the member can
-    /// response, and is closed when it ends (as etcd).
+    /// The health service says SERVING of the whole server, whose name is empty: the listener opens
+    /// when the member can response, and is closed when it ends (as etcd).
     pub fn new(requests: &Arc<Requests>, watch_settings: Settings) -> Self {
         let largest = requests.limits().max_request_bytes + MESSAGE_OVERHEAD;
         Self(Arc::new(All {
@@ -56,7 +56,8 @@ impl Services {
             watch: WatchServer::new(watch::Watch::new(requests.clone(), watch_settings))
                 .max_decoding_message_size(largest)
                 .max_encoding_message_size(usize::MAX),
-            lease: LeaseServer::new(lease::Lease(requests.clone())).max_encoding_message_size(usize::MAX),
+            lease: LeaseServer::new(lease::Lease(requests.clone()))
+                .max_encoding_message_size(usize::MAX),
             cluster: ClusterServer::new(cluster::Cluster(requests.clone())),
             maintenance: MaintenanceServer::new(maintenance::Maintenance(requests.clone())),
         }))
@@ -67,13 +68,21 @@ impl Handler for Services {
     const IS_FOR_CLIENTS: bool = true;
 
     fn message_method(path: &str) -> Option<MessageMethod<Self>> {
-        Some(match path.strip_prefix('/')?.strip_prefix(kv_server::SERVICE_NAME)?.strip_prefix('/')? {
-            "Range" => |services, message| kv::range(services.0.requests.clone(), message),
-            "Put" => |services, message| kv::put(services.0.requests.clone(), message),
-            "DeleteRange" => |services, message| kv::delete_range(services.0.requests.clone(), message),
-            "Txn" => |services, message| kv::txn(services.0.requests.clone(), message),
-            _ => return None,
-        })
+        Some(
+            match path
+                .strip_prefix('/')?
+                .strip_prefix(kv_server::SERVICE_NAME)?
+                .strip_prefix('/')?
+            {
+                "Range" => |services, message| kv::range(services.0.requests.clone(), message),
+                "Put" => |services, message| kv::put(services.0.requests.clone(), message),
+                "DeleteRange" => {
+                    |services, message| kv::delete_range(services.0.requests.clone(), message)
+                }
+                "Txn" => |services, message| kv::txn(services.0.requests.clone(), message),
+                _ => return None,
+            },
+        )
     }
 
     async fn serve_line(self, stream: impl Socket, shutdown: Shutdown) {

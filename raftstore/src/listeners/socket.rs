@@ -1,7 +1,9 @@
-//! What listeners listen on: an address of the network, or a file, which connects processes of one machine.
+//! What listeners listen on: an address of the network, or a file, which connects processes of one
+//! machine.
 //!
-//! Over a file no identity is asked for and nothing is encrypted: who may come in is who may open the file, and that is its
-//! owner alone. A message takes a fraction of what it costs over TLS and TCP.
+//! Over a file no identity is asked for and nothing is encrypted: who may come in is who may open
+//! the file, and that is its owner alone. A message takes a fraction of what it costs over TLS and
+//! TCP.
 
 use std::future::Future;
 use std::io;
@@ -43,8 +45,8 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sized + 'static {
     /// None: it has none, or is gone.
     fn peer(&self) -> Option<SocketAddr>;
 
-    /// Waits for the client's first word and peeks at it without taking it. None: there is none in time, or not one that this
-    /// socket's clients may use.
+    /// Waits for the client's first word and peeks at it without taking it. None: there is none in
+    /// time, or not one that this socket's clients may use.
     fn greeting(&self) -> impl Future<Output = Option<Greeting>> + Send;
 }
 
@@ -95,8 +97,15 @@ impl Socket for FileStream {
     }
 
     async fn greeting(&self) -> Option<Greeting> {
-        let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.first_byte()).await.ok()?.ok()??;
-        Some(if first == PREFACE[0] { Greeting::Http2 } else { Greeting::Other })
+        let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.first_byte())
+            .await
+            .ok()?
+            .ok()??;
+        Some(if first == PREFACE[0] {
+            Greeting::Http2
+        } else {
+            Greeting::Other
+        })
     }
 }
 
@@ -110,20 +119,23 @@ async fn speaks_http2(stream: &TcpStream) -> bool {
                 Ok(0) | Err(_) => return None,
                 Ok(count) if seen[..count] != PREFACE[..count] => return Some(false),
                 Ok(PREFACE_LENGTH) => return Some(true),
-                // The rest is on its way, in a packet of its own: rare enough to peek again a little later.
+                // The rest is on its way, in a packet of its own: rare enough to peek again a
+                // little later.
                 Ok(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         }
     };
-    let seen = tokio::time::timeout(HANDSHAKE_TIMEOUT, peek).await.unwrap_or(Some(false));
+    let seen = tokio::time::timeout(HANDSHAKE_TIMEOUT, peek)
+        .await
+        .unwrap_or(Some(false));
     if seen == Some(false) {
         tracing::info!(peer = ?stream.peer_addr().ok(), "a connection that does not speak HTTP/2");
     }
     seen == Some(true)
 }
 
-/// Makes the file, for its owner alone. One that an earlier process has left is replaced; anything else in its place is an
-/// error.
+/// Makes the file, for its owner alone. One that an earlier process has left is replaced; anything
+/// else in its place is an error.
 pub fn bind_file(path: &Path) -> io::Result<UnixListener> {
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.file_type().is_socket() => std::fs::remove_file(path)?,

@@ -24,11 +24,17 @@ impl Watch {
 impl watch_server::Watch for Watch {
     type WatchStream = ResponseStream;
 
-    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(
+        &self,
+        request: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let (responses, stream) = response_channel(self.settings.timeout);
         let machine = self.requests.machine().clone();
         let knows_own_changes = request.metadata().contains_key(KNOWS_OWN_CHANGES);
-        let settings = Settings { knows_own_changes, ..self.settings.clone() };
+        let settings = Settings {
+            knows_own_changes,
+            ..self.settings.clone()
+        };
         keelson_process::spawn(async move {
             let _call = crate::metrics::Call::stream("etcdserverpb.Watch", "Watch");
             WatchStream::run(machine, settings, request.into_inner(), responses).await;

@@ -1,9 +1,11 @@
-//! The second half of a compaction: taking the history that nobody can ask for any more off the disk.
+//! The second half of a compaction: taking the history that nobody can ask for any more off the
+//! disk.
 //!
-//! A compaction's first half is one number in the state, and is the same on every member at the same point of the log.
-//! The second half is each member's own. It walks the revisions between the last compaction and this one: each of them
-//! replaced what its key was before, so exactly these keys have something to forget. It goes in steps that are bounded
-//! in bytes. A key loses its oldest revisions first, so after a crash the records that are left are a valid history.
+//! A compaction's first half is one number in the state, and is the same on every member at the
+//! same point of the log. The second half is each member's own. It walks the revisions between the
+//! last compaction and this one: each of them replaced what its key was before, so exactly these
+//! keys have something to forget. It goes in steps that are bounded in bytes. A key loses its
+//! oldest revisions first, so after a crash the records that are left are a valid history.
 
 use std::collections::BTreeSet;
 
@@ -41,21 +43,31 @@ impl Compaction {
     /// What is left to do on this disk.
     pub fn pending(state: &State) -> Result<Self> {
         let done = state.storage.get(&Key::Compacted.encode())?;
-        let done = done.and_then(|done| Some(i64::from_be_bytes(done.as_ref().try_into().ok()?))).unwrap_or(0);
-        Ok(Self { done, target: state.compacted })
+        let done = done
+            .and_then(|done| Some(i64::from_be_bytes(done.as_ref().try_into().ok()?)))
+            .unwrap_or(0);
+        Ok(Self {
+            done,
+            target: state.compacted,
+        })
     }
 
     pub fn is_done(&self) -> bool {
         self.done >= self.target
     }
 
-    /// Plans the next step, for the keys of at most `limit` records. It only reads, and no other step may run until this one
-    /// has been applied.
+    /// Plans the next step, for the keys of at most `limit` records. It only reads, and no other
+    /// step may run until this one has been applied.
     pub(crate) fn next_step(&self, state: &State, limit: usize) -> Result<Removal> {
         let (keys, reached) = self.next_keys(state.storage.as_ref(), limit)?;
-        let mut removal = Removal { target: self.target, ..Removal::default() };
+        let mut removal = Removal {
+            target: self.target,
+            ..Removal::default()
+        };
         for key in keys {
-            let Some(indexed) = state.keys.get(&key) else { continue };
+            let Some(indexed) = state.keys.get(&key) else {
+                continue;
+            };
             let obsolete = indexed.obsolete(self.target);
             let mut taken = 0;
             while taken < obsolete.len() && removal.bytes < STEP_BYTES as u64 {
@@ -70,18 +82,22 @@ impl Compaction {
                 return Ok(removal);
             }
         }
-        removal.batch.put(Key::Compacted.encode(), reached.to_be_bytes().to_vec());
+        removal
+            .batch
+            .put(Key::Compacted.encode(), reached.to_be_bytes().to_vec());
         Ok(removal)
     }
 
-    /// Returns the keys that the next records have changed, and the last revision that these cover. The revision that was
-    /// done last is seen once more: a delete that was kept for it can go now.
+    /// Returns the keys that the next records have changed, and the last revision that these cover.
+    /// The revision that was done last is seen once more: a delete that was kept for it can go now.
     fn next_keys(&self, storage: &dyn Storage, limit: usize) -> Result<(BTreeSet<Bytes>, i64)> {
         let mut keys = BTreeSet::new();
         let mut bytes = 0;
         for (count, record) in state_records(storage, self.done, self.target).enumerate() {
             let (key, value) = record?;
-            let Some(Key::Record(revision)) = Key::decode(&key) else { continue };
+            let Some(Key::Record(revision)) = Key::decode(&key) else {
+                continue;
+            };
             if (count >= limit || bytes >= STEP_BYTES) && revision.main > self.done + 1 {
                 // Not all of this revision was seen, so the next step begins with it.
                 return Ok((keys, revision.main - 1));
@@ -97,7 +113,9 @@ impl Compaction {
 impl Removal {
     fn add(&mut self, storage: &dyn Storage, revision: Revision) -> Result<()> {
         let key = Key::Record(revision).encode();
-        let Some(record) = storage.get(&key)? else { return Ok(()) };
+        let Some(record) = storage.get(&key)? else {
+            return Ok(());
+        };
         self.bytes += record.len() as u64;
         self.digest += Digest::of(&key, &record);
         self.batch.remove_sized(key, record.len());

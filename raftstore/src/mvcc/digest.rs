@@ -1,8 +1,9 @@
-//! The count and the hash of a state's records. sled skips what it cannot read when it recovers, without an error, so its word alone
-//! is not taken.
+//! The count and the hash of a state's records. sled skips what it cannot read when it recovers,
+//! without an error, so its word alone is not taken.
 //!
-//! The digest is a field of the state's head, and so is written in one batch with the records that it covers, and travels with them in
-//! snapshots and backups. An earlier release drops the field when it next writes the head: its state then has no digest, never a stale one.
+//! The digest is a field of the state's head, and so is written in one batch with the records that
+//! it covers, and travels with them in snapshots and backups. An earlier release drops the field
+//! when it next writes the head: its state then has no digest, never a stale one.
 
 use keelson_grpc::raft as wire;
 use prost::Message;
@@ -28,7 +29,8 @@ struct HeadExtension {
 }
 
 impl Digest {
-    /// Returns the digest of one record. Some records do not count: the head holds the digest itself, and the progress of a compaction or a transfer is no part of the state.
+    /// Returns the digest of one record. Some records do not count: the head holds the digest
+    /// itself, and the progress of a compaction or a transfer is no part of the state.
     pub fn of(key: &[u8], value: &[u8]) -> Self {
         match Key::decode(key) {
             Some(Key::Head | Key::Compacted | Key::Receipt) => Self::default(),
@@ -38,15 +40,26 @@ impl Digest {
                 let mut checksum = crc32fast::Hasher::new();
                 checksum.update(key);
                 checksum.update(value);
-                Self { records: 1, sum: checksum.finalize().into() }
+                Self {
+                    records: 1,
+                    sum: checksum.finalize().into(),
+                }
             }
         }
     }
 
     /// The state's head as it is stored.
     pub fn head(digest: Option<Self>, state: &State) -> Vec<u8> {
-        let (revision, compacted, applied) = (state.revision, state.compacted, state.position.applied);
-        Self::encode_head(digest, &wire::StateHead { revision, compacted, applied })
+        let (revision, compacted, applied) =
+            (state.revision, state.compacted, state.position.applied);
+        Self::encode_head(
+            digest,
+            &wire::StateHead {
+                revision,
+                compacted,
+                applied,
+            },
+        )
     }
 
     pub fn encode_head(digest: Option<Self>, head: &wire::StateHead) -> Vec<u8> {
@@ -60,13 +73,19 @@ impl Digest {
 
 impl std::ops::AddAssign for Digest {
     fn add_assign(&mut self, other: Self) {
-        (self.records, self.sum) = (self.records.wrapping_add(other.records), self.sum.wrapping_add(other.sum));
+        (self.records, self.sum) = (
+            self.records.wrapping_add(other.records),
+            self.sum.wrapping_add(other.sum),
+        );
     }
 }
 
 impl std::ops::SubAssign for Digest {
     fn sub_assign(&mut self, other: Self) {
-        (self.records, self.sum) = (self.records.wrapping_sub(other.records), self.sum.wrapping_sub(other.sum));
+        (self.records, self.sum) = (
+            self.records.wrapping_sub(other.records),
+            self.sum.wrapping_sub(other.sum),
+        );
     }
 }
 
@@ -87,7 +106,9 @@ impl Verifier {
                 self.stated = HeadExtension::decode(value)?.digest;
                 self.head_revision = wire::StateHead::decode(value)?.revision;
             }
-            Some(Key::Record(revision)) => self.newest_revision = self.newest_revision.max(revision.main),
+            Some(Key::Record(revision)) => {
+                self.newest_revision = self.newest_revision.max(revision.main)
+            }
             _ => {}
         }
         Ok(())
@@ -108,7 +129,10 @@ impl Verifier {
             _ => return Ok(self.found),
         };
         tracing::warn!(stated = ?self.stated, found = ?self.found, "a state fails its check");
-        Err(Error::Damaged { path: "the state".into(), what })
+        Err(Error::Damaged {
+            path: "the state".into(),
+            what,
+        })
     }
 }
 
@@ -119,17 +143,28 @@ mod tests {
 
     fn verify(records: &[(Vec<u8>, Vec<u8>)]) -> Result<Digest> {
         let mut verifier = Verifier::default();
-        records.iter().try_for_each(|(key, value)| verifier.take(key, value))?;
+        records
+            .iter()
+            .try_for_each(|(key, value)| verifier.take(key, value))?;
         verifier.finish()
     }
 
     #[test]
     fn a_lost_changed_or_added_record_is_found() {
-        let record = |main| (Key::Record(Revision { main, sub: 0 }).encode(), vec![main as u8]);
+        let record = |main| {
+            (
+                Key::Record(Revision { main, sub: 0 }).encode(),
+                vec![main as u8],
+            )
+        };
         let mut digest = Digest::default();
         let mut good: Vec<_> = (2..6).map(record).collect();
-        good.iter().for_each(|(key, value)| digest += Digest::of(key, value));
-        let head = wire::StateHead { revision: 5, ..Default::default() };
+        good.iter()
+            .for_each(|(key, value)| digest += Digest::of(key, value));
+        let head = wire::StateHead {
+            revision: 5,
+            ..Default::default()
+        };
         good.push((Key::Head.encode(), Digest::encode_head(Some(digest), &head)));
         assert_eq!(verify(&good).expect("whole"), digest);
         for at in 0..good.len() {
@@ -145,10 +180,17 @@ mod tests {
 
     #[test]
     fn an_earlier_release_reads_the_head_and_drops_the_digest() {
-        let head = wire::StateHead { revision: 5, compacted: 2, applied: None };
+        let head = wire::StateHead {
+            revision: 5,
+            compacted: 2,
+            applied: None,
+        };
         let stored = Digest::encode_head(Some(Digest { records: 9, sum: 9 }), &head);
         let rewritten = wire::StateHead::decode(&stored[..]).expect("a head");
         assert_eq!(rewritten, head);
-        assert_eq!(verify(&[(Key::Head.encode(), rewritten.encode_to_vec())]).expect("unchecked"), Digest::default());
+        assert_eq!(
+            verify(&[(Key::Head.encode(), rewritten.encode_to_vec())]).expect("unchecked"),
+            Digest::default()
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! One number for all that a store has at a revision: equal on every member, or one of them is damaged.
+//! One number for all that a store has at a revision: equal on every member, or one of them is
+//! damaged.
 
 use keelson_grpc::repair::FingerprintResponse;
 
@@ -12,23 +13,36 @@ pub struct Hashed {
     pub revision: i64,
 }
 
-/// The CRC-32 of the keys as they were at `revision` (0: now), with their values, versions and leases.
+/// The CRC-32 of the keys as they were at `revision` (0: now), with their values, versions and
+/// leases.
 pub fn hash_kv(state: &State, revision: i64) -> Result<Hashed, Error> {
-    let at = if revision <= 0 { state.revision } else { revision };
+    let at = if revision <= 0 {
+        state.revision
+    } else {
+        revision
+    };
     let mut hash = crc32fast::Hasher::new();
     hash.update(&state.compacted.to_be_bytes());
     hash_keys(state, at, &mut hash)?;
-    Ok(Hashed { hash: hash.finalize(), compacted: state.compacted, revision: at })
+    Ok(Hashed {
+        hash: hash.finalize(),
+        compacted: state.compacted,
+        revision: at,
+    })
 }
 
 /// As [`hash_kv`], but equal also on members that have applied different compactions by now.
 pub(crate) fn fingerprint(state: &State, revision: i64) -> Result<FingerprintResponse, Error> {
     let mut hash = crc32fast::Hasher::new();
-    // A member that has applied as much as another and has not reached its revision differs from it.
+    // A member that has applied as much as another and has not reached its revision differs from
+    // it.
     let at = revision.min(state.revision);
     hash.update(&at.to_be_bytes());
     let keys = hash_keys(state, at, &mut hash)?;
-    Ok(FingerprintResponse { keys, hash: hash.finalize().into() })
+    Ok(FingerprintResponse {
+        keys,
+        hash: hash.finalize().into(),
+    })
 }
 
 /// Returns how many there are.
@@ -42,7 +56,9 @@ fn hash_keys(state: &State, at: i64, hash: &mut crc32fast::Hasher) -> Result<u64
     let mut count = 0;
     for indexed in state.keys.in_order().iter() {
         let Some(seen) = indexed.at(at) else { continue };
-        let kv = state.value(seen.revision)?.ok_or_else(|| missing(state, at))?;
+        let kv = state
+            .value(seen.revision)?
+            .ok_or_else(|| missing(state, at))?;
         let key = indexed.key();
         hash.update(&(key.len() as u64).to_be_bytes());
         hash.update(key);

@@ -1,12 +1,14 @@
 //! The revisions of one key.
 //!
-//! The newest is at hand with all that a compare asks for. The older ones hang behind it in chunks: what is asked for is
-//! mostly in the first, and a put copies one at most, however long the history is. There may be many older revisions to
-//! a key, and memory holds them all: they are packed, at three bytes or so for each.
+//! The newest is at hand with all that a compare asks for. The older ones hang behind it in chunks:
+//! what is asked for is mostly in the first, and a put copies one at most, however long the history
+//! is. There may be many older revisions to a key, and memory holds them all: they are packed, at
+//! three bytes or so for each.
 
 use prost::encoding::{decode_varint, encode_varint};
 
-/// A change's position in the order of all changes: the revision, and the position within its transaction.
+/// A change's position in the order of all changes: the revision, and the position within its
+/// transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
     pub main: i64,
@@ -41,8 +43,9 @@ struct Past {
 
 /// Some revisions, ascending, and what is older than all of them.
 ///
-/// A revision is a number of variable length: how far it is from the one before (the first one: from 0), whether it is a
-/// delete, and whether a second number follows, its position in its transaction, which mostly is 0.
+/// A revision is a number of variable length: how far it is from the one before (the first one:
+/// from 0), whether it is a delete, and whether a second number follows, its position in its
+/// transaction, which mostly is 0.
 #[derive(Debug)]
 struct Chunk {
     packed: Vec<u8>,
@@ -53,7 +56,10 @@ struct Chunk {
 
 impl Past {
     fn of(newest: Newest) -> Self {
-        Self { revision: newest.revision, deleted: !newest.is_alive() }
+        Self {
+            revision: newest.revision,
+            deleted: !newest.is_alive(),
+        }
     }
 }
 
@@ -64,7 +70,12 @@ const FLAG_BITS: u32 = 2;
 
 impl Chunk {
     fn new(revisions: &[Past], older: Option<Box<Chunk>>) -> Self {
-        let mut chunk = Self { packed: Vec::new(), count: 0, last_main: 0, older };
+        let mut chunk = Self {
+            packed: Vec::new(),
+            count: 0,
+            last_main: 0,
+            older,
+        };
         revisions.iter().for_each(|past| chunk.push(*past));
         chunk
     }
@@ -87,7 +98,10 @@ impl Chunk {
     }
 
     fn iter(&self) -> Unpacked<'_> {
-        Unpacked { packed: &self.packed, main: 0 }
+        Unpacked {
+            packed: &self.packed,
+            main: 0,
+        }
     }
 
     fn newest_first(&self) -> impl Iterator<Item = Past> + use<> {
@@ -108,10 +122,20 @@ impl Iterator for Unpacked<'_> {
     fn next(&mut self) -> Option<Past> {
         // Only `push` writes here: a number that begins also ends.
         let number = decode_varint(&mut self.packed).ok()?;
-        let index = if number & HAS_INDEX == 0 { 0 } else { decode_varint(&mut self.packed).ok()? };
+        let index = if number & HAS_INDEX == 0 {
+            0
+        } else {
+            decode_varint(&mut self.packed).ok()?
+        };
         self.main += (number >> FLAG_BITS) as i64;
-        let revision = Revision { main: self.main, sub: index as u32 };
-        Some(Past { revision, deleted: number & DELETED != 0 })
+        let revision = Revision {
+            main: self.main,
+            sub: index as u32,
+        };
+        Some(Past {
+            revision,
+            deleted: number & DELETED != 0,
+        })
     }
 }
 
@@ -123,17 +147,23 @@ impl Newest {
 
 impl KeyHistory {
     pub fn new(newest: Newest) -> Self {
-        Self { newest, older: Older::default() }
+        Self {
+            newest,
+            older: Older::default(),
+        }
     }
 
     pub fn push(&mut self, newest: Newest) {
         self.older.push(std::mem::replace(&mut self.newest, newest));
     }
 
-    /// The revisions that can go when nobody may ask for revisions before `compacted`, the oldest first.
+    /// The revisions that can go when nobody may ask for revisions before `compacted`, the oldest
+    /// first.
     pub fn obsolete(newest: Newest, older: &Older, compacted: i64) -> Vec<Revision> {
         let all = Self::oldest_first(newest, older);
-        let reachable = all.partition_point(|past| past.revision.main <= compacted).saturating_sub(1);
+        let reachable = all
+            .partition_point(|past| past.revision.main <= compacted)
+            .saturating_sub(1);
         let first_kept = match all[reachable] {
             // A watch may still start at the compacted revision itself, so a delete at it stays.
             past if past.deleted && past.revision.main < compacted => reachable + 1,
@@ -149,12 +179,15 @@ impl KeyHistory {
         all
     }
 
-    /// What is left of the older revisions without those up to `last`. Returns `None` if the newest one goes too.
+    /// What is left of the older revisions without those up to `last`. Returns `None` if the newest
+    /// one goes too.
     pub fn without(newest: Newest, older: &Older, last: Revision) -> Option<Older> {
         let mut all = Self::oldest_first(newest, older);
         all.retain(|past| past.revision > last);
         all.pop()?;
-        let older = all.chunks(CHUNK).fold(None, |older, revisions| Some(Box::new(Chunk::new(revisions, older))));
+        let older = all.chunks(CHUNK).fold(None, |older, revisions| {
+            Some(Box::new(Chunk::new(revisions, older)))
+        });
         Some(Older(older))
     }
 }
@@ -194,7 +227,8 @@ impl Older {
 
     /// The newest of which this holds; it holds of all that are older than one of which it does.
     fn last(&self, holds: impl Fn(Revision) -> bool) -> Option<Past> {
-        self.chunks().find_map(|chunk| chunk.iter().take_while(|past| holds(past.revision)).last())
+        self.chunks()
+            .find_map(|chunk| chunk.iter().take_while(|past| holds(past.revision)).last())
     }
 
     fn chunks(&self) -> impl Iterator<Item = &Chunk> {
@@ -219,7 +253,12 @@ mod tests {
     use super::*;
 
     fn newest(main: i64, version: i64) -> Newest {
-        Newest { revision: Revision { main, sub: 0 }, create: 1, version, lease: 0 }
+        Newest {
+            revision: Revision { main, sub: 0 },
+            create: 1,
+            version,
+            lease: 0,
+        }
     }
 
     /// As the index has it: the newest, or one of the older ones.

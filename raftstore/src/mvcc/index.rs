@@ -1,13 +1,16 @@
 //! The index: every key with its revisions, in the order of the keys. One for all views.
 //!
-//! A reader looks a key up at a revision, at which a key that was created later does not exist. So a view never sees beyond its own revision. Views from before a compaction miss what it has removed, and are told so ([`KeyIndex::is_trimmed_beyond`]).
+//! A reader looks a key up at a revision, at which a key that was created later does not exist. So
+//! a view never sees beyond its own revision. Views from before a compaction miss what it has
+//! removed, and are told so ([`KeyIndex::is_trimmed_beyond`]).
 //!
-//! The set of keys is persistent: a scan takes a snapshot of it ([`KeyIndex::in_order`]), and blocks nobody.
-//! While that snapshot is kept, a key that comes or goes copies the nodes on its way down the tree, each with a count for every
-//! key in it: a fifth of what a put costs. Without a scan, nothing is copied.
+//! The set of keys is persistent: a scan takes a snapshot of it ([`KeyIndex::in_order`]), and
+//! blocks nobody. While that snapshot is kept, a key that comes or goes copies the nodes on its way
+//! down the tree, each with a count for every key in it: a fifth of what a put costs. Without a
+//! scan, nothing is copied.
 //!
-//! One key is found by its hash: on the way down the tree each comparison waits for memory, of 100,000 keys for 5 µs in
-//! all.
+//! One key is found by its hash: on the way down the tree each comparison waits for memory, of
+//! 100,000 keys for 5 µs in all.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -52,13 +55,18 @@ pub struct IndexedKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub revision: Revision,
-    /// All that a compare asks for, if this is the key's newest revision: of older ones the record has it.
+    /// All that a compare asks for, if this is the key's newest revision: of older ones the record
+    /// has it.
     pub newest: Option<Newest>,
 }
 
 impl IndexedKey {
     fn new(key: Bytes, history: KeyHistory) -> Self {
-        Self { key, newest: SharedNewest::new(history.newest), older: Mutex::new(history.older) }
+        Self {
+            key,
+            newest: SharedNewest::new(history.newest),
+            older: Mutex::new(history.older),
+        }
     }
 
     pub fn key(&self) -> &Bytes {
@@ -74,10 +82,16 @@ impl IndexedKey {
     pub fn at(&self, revision: i64) -> Option<Seen> {
         let newest = self.newest.get();
         if newest.revision.main <= revision {
-            return newest.is_alive().then_some(Seen { revision: newest.revision, newest: Some(newest) });
+            return newest.is_alive().then_some(Seen {
+                revision: newest.revision,
+                newest: Some(newest),
+            });
         }
         // What came between is among the older ones by now.
-        self.older.lock().at(revision).map(|revision| Seen { revision, newest: None })
+        self.older.lock().at(revision).map(|revision| Seen {
+            revision,
+            newest: None,
+        })
     }
 
     /// The revision before `revision` if the key was alive in it.
@@ -93,10 +107,14 @@ impl IndexedKey {
     pub fn revisions(&self, last: i64) -> Vec<Revision> {
         let older = self.older.lock();
         let newest = std::iter::once(self.newest.get().revision);
-        newest.chain(older.revisions()).filter(|revision| revision.main <= last).collect()
+        newest
+            .chain(older.revisions())
+            .filter(|revision| revision.main <= last)
+            .collect()
     }
 
-    /// The revisions that a compaction at `compacted` removes, the oldest first. Later writes do not change them.
+    /// The revisions that a compaction at `compacted` removes, the oldest first. Later writes do
+    /// not change them.
     pub fn obsolete(&self, compacted: i64) -> Vec<Revision> {
         let older = self.older.lock();
         KeyHistory::obsolete(self.newest.get(), &older, compacted)
@@ -114,7 +132,8 @@ impl IndexedKey {
 /// Keys as they are at one moment, in their order, also those that are deleted.
 pub enum Keys {
     One(Option<Arc<IndexedKey>>),
-    /// A snapshot of all keys, with the start (inclusive) and the end (exclusive) of the range to read.
+    /// A snapshot of all keys, with the start (inclusive) and the end (exclusive) of the range to
+    /// read.
     Span(OrdSet<Entry>, Bytes, Option<Bytes>),
 }
 
@@ -125,7 +144,10 @@ impl Keys {
             Self::Span(_, start, Some(end)) if start >= end => Box::new(std::iter::empty()),
             Self::Span(all, start, end) => {
                 let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-                Box::new(all.range::<_, [u8]>((Bound::Included(&start[..]), end)).map(|entry| entry.0.as_ref()))
+                Box::new(
+                    all.range::<_, [u8]>((Bound::Included(&start[..]), end))
+                        .map(|entry| entry.0.as_ref()),
+                )
             }
         }
     }
@@ -165,15 +187,22 @@ impl Ord for Entry {
 
 impl Default for KeyIndex {
     fn default() -> Self {
-        let by_hash = DashMap::with_capacity_and_hasher_and_shard_amount(0, RandomState::new(), PARTS);
-        Self { keys: Arc::default(), by_hash: Arc::new(by_hash), trimmed: Arc::default() }
+        let by_hash =
+            DashMap::with_capacity_and_hasher_and_shard_amount(0, RandomState::new(), PARTS);
+        Self {
+            keys: Arc::default(),
+            by_hash: Arc::new(by_hash),
+            trimmed: Arc::default(),
+        }
     }
 }
 
 impl FromIterator<(Bytes, KeyHistory)> for KeyIndex {
     fn from_iter<Pairs: IntoIterator<Item = (Bytes, KeyHistory)>>(pairs: Pairs) -> Self {
         let mut index = Self::default();
-        pairs.into_iter().for_each(|(key, history)| index.take(key, history));
+        pairs
+            .into_iter()
+            .for_each(|(key, history)| index.take(key, history));
         index
     }
 }
@@ -183,8 +212,8 @@ impl KeyIndex {
         self.by_hash.get(key).map(|entry| entry.key().0.clone())
     }
 
-    /// Takes in a key that is not there, under a copy of the index's own: what is given may be a slice of something
-    /// large, which must not live as long.
+    /// Takes in a key that is not there, under a copy of the index's own: what is given may be a
+    /// slice of something large, which must not live as long.
     pub fn insert(&mut self, key: &[u8], newest: Newest) -> Bytes {
         let own = Bytes::copy_from_slice(key);
         self.take(own.clone(), KeyHistory::new(newest));
@@ -197,11 +226,12 @@ impl KeyIndex {
         self.keys.write().insert(entry);
     }
 
-    /// Takes the revisions up to `last` from a key's history, and the key itself if nothing is left. They must be
-    /// [obsolete](IndexedKey::obsolete) at `compacted`.
+    /// Takes the revisions up to `last` from a key's history, and the key itself if nothing is
+    /// left. They must be [obsolete](IndexedKey::obsolete) at `compacted`.
     pub fn trim(&mut self, key: &[u8], last: Revision, compacted: i64) {
         let Some(indexed) = self.get(key) else { return };
-        // Before the first history loses anything: who then looks at one under its lock knows of it.
+        // Before the first history loses anything: who then looks at one under its lock knows of
+        // it.
         self.trimmed.fetch_max(compacted, atomic::Ordering::Relaxed);
         let mut older = indexed.older.lock();
         match KeyHistory::without(indexed.newest(), &older, last) {
@@ -240,7 +270,12 @@ mod tests {
     use super::*;
 
     fn newest(main: i64) -> Newest {
-        Newest { revision: Revision { main, sub: 0 }, create: 2, version: main - 1, lease: 0 }
+        Newest {
+            revision: Revision { main, sub: 0 },
+            create: 2,
+            version: main - 1,
+            lease: 0,
+        }
     }
 
     #[test]
@@ -250,7 +285,10 @@ mod tests {
         let request = Bytes::from([b"key".as_slice(), &[0; 1_000]].concat());
         let own = index.insert(&request[..3], newest(2));
         assert!(!request.as_ptr_range().contains(&own.as_ptr()));
-        assert_eq!(index.get(b"key").expect("it is there").key().as_ptr(), own.as_ptr());
+        assert_eq!(
+            index.get(b"key").expect("it is there").key().as_ptr(),
+            own.as_ptr()
+        );
     }
 
     #[test]
@@ -261,11 +299,29 @@ mod tests {
         index.get(b"a").expect("it is there").push(newest(3));
         index.insert(b"b", newest(4));
         let a = view.get(b"a").expect("it is there");
-        assert_eq!(a.at(2), Some(Seen { revision: newest(2).revision, newest: None }));
-        assert_eq!(a.at(3), Some(Seen { revision: newest(3).revision, newest: Some(newest(3)) }));
+        assert_eq!(
+            a.at(2),
+            Some(Seen {
+                revision: newest(2).revision,
+                newest: None
+            })
+        );
+        assert_eq!(
+            a.at(3),
+            Some(Seen {
+                revision: newest(3).revision,
+                newest: Some(newest(3))
+            })
+        );
         assert_eq!(a.revisions(2), [newest(2).revision]);
         assert_eq!(view.get(b"b").and_then(|b| b.at(2)), None);
-        assert_eq!(view.in_order().iter().filter(|indexed| indexed.at(2).is_some()).count(), 1);
+        assert_eq!(
+            view.in_order()
+                .iter()
+                .filter(|indexed| indexed.at(2).is_some())
+                .count(),
+            1
+        );
     }
 
     #[test]
@@ -275,7 +331,10 @@ mod tests {
         index.get(b"a").expect("it is there").push(newest(5));
         let view = index.clone();
         assert!(!view.is_trimmed_beyond(3));
-        assert_eq!(view.get(b"a").expect("it is there").obsolete(5), [newest(2).revision]);
+        assert_eq!(
+            view.get(b"a").expect("it is there").obsolete(5),
+            [newest(2).revision]
+        );
         index.trim(b"a", newest(2).revision, 5);
         assert_eq!(view.get(b"a").expect("it is there").at(3), None);
         assert!(view.is_trimmed_beyond(3));

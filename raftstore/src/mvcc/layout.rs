@@ -86,8 +86,16 @@ impl Key {
 
 /// The revisions from `first` to `last`, both in, as they lie in the database.
 pub fn state_records(storage: &dyn Storage, first: i64, last: i64) -> Records {
-    let start = Key::Record(Revision { main: first, sub: 0 }).encode();
-    let end = Key::Record(Revision { main: last, sub: u32::MAX }).encode();
+    let start = Key::Record(Revision {
+        main: first,
+        sub: 0,
+    })
+    .encode();
+    let end = Key::Record(Revision {
+        main: last,
+        sub: u32::MAX,
+    })
+    .encode();
     storage.scan(Bound::Included(&start), Bound::Included(&end))
 }
 

@@ -21,7 +21,8 @@ pub(crate) struct Loaded {
 }
 
 impl State {
-    /// Reads the database once from its beginning to its end. It is an error if records are missing or changed.
+    /// Reads the database once from its beginning to its end. It is an error if records are missing
+    /// or changed.
     pub fn load(storage: Arc<dyn Storage>) -> Result<Self> {
         Self::load_verified(storage).map(|loaded| loaded.state)
     }
@@ -37,21 +38,36 @@ impl State {
                 Some(Key::Record(revision)) => {
                     state.live_bytes += value.len() as u64;
                     let kv = KeyValue::decode(value)?;
-                    let newest = Newest { revision, create: kv.create_revision, version: kv.version, lease: kv.lease };
+                    let newest = Newest {
+                        revision,
+                        create: kv.create_revision,
+                        version: kv.version,
+                        lease: kv.lease,
+                    };
                     match keys.get_mut(&kv.key) {
                         Some(history) => history.push(newest),
-                        None => drop(keys.insert(Bytes::copy_from_slice(&kv.key), KeyHistory::new(newest))),
+                        None => drop(
+                            keys.insert(Bytes::copy_from_slice(&kv.key), KeyHistory::new(newest)),
+                        ),
                     }
                 }
                 Some(Key::Lease(id)) => {
                     let ttl = LeaseGrantRequest::decode(value)?.ttl;
-                    state.leases.insert(id, Lease { ttl, ..Default::default() });
+                    state.leases.insert(
+                        id,
+                        Lease {
+                            ttl,
+                            ..Default::default()
+                        },
+                    );
                 }
                 Some(Key::Alarm(member, alarm)) => {
                     state.alarms.insert((member, alarm));
                 }
                 Some(Key::Member(id)) => {
-                    state.members.insert(id, Arc::new(wire::MemberAttributes::decode(value)?));
+                    state
+                        .members
+                        .insert(id, Arc::new(wire::MemberAttributes::decode(value)?));
                 }
                 Some(Key::Head) => {
                     let head = wire::StateHead::decode(value)?;
@@ -75,7 +91,11 @@ impl State {
         let digest = verifier.finish()?;
         state.keys = keys.into_iter().collect();
         state.attach_keys();
-        Ok(Loaded { state, digest, is_stated: verifier.is_stated() })
+        Ok(Loaded {
+            state,
+            digest,
+            is_stated: verifier.is_stated(),
+        })
     }
 
     /// Which keys hang on which lease is not kept: each key's newest revision says it.

@@ -1,15 +1,15 @@
 //! A key's newest revision, which its readers look at without a lock.
 //!
-//! A range reads thousands of them, from as many places in memory. A lock is a barrier behind which the CPU does not
-//! look ahead: with one for each key, each key's memory is waited for alone.
+//! A range reads thousands of them, from as many places in memory. A lock is a barrier behind which
+//! the CPU does not look ahead: with one for each key, each key's memory is waited for alone.
 
 use std::hint::spin_loop;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering, fence};
 
 use super::{Newest, Revision};
 
-/// Written by one at a time, who counts its writes: the count is odd meanwhile. A reader that finds another count behind
-/// its reading than before reads again.
+/// Written by one at a time, who counts its writes: the count is odd meanwhile. A reader that finds
+/// another count behind its reading than before reads again.
 pub struct SharedNewest {
     main: AtomicI64,
     sub: AtomicU32,
@@ -35,7 +35,10 @@ impl SharedNewest {
         loop {
             let before = self.writes.load(Ordering::Acquire);
             let newest = Newest {
-                revision: Revision { main: self.main.load(Ordering::Relaxed), sub: self.sub.load(Ordering::Relaxed) },
+                revision: Revision {
+                    main: self.main.load(Ordering::Relaxed),
+                    sub: self.sub.load(Ordering::Relaxed),
+                },
                 create: self.create.load(Ordering::Relaxed),
                 version: self.version.load(Ordering::Relaxed),
                 lease: self.lease.load(Ordering::Relaxed),
@@ -69,8 +72,16 @@ mod tests {
     use super::*;
 
     fn newest(number: i64) -> Newest {
-        let revision = Revision { main: number, sub: number as u32 };
-        Newest { revision, create: number, version: number, lease: number }
+        let revision = Revision {
+            main: number,
+            sub: number as u32,
+        };
+        Newest {
+            revision,
+            create: number,
+            version: number,
+            lease: number,
+        }
     }
 
     #[test]

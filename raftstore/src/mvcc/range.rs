@@ -13,7 +13,8 @@ use super::{State, Values};
 use crate::disk;
 use crate::rejection::Rejection;
 
-/// Responses up to about this size are made without a thought to memory; a watch is cut into responses of it.
+/// Responses up to about this size are made without a thought to memory; a watch is cut into
+/// responses of it.
 pub const MAX_RESPONSE_HINT: usize = 1 << 20;
 
 /// Why there is no response.
@@ -62,26 +63,44 @@ impl KeyRange {
     }
 }
 
-/// Serves a range request from a view. `values` may know more than the view's database: the writer's does.
-pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Result<RangeResponse, Error> {
+/// Serves a range request from a view. `values` may know more than the view's database: the
+/// writer's does.
+pub fn range(
+    state: &State,
+    values: &impl Values,
+    request: &RangeRequest,
+) -> Result<RangeResponse, Error> {
     let now = state.revision;
     // The newest, within a transaction also what it has changed itself.
-    let at = if request.revision <= 0 { values.horizon() } else { request.revision };
+    let at = if request.revision <= 0 {
+        values.horizon()
+    } else {
+        request.revision
+    };
     if request.revision > now {
         return Err(Rejection::FutureRevision.into());
     }
     if at < state.compacted {
         return Err(Rejection::Compacted.into());
     }
-    let header = ResponseHeader { revision: now, ..Default::default() };
+    let header = ResponseHeader {
+        revision: now,
+        ..Default::default()
+    };
     let keys = KeyRange::new(request.key.clone(), request.range_end.clone()).keys(state);
-    let alive = keys.iter().filter_map(|indexed| indexed.at(at).map(|seen| (indexed, seen)));
+    let alive = keys
+        .iter()
+        .filter_map(|indexed| indexed.at(at).map(|seen| (indexed, seen)));
     if request.count_only {
         let count = alive.count() as i64;
         if state.keys.is_trimmed_beyond(at) {
             return Err(overtaken(state, at));
         }
-        return Ok(RangeResponse { header: Some(header), count, ..Default::default() });
+        return Ok(RangeResponse {
+            header: Some(header),
+            count,
+            ..Default::default()
+        });
     }
 
     let plan = Plan::of(request);
@@ -103,7 +122,11 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
             _ => match values.value(seen.revision)? {
                 Some(kv) if plan.needs_values => kv,
                 // The record's own key is a slice of it, and would keep the value in memory.
-                Some(kv) => KeyValue { key: indexed.key().clone(), value: Bytes::new(), ..kv },
+                Some(kv) => KeyValue {
+                    key: indexed.key().clone(),
+                    value: Bytes::new(),
+                    ..kv
+                },
                 None => return Err(missing(state, at)),
             },
         };
@@ -115,7 +138,11 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
     if let Some(compare) = plan.compare {
         kvs.sort_by(|one, other| {
             let order = compare(one, other);
-            if plan.descending { order.reverse() } else { order }
+            if plan.descending {
+                order.reverse()
+            } else {
+                order
+            }
         });
     }
     let is_over_limit = plan.limit > 0 && kvs.len() as i64 > plan.limit;
@@ -125,7 +152,10 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
     if plan.defers_values {
         for kv in &mut kvs {
             let seen = state.keys.get(&kv.key).and_then(|indexed| indexed.at(at));
-            let record = seen.map(|seen| values.value(seen.revision)).transpose()?.flatten();
+            let record = seen
+                .map(|seen| values.value(seen.revision))
+                .transpose()?
+                .flatten();
             *kv = record.ok_or_else(|| missing(state, at))?;
         }
     }
@@ -135,13 +165,22 @@ pub fn range(state: &State, values: &impl Values, request: &RangeRequest) -> Res
     if request.keys_only {
         kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
     }
-    Ok(RangeResponse { header: Some(header), kvs, more: is_over_limit || is_page_full, count })
+    Ok(RangeResponse {
+        header: Some(header),
+        kvs,
+        more: is_over_limit || is_page_full,
+        count,
+    })
 }
 
-/// What the view had is gone: it was compacted after the view was taken. Whoever wanted the newest asks the next
-/// view.
+/// What the view had is gone: it was compacted after the view was taken. Whoever wanted the newest
+/// asks the next view.
 fn overtaken(state: &State, at: i64) -> Error {
-    tracing::debug!(at, revision = state.revision, "a read was overtaken by a compaction");
+    tracing::debug!(
+        at,
+        revision = state.revision,
+        "a read was overtaken by a compaction"
+    );
     Rejection::Compacted.into()
 }
 
@@ -149,7 +188,11 @@ fn overtaken(state: &State, at: i64) -> Error {
 pub(super) fn missing(state: &State, at: i64) -> Error {
     match state.keys.is_trimmed_beyond(at) {
         true => overtaken(state, at),
-        false => disk::Error::Damaged { path: "the state".into(), what: "a record is missing" }.into(),
+        false => disk::Error::Damaged {
+            path: "the state".into(),
+            what: "a record is missing",
+        }
+        .into(),
     }
 }
 
@@ -182,8 +225,8 @@ struct Plan<'a> {
     needs_values: bool,
     /// Values are read last, and only for the pairs that are left after the order and the limit.
     defers_values: bool,
-    /// The limit ends the reading: without an order and filters. As in etcd, a target without an order then sorts only
-    /// what was read.
+    /// The limit ends the reading: without an order and filters. As in etcd, a target without an
+    /// order then sorts only what was read.
     stops_early: bool,
 }
 
@@ -196,7 +239,9 @@ impl<'a> Plan<'a> {
             SortTarget::Key if descending => Some(|one, other| one.key.cmp(&other.key)),
             SortTarget::Key => None,
             SortTarget::Version => Some(|one, other| one.version.cmp(&other.version)),
-            SortTarget::Create => Some(|one, other| one.create_revision.cmp(&other.create_revision)),
+            SortTarget::Create => {
+                Some(|one, other| one.create_revision.cmp(&other.create_revision))
+            }
             SortTarget::Mod => Some(|one, other| one.mod_revision.cmp(&other.mod_revision)),
             SortTarget::Value => Some(|one, other| one.value.cmp(&other.value)),
         };
@@ -208,12 +253,17 @@ impl<'a> Plan<'a> {
         ];
         let stops_early = request.sort_order() == SortOrder::None && filters == [0; 4];
         let is_paged = request.page_bytes > 0 && stops_early && compare.is_none();
-        let defers_values = !stops_early && request.limit > 0 && !request.keys_only && target != SortTarget::Value;
+        let defers_values =
+            !stops_early && request.limit > 0 && !request.keys_only && target != SortTarget::Value;
         Self {
             compare,
             descending,
             limit: if is_paged { 0 } else { request.limit },
-            page_bytes: if is_paged { request.page_bytes as usize } else { usize::MAX },
+            page_bytes: if is_paged {
+                request.page_bytes as usize
+            } else {
+                usize::MAX
+            },
             needs_values: !request.keys_only && !defers_values || target == SortTarget::Value,
             defers_values,
             stops_early,
@@ -223,8 +273,17 @@ impl<'a> Plan<'a> {
 
     fn admits(&self, kv: &KeyValue) -> bool {
         let request = self.request;
-        let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
-        within(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
-            && within(kv.create_revision, request.min_create_revision, request.max_create_revision)
+        let within = |value: i64, min: i64, max: i64| {
+            (min == 0 || value >= min) && (max == 0 || value <= max)
+        };
+        within(
+            kv.mod_revision,
+            request.min_mod_revision,
+            request.max_mod_revision,
+        ) && within(
+            kv.create_revision,
+            request.min_create_revision,
+            request.max_create_revision,
+        )
     }
 }

@@ -11,8 +11,8 @@ use prost::Message as _;
 use super::{Key, KeyIndex, Revision};
 use crate::disk::{self, Storage};
 
-/// Immutable and cheap to clone: the maps are shared between views. What the index tells of a key it tells for a
-/// revision, which must not be after the view's.
+/// Immutable and cheap to clone: the maps are shared between views. What the index tells of a key
+/// it tells for a revision, which must not be after the view's.
 #[derive(Clone)]
 pub struct State {
     pub keys: KeyIndex,
@@ -40,8 +40,9 @@ pub struct Position {
 pub struct Lease {
     /// Seconds, as granted.
     pub ttl: i64,
-    /// The index that was applied before the grant. It tells this lease from one of the same id that ended: an id may be
-    /// granted anew. 0 of all leases that were there when the state was loaded.
+    /// The index that was applied before the grant. It tells this lease from one of the same id
+    /// that ended: an id may be granted anew. 0 of all leases that were there when the state was
+    /// loaded.
     pub granted: u64,
     pub keys: OrdSet<Bytes>,
 }
@@ -71,7 +72,10 @@ impl State {
     }
 
     pub fn applied_index(&self) -> u64 {
-        self.position.applied.as_ref().map_or(0, |applied| applied.index)
+        self.position
+            .applied
+            .as_ref()
+            .map_or(0, |applied| applied.index)
     }
 
     /// Whether a compaction has taken something that this view needs. Asked after the reading.

@@ -27,11 +27,19 @@ impl Fixture {
             let database = SledStorage::open(directory.path(), 4 << 20).expect("a database");
             Arc::new(Bundled::new(database).expect("a database"))
         };
-        Self { writer: Writer::new(State::empty(storage)), _directory: directory }
+        Self {
+            writer: Writer::new(State::empty(storage)),
+            _directory: directory,
+        }
     }
 
     fn apply(&mut self, change: Change) -> Outcome {
-        let outcome = self.writer.apply(&wire::Command { change: Some(change) }).expect("the disk works");
+        let outcome = self
+            .writer
+            .apply(&wire::Command {
+                change: Some(change),
+            })
+            .expect("the disk works");
         self.writer.finish().expect("the disk works");
         outcome.result.expect("a result")
     }
@@ -58,7 +66,8 @@ impl Fixture {
             if compaction.is_done() {
                 return;
             }
-            self.writer.remove(compaction.next_step(&state, 3).expect("readable"));
+            self.writer
+                .remove(compaction.next_step(&state, 3).expect("readable"));
             self.writer.finish().expect("written");
         }
     }
@@ -85,7 +94,11 @@ fn everything(revision: i64) -> etcd::RangeRequest {
 fn contents(state: &State, revision: i64) -> Result<BTreeMap<String, String>, Error> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let response = range(state, state, &everything(revision))?;
-    Ok(response.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value))).collect())
+    Ok(response
+        .kvs
+        .iter()
+        .map(|kv| (text(&kv.key), text(&kv.value)))
+        .collect())
 }
 
 #[test]
@@ -96,10 +109,17 @@ fn a_compaction_removes_large_values_in_small_steps_and_can_be_interrupted() {
         fixture.put("rewritten", &value);
         fixture.put(&format!("deleted-{number}"), &value);
     }
-    let delete = etcd::DeleteRangeRequest { key: "deleted-".into(), range_end: "deleted.".into(), prev_kv: false };
+    let delete = etcd::DeleteRangeRequest {
+        key: "deleted-".into(),
+        range_end: "deleted.".into(),
+        prev_kv: false,
+    };
     fixture.apply(Change::DeleteRange(delete));
     let revision = fixture.put("last", "small");
-    fixture.apply(Change::Compaction(etcd::CompactionRequest { revision, physical: false }));
+    fixture.apply(Change::Compaction(etcd::CompactionRequest {
+        revision,
+        physical: false,
+    }));
     let expected = contents(fixture.writer.state(), 0).expect("readable");
     loop {
         // Each step begins as after a crash.
@@ -107,7 +127,11 @@ fn a_compaction_removes_large_values_in_small_steps_and_can_be_interrupted() {
         assert!(contents(&state, 0).expect("readable") == expected);
         let compaction = Compaction::pending(&state).expect("readable");
         if compaction.is_done() {
-            return assert!(state.live_bytes < 600_100, "{} bytes are left", state.live_bytes);
+            return assert!(
+                state.live_bytes < 600_100,
+                "{} bytes are left",
+                state.live_bytes
+            );
         }
         let removal = compaction.next_step(&state, 512).expect("readable");
         assert!(removal.bytes < 3 << 20, "a step of {} bytes", removal.bytes);
@@ -125,7 +149,10 @@ impl Values for Counting<'_> {
         self.0.horizon()
     }
 
-    fn value(&self, revision: Revision) -> crate::disk::Result<Option<keelson_grpc::mvccpb::KeyValue>> {
+    fn value(
+        &self,
+        revision: Revision,
+    ) -> crate::disk::Result<Option<keelson_grpc::mvccpb::KeyValue>> {
         self.1.set(self.1.get() + 1);
         self.0.value(revision)
     }
@@ -140,17 +167,35 @@ fn a_range_reads_only_the_values_that_it_returns() {
     let ask = |request: etcd::RangeRequest| {
         let values = Counting(fixture.writer.state(), 0.into());
         let response = range(fixture.writer.state(), &values, &request).expect("readable");
-        assert!(response.kvs.iter().all(|kv| kv.value == kv.key.repeat(1_000)));
-        let keys: String = response.kvs.iter().map(|kv| char::from(kv.key[0])).collect();
+        assert!(
+            response
+                .kvs
+                .iter()
+                .all(|kv| kv.value == kv.key.repeat(1_000))
+        );
+        let keys: String = response
+            .kvs
+            .iter()
+            .map(|kv| char::from(kv.key[0]))
+            .collect();
         (keys, response.more, response.count, values.1.get())
     };
-    let page = |page_bytes| etcd::RangeRequest { page_bytes, limit: 1, ..everything(0) };
+    let page = |page_bytes| etcd::RangeRequest {
+        page_bytes,
+        limit: 1,
+        ..everything(0)
+    };
     assert_eq!(ask(page(1)), ("a".into(), true, 1, 1));
     assert_eq!(ask(page(2_500)), ("abc".into(), true, 3, 3));
     assert_eq!(ask(page(5_000)), ("abcde".into(), false, 5, 5));
     let sort_order = etcd::range_request::SortOrder::Descend.into();
     let sort_target = etcd::range_request::SortTarget::Mod.into();
-    let last_written = etcd::RangeRequest { sort_order, sort_target, limit: 2, ..everything(0) };
+    let last_written = etcd::RangeRequest {
+        sort_order,
+        sort_target,
+        limit: 2,
+        ..everything(0)
+    };
     assert_eq!(ask(last_written), ("cd".into(), true, 5, 2));
 }
 
@@ -161,12 +206,26 @@ fn a_put_counts_versions_and_a_delete_begins_them_anew() {
     assert_eq!(fixture.put("a", "2"), 3);
     let newest = fixture.writer.newest(b"a").expect("there");
     assert_eq!((newest.create, newest.version), (2, 2));
-    let delete = etcd::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
-    let Outcome::DeleteRange(deleted) = fixture.apply(Change::DeleteRange(delete.clone())) else { panic!() };
-    assert_eq!((deleted.deleted, deleted.prev_kvs[0].value.as_ref()), (1, &b"2"[..]));
+    let delete = etcd::DeleteRangeRequest {
+        key: "a".into(),
+        prev_kv: true,
+        ..Default::default()
+    };
+    let Outcome::DeleteRange(deleted) = fixture.apply(Change::DeleteRange(delete.clone())) else {
+        panic!()
+    };
+    assert_eq!(
+        (deleted.deleted, deleted.prev_kvs[0].value.as_ref()),
+        (1, &b"2"[..])
+    );
     // Deleting nothing changes nothing.
-    let Outcome::DeleteRange(deleted) = fixture.apply(Change::DeleteRange(delete)) else { panic!() };
-    assert_eq!((deleted.deleted, deleted.header.expect("a header").revision), (0, 4));
+    let Outcome::DeleteRange(deleted) = fixture.apply(Change::DeleteRange(delete)) else {
+        panic!()
+    };
+    assert_eq!(
+        (deleted.deleted, deleted.header.expect("a header").revision),
+        (0, 4)
+    );
     fixture.put("a", "3");
     let newest = fixture.writer.newest(b"a").expect("there");
     assert_eq!((newest.create, newest.version), (5, 1));
@@ -176,9 +235,19 @@ fn a_put_counts_versions_and_a_delete_begins_them_anew() {
 fn a_transaction_is_one_revision_and_sees_itself() {
     let mut fixture = Fixture::new();
     fixture.put("a", "1");
-    let operation = |request| etcd::RequestOp { request: Some(request) };
-    let put_b = etcd::PutRequest { key: "b".into(), value: "2".into(), ..Default::default() };
-    let put_c = etcd::PutRequest { key: "c".into(), value: "3".into(), ..Default::default() };
+    let operation = |request| etcd::RequestOp {
+        request: Some(request),
+    };
+    let put_b = etcd::PutRequest {
+        key: "b".into(),
+        value: "2".into(),
+        ..Default::default()
+    };
+    let put_c = etcd::PutRequest {
+        key: "c".into(),
+        value: "3".into(),
+        ..Default::default()
+    };
     let compare = etcd::Compare {
         result: CompareResult::Equal as i32,
         target: CompareTarget::Mod as i32,
@@ -186,7 +255,10 @@ fn a_transaction_is_one_revision_and_sees_itself() {
         target_union: Some(TargetUnion::ModRevision(2)),
         ..Default::default()
     };
-    let nested = etcd::TxnRequest { success: vec![operation(Request::RequestPut(put_c))], ..Default::default() };
+    let nested = etcd::TxnRequest {
+        success: vec![operation(Request::RequestPut(put_c))],
+        ..Default::default()
+    };
     let txn = etcd::TxnRequest {
         compare: vec![compare],
         success: vec![
@@ -196,15 +268,25 @@ fn a_transaction_is_one_revision_and_sees_itself() {
         ],
         failure: vec![],
     };
-    let Outcome::Txn(response) = fixture.apply(Change::Txn(txn.clone())) else { panic!() };
+    let Outcome::Txn(response) = fixture.apply(Change::Txn(txn.clone())) else {
+        panic!()
+    };
     assert!(response.succeeded);
     assert_eq!(response.header.expect("a header").revision, 3);
-    let Some(etcd::response_op::Response::ResponseRange(seen)) = &response.responses[1].response else { panic!() };
+    let Some(etcd::response_op::Response::ResponseRange(seen)) = &response.responses[1].response
+    else {
+        panic!()
+    };
     assert_eq!(seen.count, 2);
-    assert_eq!(fixture.writer.newest(b"c").expect("there").revision, Revision { main: 3, sub: 1 });
+    assert_eq!(
+        fixture.writer.newest(b"c").expect("there").revision,
+        Revision { main: 3, sub: 1 }
+    );
     // The compare no longer holds when a has changed.
     fixture.put("a", "4");
-    let Outcome::Txn(response) = fixture.apply(Change::Txn(txn)) else { panic!() };
+    let Outcome::Txn(response) = fixture.apply(Change::Txn(txn)) else {
+        panic!()
+    };
     assert!(!response.succeeded);
     assert_eq!(response.header.expect("a header").revision, 4);
 }
@@ -212,17 +294,37 @@ fn a_transaction_is_one_revision_and_sees_itself() {
 #[test]
 fn what_cannot_be_done_is_refused_in_etcds_words_and_changes_nothing() {
     let mut fixture = Fixture::new();
-    let missing = etcd::PutRequest { key: "a".into(), ignore_value: true, ..Default::default() };
-    assert_eq!(fixture.rejection(Change::Put(missing)), "etcdserver: key not found");
-    let leased = etcd::PutRequest { key: "a".into(), lease: 9, ..Default::default() };
-    assert_eq!(fixture.rejection(Change::Put(leased)), "etcdserver: requested lease not found");
-    let future = etcd::CompactionRequest { revision: 50, physical: false };
+    let missing = etcd::PutRequest {
+        key: "a".into(),
+        ignore_value: true,
+        ..Default::default()
+    };
+    assert_eq!(
+        fixture.rejection(Change::Put(missing)),
+        "etcdserver: key not found"
+    );
+    let leased = etcd::PutRequest {
+        key: "a".into(),
+        lease: 9,
+        ..Default::default()
+    };
+    assert_eq!(
+        fixture.rejection(Change::Put(leased)),
+        "etcdserver: requested lease not found"
+    );
+    let future = etcd::CompactionRequest {
+        revision: 50,
+        physical: false,
+    };
     assert_eq!(
         fixture.rejection(Change::Compaction(future)),
         "etcdserver: mvcc: required revision is a future revision"
     );
     fixture.put("a", "1");
-    let compaction = etcd::CompactionRequest { revision: 2, physical: false };
+    let compaction = etcd::CompactionRequest {
+        revision: 2,
+        physical: false,
+    };
     fixture.apply(Change::Compaction(compaction));
     assert_eq!(
         fixture.rejection(Change::Compaction(compaction)),
@@ -234,9 +336,16 @@ fn what_cannot_be_done_is_refused_in_etcds_words_and_changes_nothing() {
 #[test]
 fn a_lease_takes_its_keys_with_it() {
     let mut fixture = Fixture::new();
-    fixture.apply(Change::LeaseGrant(etcd::LeaseGrantRequest { id: 7, ttl: 10 }));
+    fixture.apply(Change::LeaseGrant(etcd::LeaseGrantRequest {
+        id: 7,
+        ttl: 10,
+    }));
     for key in ["a", "b"] {
-        let put = etcd::PutRequest { key: key.into(), lease: 7, ..Default::default() };
+        let put = etcd::PutRequest {
+            key: key.into(),
+            lease: 7,
+            ..Default::default()
+        };
         fixture.apply(Change::Put(put));
     }
     // A put without the lease takes the key off it.
@@ -258,13 +367,23 @@ fn ranges_are_limited_sorted_filtered_and_counted() {
         let mut request = everything(0);
         change(&mut request);
         let response = range(&state, &state, &request).expect("an answer");
-        let keys: String = response.kvs.iter().map(|kv| String::from_utf8_lossy(&kv.key).into_owned()).collect();
+        let keys: String = response
+            .kvs
+            .iter()
+            .map(|kv| String::from_utf8_lossy(&kv.key).into_owned())
+            .collect();
         (keys, response.more, response.count)
     };
     assert_eq!(ask(|_| {}), ("abc".into(), false, 3));
     assert_eq!(ask(|request| request.limit = 2), ("ab".into(), true, 3));
-    assert_eq!(ask(|request| request.count_only = true), (String::new(), false, 3));
-    assert_eq!(ask(|request| request.sort_order = 2), ("cba".into(), false, 3));
+    assert_eq!(
+        ask(|request| request.count_only = true),
+        (String::new(), false, 3)
+    );
+    assert_eq!(
+        ask(|request| request.sort_order = 2),
+        ("cba".into(), false, 3)
+    );
     assert_eq!(
         ask(|request| {
             request.sort_target = etcd::range_request::SortTarget::Value as i32;
@@ -272,8 +391,14 @@ fn ranges_are_limited_sorted_filtered_and_counted() {
         }),
         ("bc".into(), true, 3)
     );
-    assert_eq!(ask(|request| request.min_mod_revision = 3), ("bc".into(), false, 3));
-    assert_eq!(ask(|request| request.max_create_revision = 2), ("a".into(), false, 3));
+    assert_eq!(
+        ask(|request| request.min_mod_revision = 3),
+        ("bc".into(), false, 3)
+    );
+    assert_eq!(
+        ask(|request| request.max_create_revision = 2),
+        ("a".into(), false, 3)
+    );
     assert_eq!(
         ask(|request| {
             request.key = "b".into();

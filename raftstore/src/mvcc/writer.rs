@@ -1,7 +1,8 @@
 //! Applying committed commands: the one place where the state changes.
 //!
-//! A writer works on its own view. [`Writer::finish`] writes what was changed since the last time as one batch and
-//! hands out the new view with the changes that watches want to see; until then nobody sees any of it.
+//! A writer works on its own view. [`Writer::finish`] writes what was changed since the last time
+//! as one batch and hands out the new view with the changes that watches want to see; until then
+//! nobody sees any of it.
 
 use std::sync::Arc;
 
@@ -10,9 +11,10 @@ use keelson_grpc::etcdserverpb::alarm_request::AlarmAction;
 use keelson_grpc::etcdserverpb::request_op::Request;
 use keelson_grpc::etcdserverpb::response_op::Response;
 use keelson_grpc::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
-    DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest, LeaseRevokeResponse, PutRequest,
-    PutResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
+    DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, ResponseHeader, ResponseOp,
+    TxnRequest, TxnResponse,
 };
 use keelson_grpc::mvccpb::event::EventType;
 use keelson_grpc::mvccpb::{Event, KeyValue};
@@ -37,7 +39,8 @@ pub struct Change {
     pub events: Vec<ChangeEvent>,
 }
 
-/// One key's change. `event.prev_kv` is there if the writer was asked for it; `previous` says where it was.
+/// One key's change. `event.prev_kv` is there if the writer was asked for it; `previous` says where
+/// it was.
 #[derive(Clone, Debug)]
 pub struct ChangeEvent {
     pub event: Event,
@@ -52,7 +55,8 @@ pub struct Committed {
 
 pub struct Writer {
     state: State,
-    /// The digest of the state, including the current batch. None if the state was loaded without a digest.
+    /// The digest of the state, including the current batch. None if the state was loaded without a
+    /// digest.
     digest: Option<Digest>,
     batch: Batch,
     /// Records that are in the batch and not yet in the database, in the order of their revisions.
@@ -71,7 +75,10 @@ struct Transaction {
 
 impl Transaction {
     fn next(&self) -> Revision {
-        Revision { main: self.main, sub: self.events.len() as u32 }
+        Revision {
+            main: self.main,
+            sub: self.events.len() as u32,
+        }
     }
 }
 
@@ -82,7 +89,10 @@ impl Values for Writer {
     }
 
     fn value(&self, revision: Revision) -> disk::Result<Option<KeyValue>> {
-        match self.fresh.binary_search_by_key(&revision, |(revision, _)| *revision) {
+        match self
+            .fresh
+            .binary_search_by_key(&revision, |(revision, _)| *revision)
+        {
             Ok(index) => Ok(Some(self.fresh[index].1.clone())),
             Err(_) => self.state.value(revision),
         }
@@ -104,8 +114,15 @@ impl Writer {
 
     /// Loads and checks the database, and keeps its digest from now on.
     pub(crate) fn open(storage: Arc<dyn disk::Storage>) -> disk::Result<Self> {
-        let Loaded { state, digest, is_stated } = State::load_verified(storage)?;
-        let mut writer = Self { digest: Some(digest), ..Self::new(state) };
+        let Loaded {
+            state,
+            digest,
+            is_stated,
+        } = State::load_verified(storage)?;
+        let mut writer = Self {
+            digest: Some(digest),
+            ..Self::new(state)
+        };
         if !is_stated && digest.records > 0 {
             writer.finish()?;
             writer.state.storage.sync()?;
@@ -148,7 +165,8 @@ impl Writer {
     fn store(&mut self, key: Key, old: Option<&[u8]>, new: Option<Bytes>) {
         let key = key.encode();
         if let Some(digest) = &mut self.digest {
-            old.into_iter().for_each(|old| *digest -= Digest::of(&key, old));
+            old.into_iter()
+                .for_each(|old| *digest -= Digest::of(&key, old));
             new.iter().for_each(|new| *digest += Digest::of(&key, new));
         }
         match new {
@@ -173,7 +191,8 @@ impl Writer {
             Some(Command::LeaseRevoke(revoke)) => self.lease_revoke(revoke),
             Some(Command::Alarm(alarm)) => Ok(self.alarm(alarm)),
             Some(Command::Member(member)) => Ok(self.member(member)),
-            // A command of a later version: what it means is unknown here, and guessing would part the members.
+            // A command of a later version: what it means is unknown here, and guessing would part
+            // the members.
             None => Ok(Outcome::Rejection(Rejection::Corrupt.into())),
         };
         let result = match result {
@@ -181,7 +200,9 @@ impl Writer {
             Err(Error::Refused(rejection)) => Outcome::Rejection(rejection.into()),
             Err(Error::Disk(error)) => return Err(error),
         };
-        Ok(wire::Outcome { result: Some(result) })
+        Ok(wire::Outcome {
+            result: Some(result),
+        })
     }
 
     pub fn applied(&mut self, log_id: wire::LogId) {
@@ -190,7 +211,11 @@ impl Writer {
 
     pub fn membership(&mut self, membership: wire::StoredMembership) {
         let old = self.state.position.membership.encode_to_vec();
-        self.store(Key::Membership, Some(&old), Some(membership.encode_to_vec().into()));
+        self.store(
+            Key::Membership,
+            Some(&old),
+            Some(membership.encode_to_vec().into()),
+        );
         self.state.position.membership = Arc::new(membership);
     }
 
@@ -204,14 +229,19 @@ impl Writer {
 
     /// Writes what was applied since the last time and makes it visible.
     pub fn finish(&mut self) -> disk::Result<Committed> {
-        self.batch.put(Key::Head.encode(), Digest::head(self.digest, &self.state));
+        self.batch
+            .put(Key::Head.encode(), Digest::head(self.digest, &self.state));
         self.state.storage.write(std::mem::take(&mut self.batch))?;
         self.fresh.clear();
         self.previous_bytes = 0;
-        Ok(Committed { state: self.state.clone(), changes: std::mem::take(&mut self.changes) })
+        Ok(Committed {
+            state: self.state.clone(),
+            changes: std::mem::take(&mut self.changes),
+        })
     }
 
-    /// The size of the previous values that the events since the last [`finish`](Self::finish) hold.
+    /// The size of the previous values that the events since the last [`finish`](Self::finish)
+    /// hold.
     pub fn previous_bytes(&self) -> usize {
         self.previous_bytes
     }
@@ -227,11 +257,18 @@ impl Writer {
 
     /// The key as it is now, if it is there.
     pub fn newest(&self, key: &[u8]) -> Option<Newest> {
-        self.state.keys.get(key).map(|indexed| indexed.newest()).filter(Newest::is_alive)
+        self.state
+            .keys
+            .get(key)
+            .map(|indexed| indexed.newest())
+            .filter(Newest::is_alive)
     }
 
     fn begin(&self) -> Transaction {
-        Transaction { main: self.state.revision + 1, events: Vec::new() }
+        Transaction {
+            main: self.state.revision + 1,
+            events: Vec::new(),
+        }
     }
 
     /// A transaction that changed nothing leaves the revision as it is.
@@ -240,11 +277,17 @@ impl Writer {
             return;
         }
         self.state.revision = transaction.main;
-        self.changes.push(Arc::new(Change { revision: transaction.main, events: transaction.events }));
+        self.changes.push(Arc::new(Change {
+            revision: transaction.main,
+            events: transaction.events,
+        }));
     }
 
     fn header(&self) -> Option<ResponseHeader> {
-        Some(ResponseHeader { revision: self.state.revision, ..Default::default() })
+        Some(ResponseHeader {
+            revision: self.state.revision,
+            ..Default::default()
+        })
     }
 
     fn put_alone(&mut self, put: &PutRequest) -> Result<Outcome, Error> {
@@ -280,7 +323,12 @@ impl Writer {
         Ok(Outcome::Txn(response))
     }
 
-    fn follow(&mut self, transaction: &mut Transaction, txn: &TxnRequest, path: &Path) -> Result<TxnResponse, Error> {
+    fn follow(
+        &mut self,
+        transaction: &mut Transaction,
+        txn: &TxnRequest,
+        path: &Path,
+    ) -> Result<TxnResponse, Error> {
         let mut nested = path.nested.iter();
         let operations = branch(txn, path.succeeded);
         let mut responses = Vec::with_capacity(operations.len());
@@ -291,12 +339,18 @@ impl Writer {
                     response.header = Some(header_within(transaction));
                     Some(Response::ResponseRange(response))
                 }
-                Some(Request::RequestPut(put)) => Some(Response::ResponsePut(self.put(transaction, put)?)),
-                Some(Request::RequestDeleteRange(delete)) => {
-                    Some(Response::ResponseDeleteRange(self.delete_range(transaction, delete)?))
+                Some(Request::RequestPut(put)) => {
+                    Some(Response::ResponsePut(self.put(transaction, put)?))
                 }
+                Some(Request::RequestDeleteRange(delete)) => Some(Response::ResponseDeleteRange(
+                    self.delete_range(transaction, delete)?,
+                )),
                 Some(Request::RequestTxn(txn)) => match nested.next() {
-                    Some(path) => Some(Response::ResponseTxn(self.follow(transaction, txn, path)?)),
+                    Some(path) => Some(Response::ResponseTxn(self.follow(
+                        transaction,
+                        txn,
+                        path,
+                    )?)),
                     None => None,
                 },
                 None => None,
@@ -304,14 +358,27 @@ impl Writer {
             responses.push(ResponseOp { response });
         }
         // As in etcd, only the outermost header tells a revision, which the caller fills in.
-        Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded: path.succeeded, responses })
+        Ok(TxnResponse {
+            header: Some(ResponseHeader::default()),
+            succeeded: path.succeeded,
+            responses,
+        })
     }
 
-    fn put(&mut self, transaction: &mut Transaction, put: &PutRequest) -> Result<PutResponse, Error> {
+    fn put(
+        &mut self,
+        transaction: &mut Transaction,
+        put: &PutRequest,
+    ) -> Result<PutResponse, Error> {
         let indexed = self.state.keys.get(&put.key);
-        let old = indexed.as_ref().map(|indexed| indexed.newest()).filter(Newest::is_alive);
+        let old = indexed
+            .as_ref()
+            .map(|indexed| indexed.newest())
+            .filter(Newest::is_alive);
         let previous = match old {
-            Some(old) if put.prev_kv || put.ignore_value || self.with_previous => self.value(old.revision)?,
+            Some(old) if put.prev_kv || put.ignore_value || self.with_previous => {
+                self.value(old.revision)?
+            }
             _ => None,
         };
         let value = match &previous {
@@ -319,7 +386,11 @@ impl Writer {
             _ => put.value.clone(),
         };
         let old_lease = old.map_or(0, |old| old.lease);
-        let lease = if put.ignore_lease { old_lease } else { put.lease };
+        let lease = if put.ignore_lease {
+            old_lease
+        } else {
+            put.lease
+        };
         let revision = transaction.next();
         let newest = Newest {
             revision,
@@ -348,9 +419,19 @@ impl Writer {
             self.attach(lease, key);
         }
         let prev_kv = if put.prev_kv { previous.clone() } else { None };
-        let event = Event { r#type: EventType::Put as i32, kv: Some(kv), prev_kv: self.previous_for_event(&previous) };
-        transaction.events.push(ChangeEvent { event, previous: old.map(|old| old.revision) });
-        Ok(PutResponse { header: Some(header_within(transaction)), prev_kv })
+        let event = Event {
+            r#type: EventType::Put as i32,
+            kv: Some(kv),
+            prev_kv: self.previous_for_event(&previous),
+        };
+        transaction.events.push(ChangeEvent {
+            event,
+            previous: old.map(|old| old.revision),
+        });
+        Ok(PutResponse {
+            header: Some(header_within(transaction)),
+            prev_kv,
+        })
     }
 
     fn delete_range(
@@ -372,7 +453,11 @@ impl Writer {
                 prev_kvs.extend(previous);
             }
         }
-        Ok(DeleteRangeResponse { header: Some(header_within(transaction)), deleted, prev_kvs })
+        Ok(DeleteRangeResponse {
+            header: Some(header_within(transaction)),
+            deleted,
+            prev_kvs,
+        })
     }
 
     fn delete(
@@ -382,17 +467,36 @@ impl Writer {
         old: Newest,
         wants_previous: bool,
     ) -> Result<Option<KeyValue>, Error> {
-        let previous = if wants_previous || self.with_previous { self.value(old.revision)? } else { None };
+        let previous = if wants_previous || self.with_previous {
+            self.value(old.revision)?
+        } else {
+            None
+        };
         let revision = transaction.next();
         if let Some(indexed) = self.state.keys.get(&key) {
-            indexed.push(Newest { revision, create: 0, version: 0, lease: 0 });
+            indexed.push(Newest {
+                revision,
+                create: 0,
+                version: 0,
+                lease: 0,
+            });
         }
         self.detach(old.lease, &key);
-        let kv = KeyValue { key, mod_revision: revision.main, ..Default::default() };
+        let kv = KeyValue {
+            key,
+            mod_revision: revision.main,
+            ..Default::default()
+        };
         self.keep(revision, &kv);
-        let event =
-            Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: self.previous_for_event(&previous) };
-        transaction.events.push(ChangeEvent { event, previous: Some(old.revision) });
+        let event = Event {
+            r#type: EventType::Delete as i32,
+            kv: Some(kv),
+            prev_kv: self.previous_for_event(&previous),
+        };
+        transaction.events.push(ChangeEvent {
+            event,
+            previous: Some(old.revision),
+        });
         Ok(previous)
     }
 
@@ -429,23 +533,45 @@ impl Writer {
             return Err(Rejection::FutureRevision.into());
         }
         self.state.compacted = request.revision;
-        Ok(Outcome::Compaction(CompactionResponse { header: self.header() }))
+        Ok(Outcome::Compaction(CompactionResponse {
+            header: self.header(),
+        }))
     }
 
     fn lease_grant(&mut self, grant: &LeaseGrantRequest) -> Result<Outcome, Error> {
         if self.state.leases.contains_key(&grant.id) {
             return Err(Rejection::LeaseExists.into());
         }
-        self.store(Key::Lease(grant.id), None, Some(grant.encode_to_vec().into()));
-        let lease = Lease { ttl: grant.ttl, granted: self.state.applied_index(), ..Default::default() };
+        self.store(
+            Key::Lease(grant.id),
+            None,
+            Some(grant.encode_to_vec().into()),
+        );
+        let lease = Lease {
+            ttl: grant.ttl,
+            granted: self.state.applied_index(),
+            ..Default::default()
+        };
         self.state.leases.insert(grant.id, lease);
-        let response = LeaseGrantResponse { header: self.header(), id: grant.id, ttl: grant.ttl, error: String::new() };
+        let response = LeaseGrantResponse {
+            header: self.header(),
+            id: grant.id,
+            ttl: grant.ttl,
+            error: String::new(),
+        };
         Ok(Outcome::LeaseGrant(response))
     }
 
     fn lease_revoke(&mut self, revoke: &LeaseRevokeRequest) -> Result<Outcome, Error> {
-        let lease = self.state.leases.remove(&revoke.id).ok_or(Rejection::LeaseNotFound)?;
-        let grant = LeaseGrantRequest { id: revoke.id, ttl: lease.ttl };
+        let lease = self
+            .state
+            .leases
+            .remove(&revoke.id)
+            .ok_or(Rejection::LeaseNotFound)?;
+        let grant = LeaseGrantRequest {
+            id: revoke.id,
+            ttl: lease.ttl,
+        };
         self.store(Key::Lease(revoke.id), Some(&grant.encode_to_vec()), None);
         let mut transaction = self.begin();
         for key in lease.keys {
@@ -454,15 +580,26 @@ impl Writer {
             }
         }
         self.commit(transaction);
-        Ok(Outcome::LeaseRevoke(LeaseRevokeResponse { header: self.header() }))
+        Ok(Outcome::LeaseRevoke(LeaseRevokeResponse {
+            header: self.header(),
+        }))
     }
 
     fn alarm(&mut self, request: &AlarmRequest) -> Outcome {
         let mut alarms = Vec::new();
         match request.action() {
             AlarmAction::Activate => {
-                if self.state.alarms.insert((request.member_id, request.alarm)).is_none() {
-                    self.store(Key::Alarm(request.member_id, request.alarm), None, Some(EMPTY));
+                if self
+                    .state
+                    .alarms
+                    .insert((request.member_id, request.alarm))
+                    .is_none()
+                {
+                    self.store(
+                        Key::Alarm(request.member_id, request.alarm),
+                        None,
+                        Some(EMPTY),
+                    );
                 }
                 alarms.push((request.member_id, request.alarm));
             }
@@ -480,19 +617,41 @@ impl Writer {
             }
             AlarmAction::Get => alarms.extend(self.state.alarms.iter().copied()),
         }
-        let alarms = alarms.into_iter().map(|(member_id, alarm)| AlarmMember { member_id, alarm }).collect();
-        Outcome::Alarm(AlarmResponse { header: self.header(), alarms })
+        let alarms = alarms
+            .into_iter()
+            .map(|(member_id, alarm)| AlarmMember { member_id, alarm })
+            .collect();
+        Outcome::Alarm(AlarmResponse {
+            header: self.header(),
+            alarms,
+        })
     }
 
     fn member(&mut self, member: &wire::MemberAttributes) -> Outcome {
-        let old = self.state.members.insert(member.id, Arc::new(member.clone())).map(|old| old.encode_to_vec());
-        self.store(Key::Member(member.id), old.as_deref(), Some(member.encode_to_vec().into()));
+        let old = self
+            .state
+            .members
+            .insert(member.id, Arc::new(member.clone()))
+            .map(|old| old.encode_to_vec());
+        self.store(
+            Key::Member(member.id),
+            old.as_deref(),
+            Some(member.encode_to_vec().into()),
+        );
         Outcome::Done(wire::Done {})
     }
 }
 
-/// Within a transaction the header tells the revision alone: the new one as soon as something was changed.
+/// Within a transaction the header tells the revision alone: the new one as soon as something was
+/// changed.
 fn header_within(transaction: &Transaction) -> ResponseHeader {
-    let revision = if transaction.events.is_empty() { transaction.main - 1 } else { transaction.main };
-    ResponseHeader { revision, ..Default::default() }
+    let revision = if transaction.events.is_empty() {
+        transaction.main - 1
+    } else {
+        transaction.main
+    };
+    ResponseHeader {
+        revision,
+        ..Default::default()
+    }
 }

@@ -36,11 +36,15 @@ impl Backup {
         let mut reader = BufReader::with_capacity(1 << 20, File::open(path).map_err(failed)?);
         let mut head = [0; HEAD as usize];
         if bytes < HEAD + SUM || reader.read_exact(&mut head).is_err() || !head.starts_with(MAGIC) {
-            return Err(refuse("is no backup of raftstore: make one with `keelson store snapshot save`"));
+            return Err(refuse(
+                "is no backup of raftstore: make one with `keelson store snapshot save`",
+            ));
         }
         let format = u32::from_be_bytes([head[8], head[9], head[10], head[11]]);
         if format != SNAPSHOT_FORMAT {
-            return Err(refuse(&format!("is a backup of format {format}: use the version that made it")));
+            return Err(refuse(&format!(
+                "is a backup of format {format}: use the version that made it"
+            )));
         }
         let mut hash = Sha256::new();
         hash.update(head);
@@ -55,21 +59,32 @@ impl Backup {
         let mut sum = [0; SUM as usize];
         reader.read_exact(&mut sum).map_err(failed)?;
         if sum != <[u8; 32]>::from(hash.finalize()) {
-            return Err(refuse("is damaged or was cut short: its checksum does not match. Use another backup"));
+            return Err(refuse(
+                "is damaged or was cut short: its checksum does not match. Use another backup",
+            ));
         }
         let mut reader = BufReader::with_capacity(1 << 20, File::open(path).map_err(failed)?);
         reader.read_exact(&mut head).map_err(failed)?;
-        Ok(Self { reader: reader.take(bytes - HEAD - SUM), name, verifier: Verifier::default(), sum, bytes })
+        Ok(Self {
+            reader: reader.take(bytes - HEAD - SUM),
+            name,
+            verifier: Verifier::default(),
+            sum,
+            bytes,
+        })
     }
 
-    /// The next record, in the order of the view. After the last one, an error if they are not all that the state had.
+    /// The next record, in the order of the view. After the last one, an error if they are not all
+    /// that the state had.
     pub fn next(&mut self) -> Result<Option<(Vec<u8>, Bytes)>, Error> {
         let record = self.read()?;
         let verified = match &record {
             Some((key, value)) => self.verifier.take(key, value),
             None => self.verifier.finish().map(drop),
         };
-        verified.map_err(|error| Error::Options(format!("in {}, {error}. Use another backup", self.name)))?;
+        verified.map_err(|error| {
+            Error::Options(format!("in {}, {error}. Use another backup", self.name))
+        })?;
         Ok(record)
     }
 
@@ -77,11 +92,14 @@ impl Backup {
         if self.reader.limit() == 0 {
             return Ok(None);
         }
-        let malformed = |name: &str| Error::Options(format!("{name} holds a record that cannot be read"));
+        let malformed =
+            |name: &str| Error::Options(format!("{name} holds a record that cannot be read"));
         let (mut length, mut shift) = (0_u64, 0);
         loop {
             let mut byte = [0];
-            self.reader.read_exact(&mut byte).map_err(|_| malformed(&self.name))?;
+            self.reader
+                .read_exact(&mut byte)
+                .map_err(|_| malformed(&self.name))?;
             length |= u64::from(byte[0] & 0x7f) << shift;
             shift += 7;
             if byte[0] & 0x80 == 0 {
@@ -99,7 +117,9 @@ impl Backup {
             return Err(malformed(&self.name));
         }
         let mut bytes = vec![0; length as usize];
-        self.reader.read_exact(&mut bytes).map_err(|_| malformed(&self.name))?;
+        self.reader
+            .read_exact(&mut bytes)
+            .map_err(|_| malformed(&self.name))?;
         let record = wire::Record::decode(Bytes::from(bytes)).map_err(|_| malformed(&self.name))?;
         if Key::decode(&record.key).is_none() {
             return Err(malformed(&self.name));

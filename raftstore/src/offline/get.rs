@@ -41,17 +41,26 @@ pub fn get(options: &Options) -> Result<String, Error> {
 /// The log is applied to a copy of the state, so the member's own files stay as they are.
 fn from_member(data_dir: &Path, key: &str) -> Result<Option<Bytes>, Error> {
     let refuse = |why: &str| Error::Options(format!("{} {why}", data_dir.display()));
-    let directory = DataDirectory::take(data_dir)?.ok_or_else(|| refuse("is no member's data directory"))?;
+    let directory =
+        DataDirectory::take(data_dir)?.ok_or_else(|| refuse("is no member's data directory"))?;
     let mut states = StateDirectory::lock(directory, CACHE)?;
     let (_, reader) = Journal::salvage(&states.directory().log_path())?;
-    let copy = states.open_copy()?.ok_or_else(|| refuse("has no room for a copy of the state"))?;
+    let copy = states
+        .open_copy()?
+        .ok_or_else(|| refuse("has no room for a copy of the state"))?;
     let (writer, _) = replay(copy.storage.clone(), &reader)?;
     let applied = writer.state().applied_index();
-    let logged = reader.last()?.and_then(|entry| entry.log_id).map_or(0, |last| last.index);
+    let logged = reader
+        .last()?
+        .and_then(|entry| entry.log_id)
+        .map_or(0, |last| last.index);
     if applied == 0 || applied < logged {
         return Err(refuse("is damaged: its state is older than its log"));
     }
-    let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
+    let request = RangeRequest {
+        key: key.to_owned().into(),
+        ..RangeRequest::default()
+    };
     match mvcc::range(writer.state(), &writer, &request) {
         Ok(mut response) => Ok(response.kvs.pop().map(|pair| pair.value)),
         Err(mvcc::Error::Disk(error)) => Err(error.into()),

@@ -1,11 +1,13 @@
 //! What an operator does with a member's files while no member runs on them.
 //!
-//! - `raftstore snapshot status|restore`: a backup is inspected, or becomes the data of a member of a new cluster.
+//! - `raftstore snapshot status|restore`: a backup is inspected, or becomes the data of a member of
+//!   a new cluster.
 //! - `raftstore recover`: the survivor of a cluster that lost its quorum becomes a cluster of one.
 //! - `raftstore get`: one key is read from a backup or from a member's files.
 //!
-//! A restore and a recovery make a cluster with an id that no other has, so that members of the old one are refused by it. Both are made of
-//! steps of which the last one decides: cut short before it, they have changed nothing that a member would start on.
+//! A restore and a recovery make a cluster with an id that no other has, so that members of the old
+//! one are refused by it. Both are made of steps of which the last one decides: cut short before
+//! it, they have changed nothing that a member would start on.
 
 mod backup_file;
 mod get;
@@ -56,8 +58,12 @@ impl Command {
 
 pub fn run(command: Command) -> ExitCode {
     let outcome = match command.action {
-        Action::Snapshot { action: Snapshot::Status { file } } => restore::status(&file),
-        Action::Snapshot { action: Snapshot::Restore(options) } => restore::restore(&options),
+        Action::Snapshot {
+            action: Snapshot::Status { file },
+        } => restore::status(&file),
+        Action::Snapshot {
+            action: Snapshot::Restore(options),
+        } => restore::restore(&options),
         Action::Recover(options) => recover::recover(&options),
         Action::Get(options) => get::get(&options),
     };

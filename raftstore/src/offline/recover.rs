@@ -1,11 +1,12 @@
 //! A cluster of one, made of the member that is left after the quorum was lost.
 //!
-//! - Everything in the survivor's log is applied, also what it was not yet told to be committed: it may have been
-//!   acknowledged. Only what was never sent to this member is gone with the others.
+//! - Everything in the survivor's log is applied, also what it was not yet told to be committed: it
+//!   may have been acknowledged. Only what was never sent to this member is gone with the others.
 //! - Cluster and member get new ids: an old member that comes back is refused by it.
-//! - It is refused while the member runs, while another member of the cluster responds, and while one may be alive behind
-//!   a cut network, unless `--others-are-gone` says that it is not.
-//! - The new state and log are made beside the old ones and take their place in one step; the old ones are kept.
+//! - It is refused while the member runs, while another member of the cluster responds, and while
+//!   one may be alive behind a cut network, unless `--others-are-gone` says that it is not.
+//! - The new state and log are made beside the old ones and take their place in one step; the old
+//!   ones are kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,10 +38,12 @@ pub struct Options {
     /// Data directory of the surviving member
     #[arg(long)]
     data_dir: PathBuf,
-    /// Confirm that the unreachable members are gone for good, and not alive behind a network partition
+    /// Confirm that the unreachable members are gone for good, and not alive behind a network
+    /// partition
     #[arg(long)]
     others_are_gone: bool,
-    /// Go on although the member's log is damaged. The state is kept, and the log up to its first gap behind the state
+    /// Go on although the member's log is damaged. The state is kept, and the log up to its first
+    /// gap behind the state
     #[arg(long)]
     accept_loss: bool,
     /// New name of the surviving member [default: its current one]
@@ -52,7 +55,8 @@ pub struct Options {
     /// Raise the revision by this amount, since the lost members may have served later ones
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..=1 << 60))]
     bump_revision: i64,
-    /// Treat all earlier revisions as compacted, so that clients that have seen a later state list again
+    /// Treat all earlier revisions as compacted, so that clients that have seen a later state list
+    /// again
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
     /// Peer certificate with which to check whether the other members are alive
@@ -78,10 +82,16 @@ enum Other {
 /// Whether a cluster of one may be made.
 fn check(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String> {
     let named = |state: Other| {
-        let names = others.iter().filter(|(_, other)| *other == state).map(|(name, _)| name.as_str());
+        let names = others
+            .iter()
+            .filter(|(_, other)| *other == state)
+            .map(|(name, _)| name.as_str());
         names.collect::<Vec<_>>().join(", ")
     };
-    let responding = others.iter().filter(|(_, other)| *other == Other::Responds).count();
+    let responding = others
+        .iter()
+        .filter(|(_, other)| *other == Other::Responds)
+        .count();
     let members = others.len() + 1;
     let quorum = members / 2 + 1;
     if responding > 0 && responding + 1 >= quorum {
@@ -107,13 +117,19 @@ fn check(others: &[(String, Other)], others_are_gone: bool) -> Result<(), String
 }
 
 async fn probe(dialer: &Dialer, cluster_id: u64, peer: &Peer) -> Other {
-    let Some(address) = peer.urls.first().and_then(|url| url.split("://").nth(1)) else { return Other::Unknown };
+    let Some(address) = peer.urls.first().and_then(|url| url.split("://").nth(1)) else {
+        return Other::Unknown;
+    };
     match tokio::time::timeout(TIMEOUT, TcpStream::connect(address.trim_end_matches('/'))).await {
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Other::Down,
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+            return Other::Down;
+        }
         Ok(Ok(_)) => {}
         _ => return Other::Unknown,
     }
-    let Ok(mut client) = dialer.client(peer) else { return Other::Unknown };
+    let Ok(mut client) = dialer.client(peer) else {
+        return Other::Unknown;
+    };
     match tokio::time::timeout(TIMEOUT, client.identify(wire::IdentifyRequest { asker: 0 })).await {
         Ok(Ok(response)) if response.get_ref().cluster_id == cluster_id => Other::Responds,
         Ok(Ok(_)) => Other::Down,
@@ -122,7 +138,11 @@ async fn probe(dialer: &Dialer, cluster_id: u64, peer: &Peer) -> Other {
 }
 
 fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error> {
-    let files = (&options.peer_trusted_ca_file, &options.peer_cert_file, &options.peer_key_file);
+    let files = (
+        &options.peer_trusted_ca_file,
+        &options.peer_cert_file,
+        &options.peer_key_file,
+    );
     let tls: Option<PeerTls> = match files {
         (Some(ca), Some(certificate), Some(key)) => {
             let mut config = TlsFiles::new(ca, certificate, key).client_config()?;
@@ -131,16 +151,25 @@ fn ask(options: &Options, cluster_id: u64, others: &[Peer]) -> Result<(), Error>
         }
         _ => None,
     };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     let runtime = runtime.map_err(|error| Error::Options(format!("cannot start: {error}")))?;
     let seen = runtime.block_on(async {
         let dialer = Dialer::new(cluster_id, tls);
         let probes = others.iter().map(|peer| probe(&dialer, cluster_id, peer));
         futures::future::join_all(probes).await
     });
-    let names = others.iter().map(|peer| format!("{} ({})", peer.name, peer.urls.join(",")).trim_start().to_owned());
-    check(&names.zip(seen).collect::<Vec<_>>(), options.others_are_gone)
-        .map_err(|why| Error::Options(format!("not recovered, and nothing was changed: {why}")))
+    let names = others.iter().map(|peer| {
+        format!("{} ({})", peer.name, peer.urls.join(","))
+            .trim_start()
+            .to_owned()
+    });
+    check(
+        &names.zip(seen).collect::<Vec<_>>(),
+        options.others_are_gone,
+    )
+    .map_err(|why| Error::Options(format!("not recovered, and nothing was changed: {why}")))
 }
 
 /// The state with everything that the log has, in the database that will be the next.
@@ -148,7 +177,11 @@ pub(super) fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer,
     let mut writer = Writer::open(next)?;
     let mut replayed = 0;
     loop {
-        let from = writer.state().position.applied.map_or(0, |applied| applied.index + 1);
+        let from = writer
+            .state()
+            .position
+            .applied
+            .map_or(0, |applied| applied.index + 1);
         let entries = reader.read(from, u64::MAX, READ_BYTES)?;
         if entries.is_empty() {
             return Ok((writer, replayed));
@@ -157,12 +190,17 @@ pub(super) fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer,
             let Some(id) = entry.log_id else { continue };
             match entry.payload {
                 Some(Payload::Command(encoded)) => {
-                    let command = wire::Command::decode(encoded).map_err(crate::disk::Error::from)?;
+                    let command =
+                        wire::Command::decode(encoded).map_err(crate::disk::Error::from)?;
                     writer.apply(&command)?;
-                    replayed += u64::from(!matches!(command.change, None | Some(Change::Member(_))));
+                    replayed +=
+                        u64::from(!matches!(command.change, None | Some(Change::Member(_))));
                 }
                 Some(Payload::Membership(membership)) => {
-                    writer.membership(wire::StoredMembership { log_id: Some(id), membership: Some(membership) });
+                    writer.membership(wire::StoredMembership {
+                        log_id: Some(id),
+                        membership: Some(membership),
+                    });
                 }
                 None => {}
             }
@@ -174,26 +212,35 @@ pub(super) fn replay(next: Arc<dyn Storage>, reader: &Reader) -> Result<(Writer,
 
 fn open_log(path: &Path, accept_loss: bool) -> Result<(Head, Reader), Error> {
     let cause = match examine(|| Journal::open(path)) {
-        Ok(journal) if !journal.is_empty() => return Ok((journal.head().clone(), journal.reader())),
+        Ok(journal) if !journal.is_empty() => {
+            return Ok((journal.head().clone(), journal.reader()));
+        }
         Ok(_) => format!("{} has lost its files", path.display()),
         Err(Failure::Damaged(error)) => error.to_string(),
         Err(Failure::Inconclusive(error)) => return Err(error.into()),
     };
     match accept_loss {
         true => Ok(Journal::salvage(path)?),
-        false => Err(Error::Options(format!("{cause}. To keep what is intact, add --accept-loss"))),
+        false => Err(Error::Options(format!(
+            "{cause}. To keep what is intact, add --accept-loss"
+        ))),
     }
 }
 
 pub fn recover(options: &Options) -> Result<String, Error> {
-    let directory = DataDirectory::take(&options.data_dir)?
-        .ok_or_else(|| Error::Options(format!("{} is no member's data directory", options.data_dir.display())))?;
+    let directory = DataDirectory::take(&options.data_dir)?.ok_or_else(|| {
+        Error::Options(format!(
+            "{} is no member's data directory",
+            options.data_dir.display()
+        ))
+    })?;
     let old = directory.owner().clone();
     // Its lock keeps a member away, and shows one that runs.
     let mut states = StateDirectory::lock(directory, CACHE).map_err(|error| match error {
-        crate::disk::Error::InUse { .. } => {
-            Error::Options(format!("the member runs on {}: stop it first", options.data_dir.display()))
-        }
+        crate::disk::Error::InUse { .. } => Error::Options(format!(
+            "the member runs on {}: stop it first",
+            options.data_dir.display()
+        )),
         error => error.into(),
     })?;
     let (head, reader) = open_log(&states.directory().log_path(), options.accept_loss)?;
@@ -205,7 +252,11 @@ pub fn recover(options: &Options) -> Result<String, Error> {
     })?;
     let (mut writer, replayed) = replay(next.storage.clone(), &reader)?;
     let applied = writer.state().position.applied.unwrap_or_default();
-    let known = reader.last()?.and_then(|entry| entry.log_id).or(head.purged).map_or(0, |last| last.index);
+    let known = reader
+        .last()?
+        .and_then(|entry| entry.log_id)
+        .or(head.purged)
+        .map_or(0, |last| last.index);
     let lost = known.saturating_sub(applied.index);
     if applied.index == 0 || lost > 0 && !options.accept_loss {
         let state = states.directory().current_state_path().join("db");
@@ -214,9 +265,22 @@ pub fn recover(options: &Options) -> Result<String, Error> {
             state.display()
         )));
     }
-    let membership = writer.state().position.membership.membership.clone().unwrap_or_default();
-    let peer = |node: &wire::Node| Peer { name: node.name.clone(), urls: node.peer_urls.clone() };
-    let voters: Vec<u64> = membership.voters.iter().flat_map(|set| set.ids.iter().copied()).collect();
+    let membership = writer
+        .state()
+        .position
+        .membership
+        .membership
+        .clone()
+        .unwrap_or_default();
+    let peer = |node: &wire::Node| Peer {
+        name: node.name.clone(),
+        urls: node.peer_urls.clone(),
+    };
+    let voters: Vec<u64> = membership
+        .voters
+        .iter()
+        .flat_map(|set| set.ids.iter().copied())
+        .collect();
     let others: Vec<Peer> = membership
         .nodes
         .iter()
@@ -225,32 +289,78 @@ pub fn recover(options: &Options) -> Result<String, Error> {
         .collect();
     ask(options, old.cluster_id, &others)?;
 
-    let own = membership.nodes.iter().find(|node| node.id == old.member_id).cloned().unwrap_or_default();
+    let own = membership
+        .nodes
+        .iter()
+        .find(|node| node.id == old.member_id)
+        .cloned()
+        .unwrap_or_default();
     let given = &options.initial_advertise_peer_urls;
-    let urls = if given.is_empty() { own.peer_urls } else { given.clone() };
+    let urls = if given.is_empty() {
+        own.peer_urls
+    } else {
+        given.clone()
+    };
     let name = options.name.clone().unwrap_or(old.name);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_be_bytes();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_nanos()
+        .to_be_bytes();
     let (old_cluster, old_member) = (old.cluster_id.to_be_bytes(), old.member_id.to_be_bytes());
     let cluster_id = id(&[b"recovered cluster", &old_cluster, &old_member, &now]);
     let member_id = id(&[b"recovered member", &old_cluster, &old_member, &now]);
 
     // As if this member had been elected in a term of its own and had committed that it is alone.
     let term = head.vote.map_or(0, |vote| vote.term).max(applied.term) + 1;
-    let alone = wire::LogId { term, index: applied.index + 1 };
-    let node = wire::Node { id: member_id, name: name.clone(), peer_urls: urls };
-    let membership = wire::Membership { voters: vec![wire::VoterSet { ids: vec![member_id] }], nodes: vec![node] };
-    writer.membership(wire::StoredMembership { log_id: Some(alone), membership: Some(membership) });
+    let alone = wire::LogId {
+        term,
+        index: applied.index + 1,
+    };
+    let node = wire::Node {
+        id: member_id,
+        name: name.clone(),
+        peer_urls: urls,
+    };
+    let membership = wire::Membership {
+        voters: vec![wire::VoterSet {
+            ids: vec![member_id],
+        }],
+        nodes: vec![node],
+    };
+    writer.membership(wire::StoredMembership {
+        log_id: Some(alone),
+        membership: Some(membership),
+    });
     writer.applied(alone);
     writer.bump_revision(options.bump_revision, options.mark_compacted);
     writer.forget_members();
     let state = writer.finish()?.state;
     next.storage.sync()?;
     let mut log = Journal::open(&states.directory().next_log_path()?)?;
-    let vote = wire::Vote { term, node: member_id, committed: false };
-    log.write(JournalFrame { vote: Some(vote), committed: Some(alone), purged: Some(alone), ..Default::default() })?;
-    let kept = states.become_another(&next, Identity { cluster_id, member_id, name: name.clone() })?;
+    let vote = wire::Vote {
+        term,
+        node: member_id,
+        committed: false,
+    };
+    log.write(JournalFrame {
+        vote: Some(vote),
+        committed: Some(alone),
+        purged: Some(alone),
+        ..Default::default()
+    })?;
+    let kept = states.become_another(
+        &next,
+        Identity {
+            cluster_id,
+            member_id,
+            name: name.clone(),
+        },
+    )?;
     let loss = match options.accept_loss {
-        true => format!("{lost} entries behind a gap in its log are lost, and any that were missing at its end.\n"),
+        true => format!(
+            "{lost} entries behind a gap in its log are lost, and any that were missing at its end.\n"
+        ),
         false => String::new(),
     };
     Ok(format!(
@@ -283,10 +393,22 @@ mod tests {
             (&[Responds], true, false),
         ];
         for (others, gone, allowed) in table {
-            let named: Vec<_> = others.iter().enumerate().map(|(at, other)| (format!("m{at}"), *other)).collect();
-            assert_eq!(check(&named, gone).is_ok(), allowed, "{others:?}, gone: {gone}");
+            let named: Vec<_> = others
+                .iter()
+                .enumerate()
+                .map(|(at, other)| (format!("m{at}"), *other))
+                .collect();
+            assert_eq!(
+                check(&named, gone).is_ok(),
+                allowed,
+                "{others:?}, gone: {gone}"
+            );
         }
-        let message = check(&[("m2".to_owned(), Responds), ("m3".to_owned(), Down)], false).expect_err("a quorum");
+        let message = check(
+            &[("m2".to_owned(), Responds), ("m3".to_owned(), Down)],
+            false,
+        )
+        .expect_err("a quorum");
         assert!(message.contains("Start this member as before"), "{message}");
     }
 }

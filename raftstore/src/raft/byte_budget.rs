@@ -16,13 +16,21 @@ pub type Reservation = OwnedSemaphorePermit;
 
 impl ByteBudget {
     pub fn new(total: u32) -> Self {
-        Self { free: Arc::new(Semaphore::new(total as usize)), total }
+        Self {
+            free: Arc::new(Semaphore::new(total as usize)),
+            total,
+        }
     }
 
-    /// Waits until `bytes` are free. An item that is larger than the whole budget waits until it is alone.
+    /// Waits until `bytes` are free. An item that is larger than the whole budget waits until it is
+    /// alone.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.total as usize) as u32;
-        self.free.clone().acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+        self.free
+            .clone()
+            .acquire_many_owned(bytes)
+            .await
+            .expect("the semaphore is never closed")
     }
 }
 

@@ -1,11 +1,12 @@
 //! Whether a leader is followed still: asked of the voters themselves, before reads are served.
 //!
-//! A voter that has the leader's vote has voted for nobody after it. When a quorum says so after a read was asked for,
-//! no other leader had a quorum before; so whatever was committed till then, this leader knows of (Ongaro, "Consensus:
-//! bridging theory and practice", section 6.4).
+//! A voter that has the leader's vote has voted for nobody after it. When a quorum says so after a
+//! read was asked for, no other leader had a quorum before; so whatever was committed till then,
+//! this leader knows of (Ongaro, "Consensus: bridging theory and practice", section 6.4).
 //!
-//! openraft asks, too, but infers the time of each acknowledgement from the log index that it names (`InflightAppendQueue`). Here
-//! each response belongs to one question, so that a late one cannot confirm a leader that has been replaced.
+//! openraft asks, too, but infers the time of each acknowledgement from the log index that it names
+//! (`InflightAppendQueue`). Here each response belongs to one question, so that a late one cannot
+//! confirm a leader that has been replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +49,8 @@ struct Voter {
     vote: Gate<Option<wire::Vote>>,
 }
 
-/// Confirms that a quorum still follows this leader, by querying the voters for their current votes.
+/// Confirms that a quorum still follows this leader, by querying the voters for their current
+/// votes.
 pub struct Following {
     dialer: Dialer,
     log: Log,
@@ -57,14 +59,21 @@ pub struct Following {
     voters: Mutex<BTreeMap<u64, Voter>>,
 }
 
-/// Returns true if `following` has a majority of every voter set. There are two sets during a membership change.
+/// Returns true if `following` has a majority of every voter set. There are two sets during a
+/// membership change.
 fn is_quorum(sets: &[BTreeSet<u64>], following: &BTreeSet<u64>) -> bool {
-    sets.iter().all(|set| 2 * set.intersection(following).count() > set.len())
+    sets.iter()
+        .all(|set| 2 * set.intersection(following).count() > set.len())
 }
 
 impl Following {
     pub fn new(dialer: Dialer, log: Log, timeout: Duration) -> Self {
-        Self { dialer, log, timeout, voters: Mutex::default() }
+        Self {
+            dialer,
+            log,
+            timeout,
+            voters: Mutex::default(),
+        }
     }
 
     /// Returns this member's newest vote. A vote shows here before it is granted to a candidate.
@@ -72,23 +81,38 @@ impl Following {
         self.log.vote().as_ref().map(vote_to_wire)
     }
 
-    /// Waits until a quorum has confirmed `claim` since this call began. Without a quorum it never returns.
+    /// Waits until a quorum has confirmed `claim` since this call began. Without a quorum it never
+    /// returns.
     ///
-    /// `reported` is a vote that came with the read request. It is recent enough to count without another query.
-    pub async fn confirmed(&self, claim: Claim, membership: &Membership, reported: Option<ReportedVote>) {
+    /// `reported` is a vote that came with the read request. It is recent enough to count without
+    /// another query.
+    pub async fn confirmed(
+        &self,
+        claim: Claim,
+        membership: &Membership,
+        reported: Option<ReportedVote>,
+    ) {
         let sets = membership.get_joint_config();
         let mut following = BTreeSet::new();
         if claim.is_backed_by(self.own_vote().as_ref()) {
             following.insert(claim.leader);
         }
-        following.extend(reported.filter(|(_, vote)| claim.is_backed_by(Some(vote))).map(|(voter, _)| voter));
+        following.extend(
+            reported
+                .filter(|(_, vote)| claim.is_backed_by(Some(vote)))
+                .map(|(voter, _)| voter),
+        );
         if is_quorum(sets, &following) {
             return;
         }
-        let others: BTreeSet<u64> = membership.voter_ids().filter(|voter| !following.contains(voter)).collect();
+        let others: BTreeSet<u64> = membership
+            .voter_ids()
+            .filter(|voter| !following.contains(voter))
+            .collect();
         let others = others.into_iter().filter(|voter| *voter != claim.leader);
-        let mut responses: FuturesUnordered<_> =
-            others.map(|voter| self.wait_until_follows(claim, voter, membership)).collect();
+        let mut responses: FuturesUnordered<_> = others
+            .map(|voter| self.wait_until_follows(claim, voter, membership))
+            .collect();
         while let Some(voter) = responses.next().await {
             following.insert(voter);
             if is_quorum(sets, &following) {
@@ -112,17 +136,30 @@ impl Following {
         }
     }
 
-    /// Queues a query for a voter's current vote. One query to each voter is in flight, and callers that arrive
-    /// meanwhile share the next. Returns `None` if the voter is unknown or its queue is full.
-    fn query_vote(&self, id: u64, membership: &Membership) -> Option<oneshot::Receiver<Option<wire::Vote>>> {
+    /// Queues a query for a voter's current vote. One query to each voter is in flight, and callers
+    /// that arrive meanwhile share the next. Returns `None` if the voter is unknown or its queue is
+    /// full.
+    fn query_vote(
+        &self,
+        id: u64,
+        membership: &Membership,
+    ) -> Option<oneshot::Receiver<Option<wire::Vote>>> {
         let peer = membership.get_node(&id)?;
         let mut voters = self.voters.lock();
         if voters.get(&id).is_none_or(|voter| voter.peer != *peer) {
             voters.retain(|id, _| membership.get_node(id).is_some());
             let (vote, waiters) = Gate::new();
             let (dialer, asked, timeout) = (self.dialer.clone(), peer.clone(), self.timeout);
-            keelson_process::spawn(gate::serve(waiters, move || vote_of(dialer.clone(), id, asked.clone(), timeout)));
-            voters.insert(id, Voter { peer: peer.clone(), vote });
+            keelson_process::spawn(gate::serve(waiters, move || {
+                vote_of(dialer.clone(), id, asked.clone(), timeout)
+            }));
+            voters.insert(
+                id,
+                Voter {
+                    peer: peer.clone(),
+                    vote,
+                },
+            );
         }
         voters.get(&id)?.vote.enqueue().ok()
     }
@@ -130,7 +167,10 @@ impl Following {
 
 /// Fetches a peer's current vote. Returns `None` if the call fails or the peer has not voted.
 async fn vote_of(dialer: Dialer, target: u64, peer: Peer, timeout: Duration) -> Option<wire::Vote> {
-    let mut request = tonic::Request::new(wire::VoteOfRequest { cluster_id: dialer.cluster_id(), target });
+    let mut request = tonic::Request::new(wire::VoteOfRequest {
+        cluster_id: dialer.cluster_id(),
+        target,
+    });
     request.set_timeout(timeout + dialer.allowance());
     let began = tokio::time::Instant::now();
     let response = dialer.client(&peer).ok()?.vote_of(request).await.ok()?;
@@ -159,7 +199,11 @@ mod tests {
     #[test]
     fn a_claim_is_heeded_by_who_has_this_vote() {
         let claim = Claim { leader: 2, term: 7 };
-        let vote = |term, node, committed| wire::Vote { term, node, committed };
+        let vote = |term, node, committed| wire::Vote {
+            term,
+            node,
+            committed,
+        };
         assert!(claim.is_backed_by(Some(&vote(7, 2, true))));
         // It has voted, and not heard yet that the others have, too.
         assert!(claim.is_backed_by(Some(&vote(7, 2, false))));

@@ -1,7 +1,7 @@
 //! A question that many have at once: all who wait at one moment share one response.
 //!
-//! While a question is under way the next ones gather, and share the next: nobody is given a response to what was asked
-//! before they came.
+//! While a question is under way the next ones gather, and share the next: nobody is given a
+//! response to what was asked before they came.
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -10,7 +10,8 @@ use crate::rejection::Rejection;
 /// How many callers can be queued. Further ones get `TooManyRequests`.
 const MAX_WAITING: usize = 65_536;
 
-/// Lets concurrent callers share one run of a query. Each gets the result of a run that began after its call.
+/// Lets concurrent callers share one run of a query. Each gets the result of a run that began after
+/// its call.
 pub struct Gate<T> {
     waiters: mpsc::Sender<oneshot::Sender<T>>,
 }
@@ -29,22 +30,30 @@ impl<T> Gate<T> {
         self.enqueue()?.await.map_err(|_| Rejection::Stopped)
     }
 
-    /// Joins the next run of the query, and returns a receiver for its result. Unlike [`Self::ask`], the wait does not
-    /// borrow the gate.
+    /// Joins the next run of the query, and returns a receiver for its result. Unlike
+    /// [`Self::ask`], the wait does not borrow the gate.
     pub fn enqueue(&self) -> Result<oneshot::Receiver<T>, Rejection> {
         let (waiter, response) = oneshot::channel();
-        self.waiters.try_send(waiter).map_err(|_| Rejection::TooManyRequests)?;
+        self.waiters
+            .try_send(waiter)
+            .map_err(|_| Rejection::TooManyRequests)?;
         Ok(response)
     }
 }
 
 /// Runs `query` once for each batch of waiters, under supervision, until the gate is dropped.
-pub async fn serve<T: Clone, F: Future<Output = T>>(mut waiters: Waiters<T>, query: impl Fn() -> F) {
+pub async fn serve<T: Clone, F: Future<Output = T>>(
+    mut waiters: Waiters<T>,
+    query: impl Fn() -> F,
+) {
     keelson_process::supervised!("read-quorum", serve_rounds(&mut waiters, &query)).await
 }
 
 /// Repeatedly takes all queued waiters, runs `query` once, and sends each of them the result.
-async fn serve_rounds<T: Clone, F: Future<Output = T>>(waiters: &mut Waiters<T>, query: &impl Fn() -> F) {
+async fn serve_rounds<T: Clone, F: Future<Output = T>>(
+    waiters: &mut Waiters<T>,
+    query: &impl Fn() -> F,
+) {
     let mut round = Vec::new();
     while waiters.recv_many(&mut round, MAX_WAITING).await > 0 {
         let response = query().await;
@@ -83,7 +92,10 @@ mod tests {
         }
         let (second, third) = (gate.enqueue().expect("room"), gate.enqueue().expect("room"));
         may_end.add_permits(2);
-        assert_eq!((first.await, second.await, third.await), (Ok(1), Ok(2), Ok(2)));
+        assert_eq!(
+            (first.await, second.await, third.await),
+            (Ok(1), Ok(2), Ok(2))
+        );
         drop(gate);
         serving.await.expect("it ends with its gate");
     }

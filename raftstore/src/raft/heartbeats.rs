@@ -1,11 +1,13 @@
 //! Heartbeats to a member whose round trip is longer than the heartbeat interval.
 //!
-//! openraft gives a heartbeat up after one interval, and a leader takes no writes unless a quorum has acknowledged something lately.
-//! A leader that needs a distant voter would therefore never write again after a pause. Here a heartbeat stays in flight when openraft
-//! gives up, and its response stands in for that of a later one.
+//! openraft gives a heartbeat up after one interval, and a leader takes no writes unless a quorum
+//! has acknowledged something lately. A leader that needs a distant voter would therefore never
+//! write again after a pause. Here a heartbeat stays in flight when openraft gives up, and its
+//! response stands in for that of a later one.
 //!
-//! That prolongs the leader's lease by one round trip. The lease only decides whether the leader accepts proposals and rejects
-//! candidates. Commits count stored entries, and reads are confirmed by [`following`](super::following).
+//! That prolongs the leader's lease by one round trip. The lease only decides whether the leader
+//! accepts proposals and rejects candidates. Commits count stored entries, and reads are confirmed
+//! by [`following`](super::following).
 
 use std::time::Duration;
 
@@ -46,7 +48,8 @@ fn stands_in(earlier: &Heartbeat, response: &Response, current: &Heartbeat) -> b
 pub struct Heartbeats(FuturesUnordered<BoxFuture<'static, (Heartbeat, Option<Response>)>>);
 
 impl Heartbeats {
-    /// Makes the `call`. Returns its response, or after half of the interval a late response to an earlier call. The caller sets the timeout.
+    /// Makes the `call`. Returns its response, or after half of the interval a late response to an
+    /// earlier call. The caller sets the timeout.
     pub async fn send(
         &mut self,
         current: Heartbeat,
@@ -54,7 +57,9 @@ impl Heartbeats {
         call: impl Future<Output = Response> + Send + 'static,
     ) -> Response {
         let deadline = current.sent + MAX_AGE_IN_INTERVALS * interval;
-        self.0.push(Box::pin(async move { (current, timeout_at(deadline, call).await.ok()) }));
+        self.0.push(Box::pin(async move {
+            (current, timeout_at(deadline, call).await.ok())
+        }));
         let mut late = None;
         loop {
             tokio::select! {
@@ -81,12 +86,17 @@ mod tests {
 
     /// Sends a heartbeat as openraft does, and returns whether it counts as acknowledged.
     async fn beat(heartbeats: &mut Heartbeats, term: u64, round_trip: Duration) -> bool {
-        let heartbeat = Heartbeat { vote: Vote::new_committed(term, 1), previous: None, sent: Instant::now() };
+        let heartbeat = Heartbeat {
+            vote: Vote::new_committed(term, 1),
+            previous: None,
+            sent: Instant::now(),
+        };
         let call = async move {
             tokio::time::sleep(round_trip).await;
             Ok(Ok(None))
         };
-        let response = tokio::time::timeout(INTERVAL, heartbeats.send(heartbeat, INTERVAL, call)).await;
+        let response =
+            tokio::time::timeout(INTERVAL, heartbeats.send(heartbeat, INTERVAL, call)).await;
         sleep_until(heartbeat.sent + INTERVAL).await;
         response.is_ok()
     }
@@ -94,12 +104,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_late_response_counts_once_and_only_in_its_term() {
         let (mut heartbeats, far) = (Heartbeats::default(), Duration::from_millis(150));
-        for (term, is_acknowledged) in [(1, false), (1, false), (1, true), (1, true), (2, false), (2, false), (2, true)]
-        {
+        for (term, is_acknowledged) in [
+            (1, false),
+            (1, false),
+            (1, true),
+            (1, true),
+            (2, false),
+            (2, false),
+            (2, true),
+        ] {
             assert_eq!(beat(&mut heartbeats, term, far).await, is_acknowledged);
         }
         for number in 0..100 {
-            assert_eq!(beat(&mut heartbeats, 2, Duration::from_secs(3600)).await, number < 2);
+            assert_eq!(
+                beat(&mut heartbeats, 2, Duration::from_secs(3600)).await,
+                number < 2
+            );
         }
         assert!(heartbeats.0.len() <= MAX_AGE_IN_INTERVALS as usize + 1);
     }

@@ -1,10 +1,12 @@
 //! Leases: how long each has left.
 //!
-//! That a lease exists is replicated; its time runs on the leader alone. A new leader gives every lease its whole time
-//! again, so a change of leader never cuts one short, and time runs on the monotonic clock, so the wall clock may jump.
+//! That a lease exists is replicated; its time runs on the leader alone. A new leader gives every
+//! lease its whole time again, so a change of leader never cuts one short, and time runs on the
+//! monotonic clock, so the wall clock may jump.
 //!
-//! A revocation names an id and no grant. So of two leases under one id, the second granted within the milliseconds in which the
-//! first one's end goes through the log, the second is ended too, as in etcd.
+//! A revocation names an id and no grant. So of two leases under one id, the second granted within
+//! the milliseconds in which the first one's end goes through the log, the second is ended too, as
+//! in etcd.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,12 +26,14 @@ use super::{Consensus, PeerChannel};
 use crate::mvcc::Lease;
 use crate::rejection::Rejection;
 
-/// Limits the revocations in one tick, because many leases may expire at once. The resulting rate is etcd's.
+/// Limits the revocations in one tick, because many leases may expire at once. The resulting rate
+/// is etcd's.
 const MAX_REVOCATIONS_PER_TICK: usize = 500;
 /// The longest TTL of a lease, in seconds. It is about 285 years, as in etcd.
 pub const MAX_TTL: i64 = 9_000_000_000;
 
-/// Renews leases and reports their remaining time. A follower forwards both to the leader, which keeps the deadlines.
+/// Renews leases and reports their remaining time. A follower forwards both to the leader, which
+/// keeps the deadlines.
 #[derive(Clone)]
 pub struct Leases {
     consensus: Arc<Consensus>,
@@ -47,22 +51,30 @@ pub struct Deadlines {
 }
 
 impl Deadlines {
-    /// Adds deadlines for new leases and drops those of revoked ones. In a new term, every lease gets its full TTL again.
+    /// Adds deadlines for new leases and drops those of revoked ones. In a new term, every lease
+    /// gets its full TTL again.
     pub fn update(&mut self, term: u64, leases: &OrdMap<i64, Lease>, now: Instant) {
         if self.term != Some(term) {
-            *self = Self { term: Some(term), ..Self::default() };
+            *self = Self {
+                term: Some(term),
+                ..Self::default()
+            };
         }
         if self.known.ptr_eq(leases) {
             return;
         }
-        // The diff skips what the two maps share, so its cost depends on the changes and not on the number of leases.
+        // The diff skips what the two maps share, so its cost depends on the changes and not on the
+        // number of leases.
         let known = std::mem::replace(&mut self.known, leases.clone());
         for difference in known.diff(leases) {
             match difference {
                 DiffItem::Add(id, lease) => self.set(*id, now + ttl_duration(lease.ttl)),
                 DiffItem::Remove(id, _) => self.forget(*id),
                 // The lease was revoked, and its ID granted again, between two polls.
-                DiffItem::Update { old: (_, old), new: (id, new) } if old.granted != new.granted => {
+                DiffItem::Update {
+                    old: (_, old),
+                    new: (id, new),
+                } if old.granted != new.granted => {
                     self.set(*id, now + ttl_duration(new.ttl));
                 }
                 DiffItem::Update { .. } => {}
@@ -70,9 +82,13 @@ impl Deadlines {
         }
     }
 
-    /// Restarts a lease's TTL. Returns false if the lease is unknown, or has expired and is about to be revoked.
+    /// Restarts a lease's TTL. Returns false if the lease is unknown, or has expired and is about
+    /// to be revoked.
     pub fn renew(&mut self, id: i64, ttl: i64, now: Instant) -> bool {
-        let is_alive = self.by_lease.get(&id).is_some_and(|deadline| *deadline > now);
+        let is_alive = self
+            .by_lease
+            .get(&id)
+            .is_some_and(|deadline| *deadline > now);
         if is_alive {
             self.set(id, now + ttl_duration(ttl));
         }
@@ -93,7 +109,12 @@ impl Deadlines {
 
     /// Returns the IDs of up to `limit` expired leases, the earliest first.
     pub fn expired(&self, now: Instant, limit: usize) -> Vec<i64> {
-        self.queue.iter().take_while(|(deadline, _)| *deadline <= now).take(limit).map(|(_, id)| *id).collect()
+        self.queue
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now)
+            .take(limit)
+            .map(|(_, id)| *id)
+            .collect()
     }
 
     pub fn clear(&mut self) {
@@ -107,30 +128,43 @@ fn ttl_duration(ttl: i64) -> Duration {
 
 impl Leases {
     pub fn new(consensus: Arc<Consensus>) -> Self {
-        Self { consensus, deadlines: Arc::default() }
+        Self {
+            consensus,
+            deadlines: Arc::default(),
+        }
     }
 
-    /// Returns the shortest TTL that is granted, in seconds. As in etcd, it is longer than an election takes.
+    /// Returns the shortest TTL that is granted, in seconds. As in etcd, it is longer than an
+    /// election takes.
     pub fn min_ttl(&self) -> i64 {
-        (self.consensus.settings().election_timeout * 3 / 2).as_secs_f64().ceil() as i64
+        (self.consensus.settings().election_timeout * 3 / 2)
+            .as_secs_f64()
+            .ceil() as i64
     }
 
-    /// Restarts a lease's TTL and returns it in seconds, or 0 if there is no such lease. A follower forwards the
-    /// request to the leader.
+    /// Restarts a lease's TTL and returns it in seconds, or 0 if there is no such lease. A follower
+    /// forwards the request to the leader.
     pub async fn renew(&self, id: i64) -> Result<i64, Rejection> {
         if self.consensus.leadership().is_leader {
             return self.renew_here(id).await;
         }
-        let request = wire::RenewLeaseRequest { cluster_id: self.consensus.cluster_id(), id };
-        let response = self.leader_client()?.renew_lease(request).await.map_err(|_| Rejection::LeaderChanged)?;
+        let request = wire::RenewLeaseRequest {
+            cluster_id: self.consensus.cluster_id(),
+            id,
+        };
+        let response = self
+            .leader_client()?
+            .renew_lease(request)
+            .await
+            .map_err(|_| Rejection::LeaderChanged)?;
         Ok(response.into_inner().ttl)
     }
 
-    /// Renews a lease on the leader and returns its TTL. For an expired lease it waits for the revocation, as etcd
-    /// does, and returns 0.
+    /// Renews a lease on the leader and returns its TTL. For an expired lease it waits for the
+    /// revocation, as etcd does, and returns 0.
     pub async fn renew_here(&self, id: i64) -> Result<i64, Rejection> {
-        // A leader that was deposed without knowing it must not report a lease as alive, either to its own client or to
-        // a follower's.
+        // A leader that was deposed without knowing it must not report a lease as alive, either to
+        // its own client or to a follower's.
         self.consensus.read_barrier().await?;
         let machine = self.consensus.machine();
         loop {
@@ -139,7 +173,9 @@ impl Leases {
                 return Err(Rejection::NotLeader);
             }
             let state = machine.state();
-            let Some(lease) = state.leases.get(&id) else { return Ok(0) };
+            let Some(lease) = state.leases.get(&id) else {
+                return Ok(0);
+            };
             {
                 let (mut deadlines, now) = (self.deadlines.lock(), Instant::now());
                 deadlines.update(leadership.term, &state.leases, now);
@@ -148,40 +184,65 @@ impl Leases {
                 }
             }
             let expired = machine.wait_applied(state.applied_index() + 1);
-            tokio::time::timeout(self.consensus.timeout(), expired).await.map_err(|_| Rejection::Timeout)?;
+            tokio::time::timeout(self.consensus.timeout(), expired)
+                .await
+                .map_err(|_| Rejection::Timeout)?;
         }
     }
 
-    /// Returns a lease's remaining and granted seconds, or `(-1, 0)` if there is no such lease. A follower asks the leader.
+    /// Returns a lease's remaining and granted seconds, or `(-1, 0)` if there is no such lease. A
+    /// follower asks the leader.
     pub async fn remaining(&self, id: i64) -> Result<(i64, i64), Rejection> {
         if self.consensus.leadership().is_leader {
             return self.remaining_here(id);
         }
-        let request = wire::RemainingLeaseRequest { cluster_id: self.consensus.cluster_id(), id };
-        let response = self.leader_client()?.remaining_lease(request).await.map_err(|_| Rejection::LeaderChanged)?;
+        let request = wire::RemainingLeaseRequest {
+            cluster_id: self.consensus.cluster_id(),
+            id,
+        };
+        let response = self
+            .leader_client()?
+            .remaining_lease(request)
+            .await
+            .map_err(|_| Rejection::LeaderChanged)?;
         let response = response.into_inner();
         Ok((response.ttl, response.granted_ttl))
     }
 
-    /// Returns a lease's remaining and granted seconds like [`Self::remaining`], but fails if this member does not lead.
+    /// Returns a lease's remaining and granted seconds like [`Self::remaining`], but fails if this
+    /// member does not lead.
     pub fn remaining_here(&self, id: i64) -> Result<(i64, i64), Rejection> {
         let leadership = self.consensus.leadership();
         if !leadership.is_leader {
             return Err(Rejection::NotLeader);
         }
         let state = self.consensus.machine().state();
-        let Some(lease) = state.leases.get(&id) else { return Ok((-1, 0)) };
+        let Some(lease) = state.leases.get(&id) else {
+            return Ok((-1, 0));
+        };
         let now = Instant::now();
         let mut deadlines = self.deadlines.lock();
         deadlines.update(leadership.term, &state.leases, now);
-        let left = deadlines.by_lease.get(&id).map_or(ttl_duration(lease.ttl), |deadline| deadline.duration_since(now));
+        let left = deadlines
+            .by_lease
+            .get(&id)
+            .map_or(ttl_duration(lease.ttl), |deadline| {
+                deadline.duration_since(now)
+            });
         Ok((left.as_secs_f64().ceil() as i64, lease.ttl))
     }
 
     fn leader_client(&self) -> Result<RaftClient<PeerChannel>, Rejection> {
-        let leader = self.consensus.leadership().leader.ok_or(Rejection::NoLeader)?;
+        let leader = self
+            .consensus
+            .leadership()
+            .leader
+            .ok_or(Rejection::NoLeader)?;
         let peer = self.consensus.peer(leader).ok_or(Rejection::NoLeader)?;
-        self.consensus.dialer().client(&peer).map_err(|_| Rejection::NoLeader)
+        self.consensus
+            .dialer()
+            .client(&peer)
+            .map_err(|_| Rejection::NoLeader)
     }
 }
 
@@ -208,13 +269,23 @@ impl Actor for Expirer {
                 deadlines.clear();
                 return Ok(());
             }
-            deadlines.update(leadership.term, &consensus.machine().state().leases, Instant::now());
+            deadlines.update(
+                leadership.term,
+                &consensus.machine().state().leases,
+                Instant::now(),
+            );
             deadlines.expired(Instant::now(), MAX_REVOCATIONS_PER_TICK)
         };
         let revoked = expired.into_iter().map(|id| {
             let revoke = wire::command::Change::LeaseRevoke(LeaseRevokeRequest { id });
-            // A new leader restarts every TTL, so this revocation is valid only in the current term.
-            consensus.propose_as_leader(leadership.term, wire::Command { change: Some(revoke) })
+            // A new leader restarts every TTL, so this revocation is valid only in the current
+            // term.
+            consensus.propose_as_leader(
+                leadership.term,
+                wire::Command {
+                    change: Some(revoke),
+                },
+            )
         });
         for outcome in futures::future::join_all(revoked).await {
             if let Err(rejection) = outcome {
@@ -233,50 +304,99 @@ mod tests {
     #[test]
     fn a_new_leader_gives_each_lease_its_whole_time() {
         let start = Instant::now();
-        let leases = OrdMap::from_iter([(7, Lease { ttl: 10, ..Lease::default() })]);
+        let leases = OrdMap::from_iter([(
+            7,
+            Lease {
+                ttl: 10,
+                ..Lease::default()
+            },
+        )]);
         let mut deadlines = Deadlines::default();
         deadlines.update(1, &leases, start);
         let later = start + Duration::from_secs(9);
         assert!(deadlines.expired(later, 10).is_empty());
         assert_eq!(deadlines.expired(start + Duration::from_secs(10), 10), [7]);
         deadlines.update(2, &leases, later);
-        assert!(deadlines.expired(start + Duration::from_secs(18), 10).is_empty());
+        assert!(
+            deadlines
+                .expired(start + Duration::from_secs(18), 10)
+                .is_empty()
+        );
         assert_eq!(deadlines.expired(start + Duration::from_secs(19), 10), [7]);
     }
 
     #[test]
     fn a_change_among_very_many_leases_costs_what_changed() {
         let now = Instant::now();
-        let mut leases: OrdMap<i64, Lease> =
-            (0..100_000).map(|id| (id, Lease { ttl: 10, ..Lease::default() })).collect();
+        let mut leases: OrdMap<i64, Lease> = (0..100_000)
+            .map(|id| {
+                (
+                    id,
+                    Lease {
+                        ttl: 10,
+                        ..Lease::default()
+                    },
+                )
+            })
+            .collect();
         let mut deadlines = Deadlines::default();
         // Were each of these a walk over all, they would take minutes.
         for id in 0..5_000 {
-            leases.insert(100_000 + id, Lease { ttl: 5, ..Lease::default() });
+            leases.insert(
+                100_000 + id,
+                Lease {
+                    ttl: 5,
+                    ..Lease::default()
+                },
+            );
             deadlines.update(1, &leases, now);
             leases.remove(&id);
             deadlines.update(1, &leases, now);
         }
         assert_eq!(deadlines.by_lease.len(), 100_000);
-        assert_eq!(deadlines.expired(now + Duration::from_secs(9), usize::MAX).len(), 5_000);
+        assert_eq!(
+            deadlines
+                .expired(now + Duration::from_secs(9), usize::MAX)
+                .len(),
+            5_000
+        );
     }
 
     #[test]
     fn renewed_leases_last_and_revoked_ones_are_forgotten() {
         let start = Instant::now();
-        let leases = OrdMap::from_iter([(1, Lease { ttl: 5, ..Lease::default() }), (2, Lease::default())]);
+        let leases = OrdMap::from_iter([
+            (
+                1,
+                Lease {
+                    ttl: 5,
+                    ..Lease::default()
+                },
+            ),
+            (2, Lease::default()),
+        ]);
         let mut deadlines = Deadlines::default();
         deadlines.update(1, &leases, start);
         assert!(deadlines.renew(1, 50, start));
         assert_eq!(deadlines.expired(start + Duration::from_secs(6), 10), [2]);
         deadlines.update(1, &leases.without(&2), start);
-        assert!(deadlines.expired(start + Duration::from_secs(6), 10).is_empty());
+        assert!(
+            deadlines
+                .expired(start + Duration::from_secs(6), 10)
+                .is_empty()
+        );
     }
 
     #[test]
     fn a_lease_whose_time_is_up_cannot_be_renewed() {
         let start = Instant::now();
-        let leases = OrdMap::from_iter([(1, Lease { ttl: 5, ..Lease::default() })]);
+        let leases = OrdMap::from_iter([(
+            1,
+            Lease {
+                ttl: 5,
+                ..Lease::default()
+            },
+        )]);
         let mut deadlines = Deadlines::default();
         deadlines.update(1, &leases, start);
         let up = start + Duration::from_secs(5);
@@ -289,13 +409,26 @@ mod tests {
     #[test]
     fn an_id_that_is_granted_anew_has_its_whole_time() {
         let start = Instant::now();
-        let granted = |granted| OrdMap::from_iter([(1, Lease { ttl: 5, granted, ..Lease::default() })]);
+        let granted = |granted| {
+            OrdMap::from_iter([(
+                1,
+                Lease {
+                    ttl: 5,
+                    granted,
+                    ..Lease::default()
+                },
+            )])
+        };
         let mut deadlines = Deadlines::default();
         deadlines.update(1, &granted(10), start);
         // The first one ended between two polls.
         let later = start + Duration::from_secs(4);
         deadlines.update(1, &granted(11), later);
-        assert!(deadlines.expired(start + Duration::from_secs(8), 10).is_empty());
+        assert!(
+            deadlines
+                .expired(start + Duration::from_secs(8), 10)
+                .is_empty()
+        );
         assert_eq!(deadlines.expired(start + Duration::from_secs(9), 10), [1]);
     }
 }

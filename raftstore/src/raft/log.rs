@@ -1,7 +1,8 @@
 //! The Raft log: the newest entries in memory, all of them on the disk.
 //!
-//! Appending puts the entries into memory and hands them to the writer's thread, which acknowledges them when they are
-//! durable. Readers take from memory what is there and the rest from the journal.
+//! Appending puts the entries into memory and hands them to the writer's thread, which acknowledges
+//! them when they are durable. Readers take from memory what is there and the rest from the
+//! journal.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -34,7 +35,8 @@ const MAX_TAIL_BYTES: usize = 4 << 20;
 /// About how many bytes of entries one batched read returns.
 const READ_BATCH_BYTES: usize = 1 << 20;
 
-/// The Raft log as openraft's storage: the journal on disk, with the newest entries cached in memory. Cheap to clone.
+/// The Raft log as openraft's storage: the journal on disk, with the newest entries cached in
+/// memory. Cheap to clone.
 #[derive(Clone)]
 pub struct Log {
     journal: Reader,
@@ -43,7 +45,8 @@ pub struct Log {
     progress: Arc<Progress>,
 }
 
-/// The in-memory part of the log: its newest entries, the vote, and the last, committed and purged positions.
+/// The in-memory part of the log: its newest entries, the vote, and the last, committed and purged
+/// positions.
 #[derive(Default)]
 struct Tail {
     /// The newest entries, without gaps up to `last`.
@@ -57,7 +60,8 @@ struct Tail {
     committed: Option<LogId>,
     /// The last entries, if they were acknowledged and not given to the writer: see [`renewals`].
     deferred: Vec<Entry>,
-    /// True if the last appended membership has other members. It takes effect before openraft's metrics show it.
+    /// True if the last appended membership has other members. It takes effect before openraft's
+    /// metrics show it.
     has_other_members: bool,
 }
 
@@ -66,11 +70,19 @@ fn encode_runs<'a>(entries: impl Iterator<Item = &'a Entry>) -> io::Result<Vec<R
     let mut runs: Vec<Run> = Vec::new();
     for entry in entries {
         let encoded = codec::entry_to_wire(entry);
-        if runs.last().is_none_or(|run| run.entries.len() + encoded.encoded_len() > RUN_BYTES) {
-            runs.push(Run { first: entry.index(), ..Run::default() });
+        if runs
+            .last()
+            .is_none_or(|run| run.entries.len() + encoded.encoded_len() > RUN_BYTES)
+        {
+            runs.push(Run {
+                first: entry.index(),
+                ..Run::default()
+            });
         }
         if let Some(run) = runs.last_mut() {
-            encoded.encode_length_delimited(&mut run.entries).map_err(io::Error::other)?;
+            encoded
+                .encode_length_delimited(&mut run.entries)
+                .map_err(io::Error::other)?;
             run.count += 1;
         }
     }
@@ -86,10 +98,12 @@ pub(super) fn estimated_bytes(entry: &Entry) -> usize {
 }
 
 impl Log {
-    /// Opens the log on a journal and starts its writer thread. With fewer than `reserve` bytes free in `directory`,
-    /// the writer reports low space.
+    /// Opens the log on a journal and starts its writer thread. With fewer than `reserve` bytes
+    /// free in `directory`, the writer reports low space.
     pub fn open(journal: Journal, directory: PathBuf, reserve: u64) -> disk::Result<Self> {
-        Self::with_writer(journal, |journal, progress| LogWriter::start(journal, progress, directory, reserve))
+        Self::with_writer(journal, |journal, progress| {
+            LogWriter::start(journal, progress, directory, reserve)
+        })
     }
 
     /// Opens the log on a journal, with the writer that `start` creates.
@@ -100,11 +114,18 @@ impl Log {
         let head = journal.head().clone();
         let purged = head.purged.map(codec::log_id);
         let reader = journal.reader();
-        let newest = reader.last()?.and_then(|entry| entry.log_id).map(codec::log_id);
+        let newest = reader
+            .last()?
+            .and_then(|entry| entry.log_id)
+            .map(codec::log_id);
         let last = newest.max(purged);
         let progress = Arc::new(Progress::default());
-        progress.written.store(last.map_or(0, |last| last.index), Ordering::Release);
-        progress.term.store(head.vote.map_or(0, |vote| vote.term), Ordering::Release);
+        progress
+            .written
+            .store(last.map_or(0, |last| last.index), Ordering::Release);
+        progress
+            .term
+            .store(head.vote.map_or(0, |vote| vote.term), Ordering::Release);
         let writer = start(journal, progress.clone()).map_err(|source| disk::Error::File {
             what: "start the writer of",
             path: "log".into(),
@@ -112,8 +133,19 @@ impl Log {
         })?;
         let vote = head.vote.map(codec::vote);
         let committed = head.committed.map(codec::log_id);
-        let tail = Tail { last, purged, vote, committed, ..Tail::default() };
-        Ok(Self { journal: reader, tail: Arc::new(Mutex::new(tail)), writer: Arc::new(writer), progress })
+        let tail = Tail {
+            last,
+            purged,
+            vote,
+            committed,
+            ..Tail::default()
+        };
+        Ok(Self {
+            journal: reader,
+            tail: Arc::new(Mutex::new(tail)),
+            writer: Arc::new(writer),
+            progress,
+        })
     }
 
     /// Sets how many bytes of the newest entries are cached, from the next append on.
@@ -125,7 +157,11 @@ impl Log {
     pub fn evict(&self, last: u64) {
         let mut tail = self.tail.lock();
         let last = last.min(self.progress.written.load(Ordering::Acquire));
-        while tail.entries.front().is_some_and(|entry| entry.log_id.index <= last) {
+        while tail
+            .entries
+            .front()
+            .is_some_and(|entry| entry.log_id.index <= last)
+        {
             tail.pop_oldest();
         }
     }
@@ -155,7 +191,8 @@ impl Log {
         self.tail.lock().purged.map_or(0, |purged| purged.index)
     }
 
-    /// Makes the journal continue in a fresh file, so that the earlier ones can be erased. See [`Journal::start_new_file`].
+    /// Makes the journal continue in a fresh file, so that the earlier ones can be erased. See
+    /// [`Journal::start_new_file`].
     pub async fn start_new_file(&self) -> io::Result<()> {
         self.submit_and_wait(|done| Job::NewFile { done }).await
     }
@@ -170,26 +207,39 @@ impl Log {
                 return Ok(());
             }
             let runs = encode_runs(tail.take_deferred().iter())?;
-            self.writer.send(Job::Append { runs, flushed: IOFlushed::signal(done) })?;
+            self.writer.send(Job::Append {
+                runs,
+                flushed: IOFlushed::signal(done),
+            })?;
         }
-        flushed.await.map_err(|_| io::Error::other("the log's writer has ended"))?
+        flushed
+            .await
+            .map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 
     /// Sends a job to the writer, and waits until its result is on disk.
-    async fn submit_and_wait(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
+    async fn submit_and_wait(
+        &self,
+        job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job,
+    ) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
         self.writer.send(job(done))?;
-        outcome.await.map_err(|_| io::Error::other("the log's writer has ended"))?
+        outcome
+            .await
+            .map_err(|_| io::Error::other("the log's writer has ended"))?
     }
 
-    /// Reads the entries in `start..end` from memory or the journal, and stops after about `limit` bytes.
+    /// Reads the entries in `start..end` from memory or the journal, and stops after about `limit`
+    /// bytes.
     fn read(&self, start: u64, end: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
         let mut bytes = 0;
         let mut next = start;
         let from_memory = |next: u64, found: &mut Vec<Entry>, bytes: &mut usize| -> bool {
             let tail = self.tail.lock();
-            let Some(first) = tail.entries.front().map(|entry| entry.log_id.index) else { return false };
+            let Some(first) = tail.entries.front().map(|entry| entry.log_id.index) else {
+                return false;
+            };
             if next < first {
                 return false;
             }
@@ -235,13 +285,17 @@ fn half_open_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<TypeConfig> for Log {
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = half_open_bounds(&range);
         let log = self.clone();
-        // Read in bounded batches: after a restart the range covers every entry that was not applied.
+        // Read in bounded batches: after a restart the range covers every entry that was not
+        // applied.
         stream::unfold(Some(start), move |next| {
             let log = log.clone();
             async move {
@@ -250,7 +304,10 @@ impl RaftLogReader<TypeConfig> for Log {
                     Ok(entries) if entries.is_empty() => None,
                     Ok(entries) => {
                         let after = next + entries.len() as u64;
-                        Some((stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()), Some(after)))
+                        Some((
+                            stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()),
+                            Some(after),
+                        ))
                     }
                     Err(error) => Some((stream::iter(vec![Err(error)]), None)),
                 }
@@ -282,7 +339,10 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let tail = self.tail.lock();
-        Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
+        Ok(LogState {
+            last_purged_log_id: tail.purged,
+            last_log_id: tail.last,
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -296,7 +356,8 @@ impl RaftLogStorage<TypeConfig> for Log {
             return Ok(());
         }
         reached(Point::BeforeVote);
-        self.submit_and_wait(|done| Job::Vote { vote, done }).await?;
+        self.submit_and_wait(|done| Job::Vote { vote, done })
+            .await?;
         reached(Point::AfterVote);
         Ok(())
     }
@@ -322,8 +383,13 @@ impl RaftLogStorage<TypeConfig> for Log {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let written = self.progress.written.load(Ordering::Acquire);
         let mut tail = self.tail.lock();
-        let is_deferred = self.progress.lone_writes.is_only_member() && tail.may_defer(&entries, written);
-        let runs = if is_deferred { Vec::new() } else { encode_runs(tail.take_deferred().iter().chain(&entries))? };
+        let is_deferred =
+            self.progress.lone_writes.is_only_member() && tail.may_defer(&entries, written);
+        let runs = if is_deferred {
+            Vec::new()
+        } else {
+            encode_runs(tail.take_deferred().iter().chain(&entries))?
+        };
         if is_deferred {
             tail.deferred.extend(entries.iter().cloned());
         }
@@ -334,7 +400,10 @@ impl RaftLogStorage<TypeConfig> for Log {
             callback.io_completed(Ok(()));
             return Ok(());
         }
-        self.writer.send(Job::Append { runs, flushed: callback })
+        self.writer.send(Job::Append {
+            runs,
+            flushed: callback,
+        })
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
@@ -342,14 +411,21 @@ impl RaftLogStorage<TypeConfig> for Log {
         let from = last.map_or(0, |last| last.index + 1);
         {
             let mut tail = self.tail.lock();
-            while tail.entries.back().is_some_and(|entry| entry.log_id.index >= from) {
+            while tail
+                .entries
+                .back()
+                .is_some_and(|entry| entry.log_id.index >= from)
+            {
                 let gone = tail.entries.pop_back();
                 tail.bytes -= gone.as_ref().map_or(0, estimated_bytes);
             }
             tail.last = last.max(tail.purged);
-            self.progress.written.fetch_min(from.saturating_sub(1), Ordering::AcqRel);
+            self.progress
+                .written
+                .fetch_min(from.saturating_sub(1), Ordering::AcqRel);
         }
-        self.submit_and_wait(|done| Job::Truncate { from, done }).await
+        self.submit_and_wait(|done| Job::Truncate { from, done })
+            .await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
@@ -358,14 +434,19 @@ impl RaftLogStorage<TypeConfig> for Log {
             let mut tail = self.tail.lock();
             tail.purged = tail.purged.max(Some(upto));
             tail.last = tail.last.max(Some(upto));
-            while tail.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
+            while tail
+                .entries
+                .front()
+                .is_some_and(|entry| entry.log_id.index <= upto.index)
+            {
                 tail.pop_oldest();
             }
         }
         let index = upto.index.cast_signed();
         let upto = codec::log_id_to_wire(&upto);
         reached(Point::BeforePurge);
-        self.submit_and_wait(|done| Job::Purge { upto, done }).await?;
+        self.submit_and_wait(|done| Job::Purge { upto, done })
+            .await?;
         self.progress.purged.set(index);
         reached(Point::AfterPurge);
         Ok(())
@@ -373,8 +454,9 @@ impl RaftLogStorage<TypeConfig> for Log {
 }
 
 impl Tail {
-    /// Returns true if `entries` are all Lease renewals that may be acknowledged before they are written.
-    /// Acknowledgements are in order, so the writer must have finished all earlier entries.
+    /// Returns true if `entries` are all Lease renewals that may be acknowledged before they are
+    /// written. Acknowledgements are in order, so the writer must have finished all earlier
+    /// entries.
     fn may_defer(&self, entries: &[Entry], written: u64) -> bool {
         let first = self.deferred.first().or(entries.first());
         first.is_some_and(|first| first.index() == written + 1)
@@ -383,7 +465,8 @@ impl Tail {
             && entries.iter().all(renewals::is_renewal)
     }
 
-    /// Takes the deferred renewals for writing, without the values that later renewals have overwritten.
+    /// Takes the deferred renewals for writing, without the values that later renewals have
+    /// overwritten.
     fn take_deferred(&mut self) -> Vec<Entry> {
         renewals::condensed(&std::mem::take(&mut self.deferred))
     }
@@ -397,11 +480,16 @@ impl Tail {
         self.entries.push_back(entry);
     }
 
-    /// Evicts the oldest entries until the tail fits its limit. Entries after index `written` stay, because they are
-    /// not on disk yet.
+    /// Evicts the oldest entries until the tail fits its limit. Entries after index `written` stay,
+    /// because they are not on disk yet.
     fn shrink(&mut self, written: u64) {
         let max_bytes = self.max_bytes.unwrap_or(MAX_TAIL_BYTES);
-        while self.bytes > max_bytes && self.entries.front().is_some_and(|entry| entry.log_id.index <= written) {
+        while self.bytes > max_bytes
+            && self
+                .entries
+                .front()
+                .is_some_and(|entry| entry.log_id.index <= written)
+        {
             self.pop_oldest();
         }
     }

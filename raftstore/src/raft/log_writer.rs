@@ -1,8 +1,9 @@
 //! The log's one writer: a thread that makes whatever is queued durable together.
 //!
-//! Everything that waits is one frame of the journal, one write and one `fdatasync`; then all of it is acknowledged. While
-//! the disk is busy the next frame gathers, so the frames grow with the load and a lone write waits for nobody. A write that
-//! has the member to itself is made where it is appended, if the disk was quick of late.
+//! Everything that waits is one frame of the journal, one write and one `fdatasync`; then all of it
+//! is acknowledged. While the disk is busy the next frame gathers, so the frames grow with the load
+//! and a lone write waits for nobody. A write that has the member to itself is made where it is
+//! appended, if the disk was quick of late.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -31,7 +32,8 @@ const MAX_FRAME_BYTES: usize = 4 << 20;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Entries up to this many bytes share a run, which is read as a whole.
 pub const RUN_BYTES: usize = 256 << 10;
-/// A write that takes longer than this marks the disk as too slow for inline writes, which block a runtime thread.
+/// A write that takes longer than this marks the disk as too slow for inline writes, which block a
+/// runtime thread.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(20);
 /// After a slow write, all writes go through the writer's thread for this long.
 const INLINE_WRITE_BACKOFF: Duration = Duration::from_secs(1);
@@ -73,7 +75,8 @@ pub enum Job {
     },
 }
 
-/// The positions, disk-space flags and counters that the log's writer shares with the rest of the member.
+/// The positions, disk-space flags and counters that the log's writer shares with the rest of the
+/// member.
 #[derive(Default)]
 pub struct Progress {
     /// The highest index that readers find on the disk.
@@ -84,7 +87,8 @@ pub struct Progress {
     pub no_space: AtomicBool,
     /// The term of the newest vote on disk.
     pub term: AtomicU64,
-    /// The newest committed log ID that is not written yet. It goes with the next frame, and causes no write of its own.
+    /// The newest committed log ID that is not written yet. It goes with the next frame, and causes
+    /// no write of its own.
     pub committed: Mutex<Option<wire::LogId>>,
     pub syncs: Counter,
     pub entries: Counter,
@@ -130,7 +134,8 @@ struct Writer {
     bytes_since_space_check: u64,
     /// When a write last took the disk longer than [`SLOW_WRITE_THRESHOLD`].
     last_slow_write: Option<Instant>,
-    /// The cause of a failed write or sync. The disk's content is unknown afterwards, so every later write fails too.
+    /// The cause of a failed write or sync. The disk's content is unknown afterwards, so every
+    /// later write fails too.
     failed: Option<String>,
 }
 
@@ -155,17 +160,36 @@ struct Group {
 }
 
 impl LogWriter {
-    /// Starts the writer's thread. It sets [`Progress::low_space`] when `directory` has fewer than `reserve` bytes free.
-    pub fn start(journal: Journal, progress: Arc<Progress>, directory: PathBuf, reserve: u64) -> std::io::Result<Self> {
+    /// Starts the writer's thread. It sets [`Progress::low_space`] when `directory` has fewer than
+    /// `reserve` bytes free.
+    pub fn start(
+        journal: Journal,
+        progress: Arc<Progress>,
+        directory: PathBuf,
+        reserve: u64,
+    ) -> std::io::Result<Self> {
         let (queue, jobs) = mpsc::channel();
         let lone_writes = progress.lone_writes.clone();
-        let space = SpaceCheck { directory: File::open(&directory)?, path: directory, reserve };
+        let space = SpaceCheck {
+            directory: File::open(&directory)?,
+            path: directory,
+            reserve,
+        };
         let writer = Writer::new(journal, progress, Some(space));
         let (writes, writer) = (writer.writes.clone(), Mutex::new(writer));
-        let shared = Arc::new(Shared { writer, writes, lone_writes, queued: AtomicUsize::new(0) });
+        let shared = Arc::new(Shared {
+            writer,
+            writes,
+            lone_writes,
+            queued: AtomicUsize::new(0),
+        });
         let working = shared.clone();
-        keelson_process::supervision::vital::spawn_thread("log-writer", move || working.run(&jobs))?;
-        Ok(Self { jobs: Jobs::Thread { queue, shared } })
+        keelson_process::supervision::vital::spawn_thread("log-writer", move || {
+            working.run(&jobs)
+        })?;
+        Ok(Self {
+            jobs: Jobs::Thread { queue, shared },
+        })
     }
 
     /// Starts the writer as a task of the simulation, in which each write takes `disk_time()`.
@@ -197,33 +221,45 @@ impl LogWriter {
                 }
             }
         });
-        Self { jobs: Jobs::Task(jobs) }
+        Self {
+            jobs: Jobs::Task(jobs),
+        }
     }
 
-    /// Queues a job for the writer's thread, or writes a lone append inline. The job's own callback reports the result.
+    /// Queues a job for the writer's thread, or writes a lone append inline. The job's own callback
+    /// reports the result.
     pub fn send(&self, job: Job) -> std::io::Result<()> {
         let sent = match &self.jobs {
             Jobs::Thread { queue, shared } => {
-                let Some(job) = shared.try_write_inline(job) else { return Ok(()) };
+                let Some(job) = shared.try_write_inline(job) else {
+                    return Ok(());
+                };
                 shared.queued.fetch_add(1, Ordering::AcqRel);
                 queue.send((job, shared.writes.begin())).is_ok()
             }
             #[cfg(test)]
             Jobs::Task(jobs) => jobs.send(job).is_ok(),
         };
-        if sent { Ok(()) } else { Err(std::io::Error::other("the log's writer has ended")) }
+        if sent {
+            Ok(())
+        } else {
+            Err(std::io::Error::other("the log's writer has ended"))
+        }
     }
 }
 
 impl Shared {
-    /// Runs the writer's thread: gathers queued jobs into groups and commits each, until the queue is closed.
+    /// Runs the writer's thread: gathers queued jobs into groups and commits each, until the queue
+    /// is closed.
     fn run(&self, queue: &mpsc::Receiver<(Job, Pending)>) {
         self.writer.lock().check_space();
         let mut waiting = None;
         while let Some(first) = waiting.take().or_else(|| self.next(queue)) {
             let mut writer = self.writer.lock();
             let mut group = Group::default();
-            waiting = writer.gather(&mut group, first, || queue.try_recv().ok().map(|(job, _)| job));
+            waiting = writer.gather(&mut group, first, || {
+                queue.try_recv().ok().map(|(job, _)| job)
+            });
             let jobs = group.jobs();
             if jobs > 0 {
                 if group.acknowledge_if_planted() {
@@ -236,8 +272,8 @@ impl Shared {
         }
     }
 
-    /// Waits for the next job, or returns `None` if the queue is closed. While idle it reclaims purged files one at a
-    /// time, so that a new job waits for at most one removal.
+    /// Waits for the next job, or returns `None` if the queue is closed. While idle it reclaims
+    /// purged files one at a time, so that a new job waits for at most one removal.
     fn next(&self, queue: &mpsc::Receiver<(Job, Pending)>) -> Option<Job> {
         loop {
             match queue.try_recv() {
@@ -248,14 +284,21 @@ impl Shared {
         }
     }
 
-    /// Writes an append on the calling thread and returns `None`, if the disk is fast and no other request would have
-    /// to wait. Otherwise returns the job, to be queued. An inline write never overtakes a queued job.
+    /// Writes an append on the calling thread and returns `None`, if the disk is fast and no other
+    /// request would have to wait. Otherwise returns the job, to be queued. An inline write never
+    /// overtakes a queued job.
     fn try_write_inline(&self, job: Job) -> Option<Job> {
         let is_append = matches!(job, Job::Append { .. }) && !planted(Bug::AckBeforeSync);
         if !is_append || !self.lone_writes.is_alone() || self.queued.load(Ordering::Acquire) > 0 {
             return Some(job);
         }
-        let Some(mut writer) = self.writer.try_lock().filter(|writer| writer.is_disk_fast()) else { return Some(job) };
+        let Some(mut writer) = self
+            .writer
+            .try_lock()
+            .filter(|writer| writer.is_disk_fast())
+        else {
+            return Some(job);
+        };
         let mut group = Group::default();
         writer.gather(&mut group, job, || None);
         writer.commit(group);
@@ -281,17 +324,21 @@ impl Writer {
 
     /// Returns true if no write was slow within the last [`INLINE_WRITE_BACKOFF`].
     fn is_disk_fast(&self) -> bool {
-        self.last_slow_write.is_none_or(|slow| slow.elapsed() > INLINE_WRITE_BACKOFF)
+        self.last_slow_write
+            .is_none_or(|slow| slow.elapsed() > INLINE_WRITE_BACKOFF)
     }
 
-    /// Reclaims one purged journal file. Returns false if there is none, or if the writer has failed.
+    /// Reclaims one purged journal file. Returns false if there is none, or if the writer has
+    /// failed.
     fn reclaim_step(&mut self) -> bool {
         if self.failed.is_some() {
             return false;
         }
         let _pending = self.writes.begin();
         let reclaimed = self.journal.reclaim_step();
-        self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
+        self.progress
+            .old_files
+            .store(self.journal.old_files(), Ordering::Release);
         reclaimed.unwrap_or_else(|error| {
             self.fail(error.to_string());
             false
@@ -304,10 +351,17 @@ impl Writer {
         self.failed = Some(cause);
     }
 
-    /// Adds `first` and the queued jobs to the group, until the queue is empty or the frame is full.
+    /// Adds `first` and the queued jobs to the group, until the queue is empty or the frame is
+    /// full.
     ///
-    /// Returns a truncation that has to begin the next group, because the entries before it must be on disk first.
-    fn gather(&mut self, group: &mut Group, first: Job, mut queued: impl FnMut() -> Option<Job>) -> Option<Job> {
+    /// Returns a truncation that has to begin the next group, because the entries before it must be
+    /// on disk first.
+    fn gather(
+        &mut self,
+        group: &mut Group,
+        first: Job,
+        mut queued: impl FnMut() -> Option<Job>,
+    ) -> Option<Job> {
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
@@ -382,7 +436,11 @@ impl Writer {
                 bytes = 0;
             }
             bytes += run.entries.len();
-            frame.runs.push(JournalRun { first: run.first, count: run.count, entries: run.entries.into() });
+            frame.runs.push(JournalRun {
+                first: run.first,
+                count: run.count,
+                entries: run.entries.into(),
+            });
         }
         self.write_frame(frame)
     }
@@ -390,16 +448,25 @@ impl Writer {
     /// Writes and syncs one frame together with the commit index, and updates the shared progress.
     fn write_frame(&mut self, mut frame: JournalFrame) -> disk::Result<()> {
         let last = frame.runs.last().map(|run| run.first + run.count - 1);
-        // A quorum may have committed entries that this disk lacks. Recovery must find every entry up to the stored
-        // commit index.
+        // A quorum may have committed entries that this disk lacks. Recovery must find every entry
+        // up to the stored commit index.
         let reached = last.unwrap_or_else(|| self.progress.written.load(Ordering::Acquire));
-        frame.committed = self.progress.committed.lock().take_if(|committed| committed.index <= reached);
+        frame.committed = self
+            .progress
+            .committed
+            .lock()
+            .take_if(|committed| committed.index <= reached);
         let entries = frame.runs.iter().map(|run| run.count).sum();
         let began = std::time::Instant::now();
         self.journal.write(frame)?;
-        self.progress.term.store(self.journal.head().vote.map_or(0, |vote| vote.term), Ordering::Release);
+        self.progress.term.store(
+            self.journal.head().vote.map_or(0, |vote| vote.term),
+            Ordering::Release,
+        );
         crate::metrics::LOG_SYNC.time(&[], began.elapsed());
-        self.progress.old_files.store(self.journal.old_files(), Ordering::Release);
+        self.progress
+            .old_files
+            .store(self.journal.old_files(), Ordering::Release);
         self.progress.syncs.inc();
         self.progress.entries.inc_by(entries);
         if let Some(last) = last {
@@ -408,10 +475,20 @@ impl Writer {
         Ok(())
     }
 
-    /// Measures the free disk space if that is due, and updates the `low_space` and `no_space` flags.
+    /// Measures the free disk space if that is due, and updates the `low_space` and `no_space`
+    /// flags.
     fn check_space(&mut self) {
-        let Some(SpaceCheck { directory, path, reserve }) = &self.space else { return };
-        let is_recent = self.space_checked.is_some_and(|checked| checked.elapsed() < SPACE_CHECK_INTERVAL);
+        let Some(SpaceCheck {
+            directory,
+            path,
+            reserve,
+        }) = &self.space
+        else {
+            return;
+        };
+        let is_recent = self
+            .space_checked
+            .is_some_and(|checked| checked.elapsed() < SPACE_CHECK_INTERVAL);
         if is_recent && self.bytes_since_space_check < *reserve / 8 {
             return;
         }
@@ -422,7 +499,9 @@ impl Writer {
             u64::MAX
         });
         let low = free < *reserve;
-        self.progress.no_space.store(free < *reserve / 4, Ordering::Release);
+        self.progress
+            .no_space
+            .store(free < *reserve / 4, Ordering::Release);
         if self.progress.low_space.swap(low, Ordering::AcqRel) != low {
             tracing::warn!(low, reserve, directory = %path.display(), "disk space");
         }
@@ -439,15 +518,19 @@ impl Group {
         self.jobs() == 0
     }
 
-    /// If a test has planted the bug `AckBeforeSync`, acknowledges the appends before they are written and returns true.
+    /// If a test has planted the bug `AckBeforeSync`, acknowledges the appends before they are
+    /// written and returns true.
     fn acknowledge_if_planted(&mut self) -> bool {
         if planted(Bug::AckBeforeSync) {
-            self.flushed.drain(..).for_each(|flushed| flushed.io_completed(Ok(())));
+            self.flushed
+                .drain(..)
+                .for_each(|flushed| flushed.io_completed(Ok(())));
         }
         planted(Bug::AckBeforeSync)
     }
 
-    /// Adds entries to the group. They are merged into the last run if they follow it and fit within [`RUN_BYTES`].
+    /// Adds entries to the group. They are merged into the last run if they follow it and fit
+    /// within [`RUN_BYTES`].
     fn append(&mut self, run: Run) {
         self.bytes += run.entries.len();
         if let Some(open) = self.runs.last_mut()
@@ -512,29 +595,54 @@ mod tests {
 
     fn append(index: u64) -> (Job, oneshot::Receiver<Result<(), std::io::Error>>) {
         let (done, flushed) = <OneshotOf<TypeConfig> as Oneshot>::channel();
-        let runs = vec![Run { first: index, count: 1, entries: vec![b'e'; 100] }];
-        (Job::Append { runs, flushed: IOFlushed::signal(done) }, flushed)
+        let runs = vec![Run {
+            first: index,
+            count: 1,
+            entries: vec![b'e'; 100],
+        }];
+        (
+            Job::Append {
+                runs,
+                flushed: IOFlushed::signal(done),
+            },
+            flushed,
+        )
     }
 
     #[tokio::test]
     async fn a_write_that_is_alone_is_made_where_it_is_appended_and_overtakes_nothing() {
-        let journal = Journal::recover(Path::new("log"), Box::new(PowerDirectory::default()), 1 << 20).expect("new");
+        let journal = Journal::recover(
+            Path::new("log"),
+            Box::new(PowerDirectory::default()),
+            1 << 20,
+        )
+        .expect("new");
         let progress = Arc::new(Progress::default());
-        let writer = LogWriter::start(journal, progress.clone(), std::env::temp_dir(), 0).expect("a thread");
-        let Jobs::Thread { shared, .. } = &writer.jobs else { unreachable!("it has a thread") };
+        let writer =
+            LogWriter::start(journal, progress.clone(), std::env::temp_dir(), 0).expect("a thread");
+        let Jobs::Thread { shared, .. } = &writer.jobs else {
+            unreachable!("it has a thread")
+        };
         progress.lone_writes.set_only_member(true);
 
         // The thread holds the journal for a moment when it starts.
         let ((mut job, mut flushed), began) = (append(1), Instant::now());
         while let Some(returned) = shared.try_write_inline(job) {
-            assert!(began.elapsed() < Duration::from_secs(60), "the write is never made inline");
+            assert!(
+                began.elapsed() < Duration::from_secs(60),
+                "the write is never made inline"
+            );
             job = returned;
             std::thread::yield_now();
         }
-        assert!(matches!(flushed.try_recv(), Ok(Ok(()))), "it is done when the call returns");
+        assert!(
+            matches!(flushed.try_recv(), Ok(Ok(()))),
+            "it is done when the call returns"
+        );
         assert_eq!(progress.written.load(Ordering::Acquire), 1);
 
-        // Somebody is at the journal: what comes meanwhile is the thread's, and then all that comes before it is done.
+        // Somebody is at the journal: what comes meanwhile is the thread's, and then all that comes
+        // before it is done.
         let at_work = shared.writer.lock();
         let (job, mut second) = append(2);
         writer.send(job).expect("sent");
@@ -562,36 +670,76 @@ mod tests {
         let files = PowerDirectory::default();
         let (begun, has_begun) = mpsc::channel();
         let (let_go, let_one) = mpsc::channel();
-        let gated = Gated { files: files.clone(), begun, let_one: Mutex::new(let_one) };
-        let mut journal = Journal::recover(Path::new("log"), Box::new(gated), 4 << 10).expect("new");
+        let gated = Gated {
+            files: files.clone(),
+            begun,
+            let_one: Mutex::new(let_one),
+        };
+        let mut journal =
+            Journal::recover(Path::new("log"), Box::new(gated), 4 << 10).expect("new");
         for first in 1..=40 {
-            let run = JournalRun { first, count: 1, entries: vec![b'e'; 3_000].into() };
-            journal.write(JournalFrame { runs: vec![run], ..JournalFrame::default() }).expect("written");
+            let run = JournalRun {
+                first,
+                count: 1,
+                entries: vec![b'e'; 3_000].into(),
+            };
+            journal
+                .write(JournalFrame {
+                    runs: vec![run],
+                    ..JournalFrame::default()
+                })
+                .expect("written");
         }
-        let count = || Files::list(&files).expect("listed").iter().filter(|name| *name != "synced").count();
+        let count = || {
+            Files::list(&files)
+                .expect("listed")
+                .iter()
+                .filter(|name| *name != "synced")
+                .count()
+        };
         assert_eq!(count(), 40, "each entry has a file of its own");
-        let writer = LogWriter::start(journal, Arc::default(), std::env::temp_dir(), 0).expect("a thread");
+        let writer =
+            LogWriter::start(journal, Arc::default(), std::env::temp_dir(), 0).expect("a thread");
 
         let (done, purged) = oneshot::channel();
-        writer.send(Job::Purge { upto: LogId { term: 1, index: 39 }, done }).expect("sent");
+        writer
+            .send(Job::Purge {
+                upto: LogId { term: 1, index: 39 },
+                done,
+            })
+            .expect("sent");
         let in_time = |response| tokio::time::timeout(Duration::from_secs(10), response);
-        let purged = in_time(purged).await.expect("the purge waits for no file that is taken away");
+        let purged = in_time(purged)
+            .await
+            .expect("the purge waits for no file that is taken away");
         purged.expect("answered").expect("purged");
-        // The purge's own frame made the first file the spare one. The next one is about to go, since nobody writes.
+        // The purge's own frame made the first file the spare one. The next one is about to go,
+        // since nobody writes.
         has_begun.recv().expect("it begins");
         let (done, voted) = oneshot::channel();
-        writer.send(Job::Vote { vote: Vote::default(), done }).expect("sent");
+        writer
+            .send(Job::Vote {
+                vote: Vote::default(),
+                done,
+            })
+            .expect("sent");
         // That one, and the one that goes with the vote's frame.
         let_go.send(()).expect("the writer waits");
         let_go.send(()).expect("the writer waits");
-        let voted = in_time(voted).await.expect("the vote waits for no more files");
+        let voted = in_time(voted)
+            .await
+            .expect("the vote waits for no more files");
         voted.expect("answered").expect("written");
         assert_eq!(count(), 38);
 
         drop((let_go, has_begun));
         let started = Instant::now();
         while count() > 2 {
-            assert!(started.elapsed() < Duration::from_secs(30), "{} files are left", count());
+            assert!(
+                started.elapsed() < Duration::from_secs(30),
+                "{} files are left",
+                count()
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

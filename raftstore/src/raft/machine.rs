@@ -1,11 +1,13 @@
-//! The replicated state machine: applies what is committed, in order, and shows the result to readers and watches.
+//! The replicated state machine: applies what is committed, in order, and shows the result to
+//! readers and watches.
 //!
-//! [`WriterPermit`] is the right to do so. There is one, so what holds it sees the state, the database and the watches
-//! at one moment: applying publishes to all three under it, and a watch registers under it, with no gap between the
-//! two. Readers take a view and need no permit.
+//! [`WriterPermit`] is the right to do so. There is one, so what holds it sees the state, the
+//! database and the watches at one moment: applying publishes to all three under it, and a watch
+//! registers under it, with no gap between the two. Readers take a view and need no permit.
 //!
-//! The database is not synced with each command: the log is durable, and after a crash it is applied again from where
-//! the database is. A checkpoint syncs it, and only then may the log before it go.
+//! The database is not synced with each command: the log is durable, and after a crash it is
+//! applied again from where the database is. A checkpoint syncs it, and only then may the log
+//! before it go.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +23,9 @@ use super::codec;
 use super::log::estimated_bytes;
 use super::off_thread;
 use super::snapshot::{Pin, Pinned, SnapshotData};
-use super::types::{LogId, Membership, Outcome, Payload, SnapshotMeta, StoredMembership, Term, TypeConfig};
+use super::types::{
+    LogId, Membership, Outcome, Payload, SnapshotMeta, StoredMembership, Term, TypeConfig,
+};
 use super::watch;
 use crate::disk::{self, Damage, Filler, NextState, States, Storage};
 use crate::failpoints::{Point, reached};
@@ -30,13 +34,15 @@ use crate::mvcc::{Compaction, State, Verifier, Writer};
 
 /// The most entries that are applied in one batch.
 const MAX_BATCH_LEN: usize = 256;
-/// A batch ends with the entry that brings it to this size. The previous values in its events have the same bound.
+/// A batch ends with the entry that brings it to this size. The previous values in its events have
+/// the same bound.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 const REVISIONS_PER_COMPACTION_STEP: usize = 512;
 
 pub type MachineSnapshot = Snapshot<Term, Membership, SnapshotData>;
 
-/// The replicated state machine: the key-value database to which committed entries are applied, and its readers' view.
+/// The replicated state machine: the key-value database to which committed entries are applied, and
+/// its readers' view.
 pub struct Machine {
     writer: Mutex<Writer>,
     visible: RwLock<State>,
@@ -44,8 +50,9 @@ pub struct Machine {
     states: Mutex<Box<dyn States>>,
     applied: watch::Sender<u64>,
     pin: Pin,
-    /// Is locked, before the permit, for a compaction step, a defragmentation or a new pin. A step is planned without
-    /// the permit, and the plan holds only while nothing else removes records or pins them.
+    /// Is locked, before the permit, for a compaction step, a defragmentation or a new pin. A step
+    /// is planned without the permit, and the plan holds only while nothing else removes records or
+    /// pins them.
     maintenance: Mutex<()>,
     damage: Damage,
 }
@@ -65,14 +72,16 @@ impl WriterPermit<'_> {
         &mut self.writer
     }
 
-    /// Writes the applied changes to the database without a sync, makes them visible to readers, and wakes the watches.
+    /// Writes the applied changes to the database without a sync, makes them visible to readers,
+    /// and wakes the watches.
     fn publish(&mut self) -> disk::Result<()> {
         self.make_visible()?;
         self.machine.hub.ring();
         Ok(())
     }
 
-    /// Writes the applied changes and makes them visible like [`Self::publish`], but does not wake the watches.
+    /// Writes the applied changes and makes them visible like [`Self::publish`], but does not wake
+    /// the watches.
     fn make_visible(&mut self) -> disk::Result<()> {
         let committed = self.writer.finish()?;
         let revision = committed.state.revision;
@@ -92,7 +101,11 @@ impl Machine {
 
     /// Opens the state machine on `storage`, which is the database in use, or one that will be
     /// [adopted](Self::adopt_state) before anything is applied.
-    pub fn with_storage(storage: Arc<dyn Storage>, states: Box<dyn States>, hub: Arc<Hub>) -> disk::Result<Self> {
+    pub fn with_storage(
+        storage: Arc<dyn Storage>,
+        states: Box<dyn States>,
+        hub: Arc<Hub>,
+    ) -> disk::Result<Self> {
         let damage = Damage::default();
         let writer = Writer::open(damage.monitor(storage))?;
         let state = writer.state().clone();
@@ -112,7 +125,10 @@ impl Machine {
 
     /// Blocks until the caller has exclusive write access.
     pub fn permit(&self) -> WriterPermit<'_> {
-        WriterPermit { machine: self, writer: self.writer.lock() }
+        WriterPermit {
+            machine: self,
+            writer: self.writer.lock(),
+        }
     }
 
     /// Returns a read-only view of the newest applied state.
@@ -120,12 +136,18 @@ impl Machine {
         self.visible.read().clone()
     }
 
-    /// Returns the newest state, pinned so that compaction removes none of its records. Blocks during a compaction step.
+    /// Returns the newest state, pinned so that compaction removes none of its records. Blocks
+    /// during a compaction step.
     pub fn pinned_state(&self) -> Pinned {
         let _maintenance = self.maintenance.lock();
         let permit = self.permit();
         let (state, digest) = (permit.state().clone(), permit.writer.digest());
-        Pinned { state, digest, damage: self.damage.clone(), _pin: self.pin.clone() }
+        Pinned {
+            state,
+            digest,
+            damage: self.damage.clone(),
+            _pin: self.pin.clone(),
+        }
     }
 
     /// Returns true while a snapshot, a backup or a comparison reads a pinned state.
@@ -138,10 +160,14 @@ impl Machine {
         &self.damage
     }
 
-    /// Returns whether any member has raised an alarm of this type, and the size of the live data in bytes.
+    /// Returns whether any member has raised an alarm of this type, and the size of the live data
+    /// in bytes.
     pub fn space(&self, alarm: i32) -> (bool, u64) {
         let visible = self.visible.read();
-        (visible.alarms.iter().any(|(_, raised)| *raised == alarm), visible.live_bytes)
+        (
+            visible.alarms.iter().any(|(_, raised)| *raised == alarm),
+            visible.live_bytes,
+        )
     }
 
     pub fn revision(&self) -> i64 {
@@ -168,7 +194,11 @@ impl Machine {
             return;
         }
         // The sender lives as long as this machine.
-        let _ = self.applied.subscribe().wait_for(|applied| *applied >= index).await;
+        let _ = self
+            .applied
+            .subscribe()
+            .wait_for(|applied| *applied >= index)
+            .await;
     }
 
     /// Syncs the database. Everything that was applied before is durable in it then.
@@ -182,17 +212,19 @@ impl Machine {
         Ok(())
     }
 
-    /// Reports damage, which stops the member, if the database's files have been deleted. sled would keep writing to
-    /// the open file.
+    /// Reports damage, which stops the member, if the database's files have been deleted. sled
+    /// would keep writing to the open file.
     pub(crate) fn check_presence(&self) {
         // With the permit held, no database is being replaced.
-        if let Err(error @ disk::Error::Damaged { .. }) = self.permit().state().storage.size_on_disk() {
+        if let Err(error @ disk::Error::Damaged { .. }) =
+            self.permit().state().storage.size_on_disk()
+        {
             self.damage.report(error);
         }
     }
 
-    /// Removes one batch of compacted history from the database. Returns false if none is left, or if a pinned snapshot
-    /// prevents it.
+    /// Removes one batch of compacted history from the database. Returns false if none is left, or
+    /// if a pinned snapshot prevents it.
     pub fn compact_step(&self) -> disk::Result<bool> {
         self.state().storage.wait_for_removals()?;
         let _maintenance = self.maintenance.lock();
@@ -207,7 +239,8 @@ impl Machine {
         let removal = compaction.next_step(&state, REVISIONS_PER_COMPACTION_STEP)?;
         reached(Point::DuringCompaction);
         let mut permit = self.permit();
-        // A snapshot may have replaced the database meanwhile. The new database tracks its own compaction.
+        // A snapshot may have replaced the database meanwhile. The new database tracks its own
+        // compaction.
         if Arc::ptr_eq(&permit.state().storage, &state.storage) {
             permit.writer.remove(removal);
         }
@@ -219,18 +252,22 @@ impl Machine {
     /// Rewrites the database into a fresh one: sled keeps the space of what was removed.
     pub fn defragment(&self) -> disk::Result<()> {
         let _maintenance = self.maintenance.lock();
-        // Closing a large database takes long, so this reference keeps it open until the permit is released.
+        // Closing a large database takes long, so this reference keeps it open until the permit is
+        // released.
         let _replaced = self.state().storage;
         let mut permit = self.permit();
         let next = self.begin_state()?;
         self.copy(permit.state(), &next)?;
         self.adopt(&permit, &next)?;
-        permit.writer.move_to(self.damage.monitor(next.storage.clone()));
+        permit
+            .writer
+            .move_to(self.damage.monitor(next.storage.clone()));
         permit.publish()
     }
 
-    /// Makes `next` the database in use, and removes the old one's directory. The old database is synced first: after a
-    /// write that fails for lack of the directory, sled never finishes closing, and the permit would be held for ever.
+    /// Makes `next` the database in use, and removes the old one's directory. The old database is
+    /// synced first: after a write that fails for lack of the directory, sled never finishes
+    /// closing, and the permit would be held for ever.
     fn adopt(&self, permit: &WriterPermit<'_>, next: &NextState) -> disk::Result<()> {
         if let Err(error) = permit.state().storage.sync() {
             tracing::warn!(%error, "the database that is being replaced cannot be synced");
@@ -238,11 +275,15 @@ impl Machine {
         self.states.lock().adopt(next)
     }
 
-    /// Copies every record of `state` into the database `next`, verifies the records, and syncs the copy.
+    /// Copies every record of `state` into the database `next`, verifies the records, and syncs the
+    /// copy.
     fn copy(&self, state: &State, next: &NextState) -> disk::Result<()> {
         let mut verifier = Verifier::default();
         let mut filler = Filler::new(next.storage.as_ref());
-        for record in state.storage.scan(std::ops::Bound::Unbounded, std::ops::Bound::Unbounded) {
+        for record in state
+            .storage
+            .scan(std::ops::Bound::Unbounded, std::ops::Bound::Unbounded)
+        {
             let (key, value) = record?;
             verifier.take(&key, &value)?;
             filler.put(key.to_vec(), value)?;
@@ -261,17 +302,20 @@ impl Machine {
         self.states.lock().adopt(next)
     }
 
-    /// Marks a partly received database to survive a restart, until it is installed or released, or another one is kept.
+    /// Marks a partly received database to survive a restart, until it is installed or released, or
+    /// another one is kept.
     pub fn keep_state(&self, next: &NextState) -> disk::Result<()> {
         self.states.lock().keep(next)
     }
 
-    /// Returns the partly received database that an earlier process kept, if there is one. Only the first call gets it.
+    /// Returns the partly received database that an earlier process kept, if there is one. Only the
+    /// first call gets it.
     pub fn take_kept_state(&self) -> disk::Result<Option<NextState>> {
         self.states.lock().take_kept()
     }
 
-    /// Replaces the database with a received snapshot, and resets the watches' history to its revision.
+    /// Replaces the database with a received snapshot, and resets the watches' history to its
+    /// revision.
     fn install(&self, next: &NextState) -> disk::Result<()> {
         next.storage.sync()?;
         let mut writer = Writer::open(self.damage.monitor(next.storage.clone()))?;
@@ -288,15 +332,21 @@ impl Machine {
     /// Pins the current state, and returns it as a snapshot for openraft.
     async fn pin(self: &Arc<Self>) -> io::Result<MachineSnapshot> {
         let machine = self.clone();
-        let pinned = off_thread::run(move || machine.pinned_state()).await.map_err(io::Error::other)?;
+        let pinned = off_thread::run(move || machine.pinned_state())
+            .await
+            .map_err(io::Error::other)?;
         let meta = SnapshotMeta {
             last_log_id: pinned.state.position.applied.map(codec::log_id),
             last_membership: codec::stored_membership(&pinned.state.position.membership)?,
         };
-        Ok(Snapshot { meta, snapshot: SnapshotData::Own(Box::new(pinned)) })
+        Ok(Snapshot {
+            meta,
+            snapshot: SnapshotData::Own(Box::new(pinned)),
+        })
     }
 
-    /// Applies committed entries under one permit, makes them visible, responds to their proposers, and wakes the watches.
+    /// Applies committed entries under one permit, makes them visible, responds to their proposers,
+    /// and wakes the watches.
     fn apply_batch(&self, entries: Vec<EntryResponder<TypeConfig>>) -> disk::Result<()> {
         let mut permit = self.permit();
         let mut responses = Vec::with_capacity(entries.len());
@@ -309,7 +359,9 @@ impl Machine {
             };
             if let Some(membership) = entry.payload.get_membership() {
                 let stored = StoredMembership::new(Some(entry.log_id), membership);
-                permit.writer.membership(codec::stored_membership_to_wire(&stored));
+                permit
+                    .writer
+                    .membership(codec::stored_membership_to_wire(&stored));
             }
             permit.writer.applied(id);
             if let Some(responder) = responder {
@@ -343,7 +395,10 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.0.state().position;
-        Ok((position.applied.map(codec::log_id), codec::stored_membership(&position.membership)?))
+        Ok((
+            position.applied.map(codec::log_id),
+            codec::stored_membership(&position.membership)?,
+        ))
     }
 
     async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
@@ -352,7 +407,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
     {
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
-            // Most batches have one entry, so reserving room for a full batch would waste a large allocation each time.
+            // Most batches have one entry, so reserving room for a full batch would waste a large
+            // allocation each time.
             let mut batch = vec![first?];
             let mut bytes = estimated_bytes(&batch[0].0);
             while batch.len() < MAX_BATCH_LEN
@@ -374,7 +430,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
         match snapshot {
             SnapshotData::Received(next) => {
                 let machine = self.0.clone();
@@ -400,7 +460,9 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
         let pinned = self.0.pin().await?;
         let machine = self.0.clone();
-        off_thread::run(move || machine.checkpoint()).await.map_err(io::Error::other)??;
+        off_thread::run(move || machine.checkpoint())
+            .await
+            .map_err(io::Error::other)??;
         Ok(pinned)
     }
 }

@@ -1,7 +1,7 @@
 //! Raft, by openraft, and everything that knows of openraft.
 //!
-//! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change the members. openraft
-//! stays behind this interface.
+//! The rest of the store speaks to [`Consensus`]: propose a command, ask for a read index, change
+//! the members. openraft stays behind this interface.
 
 mod byte_budget;
 mod codec;
@@ -29,8 +29,8 @@ mod voters;
 
 #[cfg(test)]
 use crate::simulation::watch;
-/// The watch channel. tokio's wakes its receivers in random order, so the simulation uses one that wakes them in order
-/// of arrival.
+/// The watch channel. tokio's wakes its receivers in random order, so the simulation uses one that
+/// wakes them in order of arrival.
 #[cfg(not(test))]
 use tokio::sync::watch;
 pub use types::PeerChannel;

@@ -1,4 +1,5 @@
-//! The way to the other members: one connection each, mutual TLS, log replication pipelined on a stream.
+//! The way to the other members: one connection each, mutual TLS, log replication pipelined on a
+//! stream.
 
 use std::collections::{HashMap, HashSet};
 use std::future::Future;
@@ -18,8 +19,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -40,7 +41,8 @@ use super::snapshot_sender;
 use super::types::{Peer, PeerChannel, TypeConfig, Vote};
 use crate::metrics::{self, PEER_FAILURES, PEER_SENT};
 
-/// The size limit of a gRPC message between members, in bytes. A batch of entries may hold several of the largest requests.
+/// The size limit of a gRPC message between members, in bytes. A batch of entries may hold several
+/// of the largest requests.
 pub const MAX_PEER_MESSAGE: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval and the timeout of HTTP/2 pings to a peer.
@@ -65,7 +67,8 @@ pub struct Dialer {
     channels: Arc<Mutex<HashMap<String, PeerChannel>>>,
     /// The members to which the last replication stream could not be opened.
     unreachable: Arc<Mutex<HashSet<u64>>>,
-    /// The members' current URLs. openraft keeps the URL with which a replication began, even after an update.
+    /// The members' current URLs. openraft keeps the URL with which a replication began, even after
+    /// an update.
     peers: Arc<Mutex<HashMap<u64, Peer>>>,
     /// Counts the snapshot transfers that were started, which gives each its number.
     transfers: Arc<AtomicU64>,
@@ -95,7 +98,8 @@ impl Dialer {
         self.cluster_id
     }
 
-    /// Returns how much longer than usual a member's response may take. It is zero in a cluster without a witness.
+    /// Returns how much longer than usual a member's response may take. It is zero in a cluster
+    /// without a witness.
     pub(super) fn allowance(&self) -> Duration {
         *self.allowance.lock()
     }
@@ -108,24 +112,31 @@ impl Dialer {
         *self.peers.lock() = peers;
     }
 
-    /// Returns a Raft client for the peer. It connects on first use, and reconnects when the connection is lost.
+    /// Returns a Raft client for the peer. It connects on first use, and reconnects when the
+    /// connection is lost.
     pub fn client(&self, peer: &Peer) -> Result<RaftClient<PeerChannel>, Status> {
         let client = RaftClient::new(self.channel(peer)?);
-        Ok(client.max_decoding_message_size(MAX_PEER_MESSAGE).max_encoding_message_size(MAX_PEER_MESSAGE))
+        Ok(client
+            .max_decoding_message_size(MAX_PEER_MESSAGE)
+            .max_encoding_message_size(MAX_PEER_MESSAGE))
     }
 
     pub(crate) fn repair_client(&self, peer: &Peer) -> Result<RepairClient<PeerChannel>, Status> {
         Ok(RepairClient::new(self.channel(peer)?).max_decoding_message_size(MAX_PEER_MESSAGE))
     }
 
-    /// Returns true if the last attempt to open a replication stream to the member failed. Only a leader makes such attempts.
+    /// Returns true if the last attempt to open a replication stream to the member failed. Only a
+    /// leader makes such attempts.
     pub(crate) fn is_unreachable(&self, id: u64) -> bool {
         self.unreachable.lock().contains(&id)
     }
 
     /// Returns the cached channel to the peer's first URL, and creates it if there is none.
     fn channel(&self, peer: &Peer) -> Result<PeerChannel, Status> {
-        let url = peer.urls.first().ok_or_else(|| Status::unavailable("the member has no peer URL"))?;
+        let url = peer
+            .urls
+            .first()
+            .ok_or_else(|| Status::unavailable("the member has no peer URL"))?;
         let mut channels = self.channels.lock();
         let channel = match channels.get(url) {
             Some(channel) => channel.clone(),
@@ -147,18 +158,24 @@ struct Network {
 impl Network {
     /// Creates a channel to `url` that connects on first use.
     fn dial(&self, url: &str) -> Result<Channel, Status> {
-        let uri: Uri =
-            url.parse().map_err(|error| Status::unavailable(format!("{url} is not a valid peer URL: {error}")))?;
+        let uri: Uri = url.parse().map_err(|error| {
+            Status::unavailable(format!("{url} is not a valid peer URL: {error}"))
+        })?;
         let tls = match uri.scheme_str() {
             Some("https") => Some(self.tls.clone().ok_or_else(|| {
-                Status::unavailable(format!("{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"))
+                Status::unavailable(format!(
+                    "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
+                ))
             })?),
             _ => None,
         };
-        // The connector below speaks TLS itself; to tonic the stream is a plain one, and it refuses an https URI then.
+        // The connector below speaks TLS itself; to tonic the stream is a plain one, and it refuses
+        // an https URI then.
         let plain = url.replacen("https://", "http://", 1);
         let endpoint = Endpoint::from_shared(plain)
-            .map_err(|error| Status::unavailable(format!("{url} is not a valid peer URL: {error}")))?
+            .map_err(|error| {
+                Status::unavailable(format!("{url} is not a valid peer URL: {error}"))
+            })?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
@@ -166,7 +183,9 @@ impl Network {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20);
-        let Some(tls) = tls else { return Ok(endpoint.connect_lazy()) };
+        let Some(tls) = tls else {
+            return Ok(endpoint.connect_lazy());
+        };
         let connector = TlsConnector::from(tls);
         let connect = tower::service_fn(move |uri: Uri| {
             let connector = connector.clone();
@@ -183,11 +202,16 @@ impl Network {
     }
 }
 
-/// Keeps a backlog of entries in HTTP/2's queue, where heartbeats and pings can overtake it. In the socket's buffer it would delay them
-/// by seconds on a slow link. The connection also works on a kernel that rejects the option.
+/// Keeps a backlog of entries in HTTP/2's queue, where heartbeats and pings can overtake it. In the
+/// socket's buffer it would delay them by seconds on a slow link. The connection also works on a
+/// kernel that rejects the option.
 fn limit_unsent_bytes(stream: &TcpStream) {
-    let (limit, length) = (MAX_UNSENT_BYTES, size_of::<libc::c_int>() as libc::socklen_t);
-    // SAFETY: the descriptor is open, and the kernel reads `length` bytes from an integer of that size.
+    let (limit, length) = (
+        MAX_UNSENT_BYTES,
+        size_of::<libc::c_int>() as libc::socklen_t,
+    );
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes from an integer of that
+    // size.
     unsafe {
         libc::setsockopt(
             stream.as_raw_fd(),
@@ -201,7 +225,10 @@ fn limit_unsent_bytes(stream: &TcpStream) {
 
 impl Connect for Network {
     fn channel(&self, url: &str) -> Result<PeerChannel, Status> {
-        Ok(BoxCloneSyncService::new(self.dial(url)?.map_err(|error| Status::from_error(error.into()))))
+        Ok(BoxCloneSyncService::new(
+            self.dial(url)?
+                .map_err(|error| Status::from_error(error.into())),
+        ))
     }
 }
 
@@ -209,7 +236,12 @@ impl RaftNetworkFactory<TypeConfig> for Dialer {
     type Network = PeerNetwork;
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> PeerNetwork {
-        PeerNetwork { dialer: self.clone(), target, peer: node.clone(), heartbeats: Mutex::default() }
+        PeerNetwork {
+            dialer: self.clone(),
+            target,
+            peer: node.clone(),
+            heartbeats: Mutex::default(),
+        }
     }
 }
 
@@ -237,7 +269,9 @@ fn malformed(error: codec::Error) -> RPCError<TypeConfig> {
 }
 
 fn no_response() -> RPCError<TypeConfig> {
-    RPCError::Network(NetworkError::from_string("the peer ended the stream without a response"))
+    RPCError::Network(NetworkError::from_string(
+        "the peer ended the stream without a response",
+    ))
 }
 
 impl PeerNetwork {
@@ -247,10 +281,17 @@ impl PeerNetwork {
 
     /// Returns a client for the target member at its current URL.
     fn dial(&self) -> Result<RaftClient<PeerChannel>, Status> {
-        self.dialer.client(self.dialer.peers.lock().get(&self.target).unwrap_or(&self.peer))
+        self.dialer.client(
+            self.dialer
+                .peers
+                .lock()
+                .get(&self.target)
+                .unwrap_or(&self.peer),
+        )
     }
 
-    /// Records whether a call reached the peer. Logs once when the peer becomes unreachable, and once when it is back.
+    /// Records whether a call reached the peer. Logs once when the peer becomes unreachable, and
+    /// once when it is back.
     fn record_reachability(&self, rejection: Option<&Status>) {
         PEER_FAILURES.add(&[&metrics::member(self.target)], rejection.is_some().into());
         let mut unreachable = self.dialer.unreachable.lock();
@@ -259,7 +300,9 @@ impl PeerNetwork {
             Some(rejection) if unreachable.insert(self.target) => {
                 tracing::warn!(name, %member, error = %rejection, "a member is unreachable");
             }
-            None if unreachable.remove(&self.target) => tracing::info!(name, %member, "a member is reachable again"),
+            None if unreachable.remove(&self.target) => {
+                tracing::info!(name, %member, "a member is reachable again")
+            }
             _ => {}
         }
     }
@@ -270,8 +313,11 @@ impl PeerNetwork {
         request: AppendEntriesRequest<TypeConfig>,
         interval: Duration,
     ) -> heartbeats::Response {
-        let heartbeat =
-            Heartbeat { vote: request.vote, previous: request.prev_log_id, sent: tokio::time::Instant::now() };
+        let heartbeat = Heartbeat {
+            vote: request.vote,
+            previous: request.prev_log_id,
+            sent: tokio::time::Instant::now(),
+        };
         let network = self.dialer.new_client(self.target, &self.peer).await;
         let call = async move {
             let mut responses = network.append(futures::stream::iter([request])).await?;
@@ -280,7 +326,10 @@ impl PeerNetwork {
             responses.next().await;
             response
         };
-        self.heartbeats.get_mut().send(heartbeat, interval, call).await
+        self.heartbeats
+            .get_mut()
+            .send(heartbeat, interval, call)
+            .await
     }
 
     /// Opens a replication stream.
@@ -298,7 +347,8 @@ impl PeerNetwork {
         let responses = self.client()?.append(requests).await;
         self.record_reachability(responses.as_ref().err());
         let responses = responses.map_err(to_rpc_error)?.into_inner();
-        let results = responses.map(|response| append_result(response.map_err(to_rpc_error)?).map_err(malformed));
+        let results = responses
+            .map(|response| append_result(response.map_err(to_rpc_error)?).map_err(malformed));
         Ok(Box::pin(results))
     }
 
@@ -321,7 +371,11 @@ fn vote_response(response: wire::VoteResponse) -> Result<VoteResponse<TypeConfig
     })
 }
 
-fn append_request(cluster_id: u64, target: u64, request: &AppendEntriesRequest<TypeConfig>) -> wire::AppendRequest {
+fn append_request(
+    cluster_id: u64,
+    target: u64,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> wire::AppendRequest {
     wire::AppendRequest {
         cluster_id,
         target,
@@ -333,11 +387,16 @@ fn append_request(cluster_id: u64, target: u64, request: &AppendEntriesRequest<T
 }
 
 fn append_result(response: wire::AppendResponse) -> Result<AppendResult<TypeConfig>, codec::Error> {
-    Ok(match response.result.ok_or(codec::Error::Lacks("result"))? {
-        Appended::Appended(appended) => Ok(appended.last.map(codec::log_id)),
-        Appended::Conflict(id) => Err(AppendError::Conflict { log_id: codec::log_id(id), hint: None }),
-        Appended::HigherVote(vote) => Err(AppendError::HigherVote(codec::vote(vote))),
-    })
+    Ok(
+        match response.result.ok_or(codec::Error::Lacks("result"))? {
+            Appended::Appended(appended) => Ok(appended.last.map(codec::log_id)),
+            Appended::Conflict(id) => Err(AppendError::Conflict {
+                log_id: codec::log_id(id),
+                hint: None,
+            }),
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(codec::vote(vote))),
+        },
+    )
 }
 
 type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -350,7 +409,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let mut responses = self.stream_append(futures::stream::iter([rpc]), option).await?;
+        let mut responses = self
+            .stream_append(futures::stream::iter([rpc]), option)
+            .await?;
         responses.next().await.ok_or_else(no_response)?
     }
 
@@ -363,18 +424,20 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft's back-off for an unreachable member runs inside this stream, so dialling before its first item
-            // would spin.
+            // openraft's back-off for an unreachable member runs inside this stream, so dialling
+            // before its first item would spin.
             let Some(first) = input.next().await else {
                 let nothing: AppendResults<'s> = Box::pin(futures::stream::empty());
                 return Ok(nothing);
             };
-            // Replication never knows the length of its stream, so a single empty request is a heartbeat.
+            // Replication never knows the length of its stream, so a single empty request is a
+            // heartbeat.
             if first.entries.is_empty() && input.size_hint().1 == Some(0) {
                 let response = self.heartbeat(first, option.hard_ttl()).await?;
                 return Ok(futures::stream::iter([Ok(response)]).boxed());
             }
-            self.append(futures::stream::iter([first]).chain(input)).await
+            self.append(futures::stream::iter([first]).chain(input))
+                .await
         })
     }
 
@@ -385,7 +448,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut request = tonic::Request::new(self.vote_request(&rpc));
         request.set_timeout(option.soft_ttl() + self.dialer.allowance());
-        vote_response(self.client()?.vote(request).await.map_err(to_rpc_error)?.into_inner()).map_err(malformed)
+        vote_response(
+            self.client()?
+                .vote(request)
+                .await
+                .map_err(to_rpc_error)?
+                .into_inner(),
+        )
+        .map_err(malformed)
     }
 
     async fn pre_vote(
@@ -395,7 +465,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut request = tonic::Request::new(self.vote_request(&rpc));
         request.set_timeout(option.soft_ttl() + self.dialer.allowance());
-        vote_response(self.client()?.pre_vote(request).await.map_err(to_rpc_error)?.into_inner()).map_err(malformed)
+        vote_response(
+            self.client()?
+                .pre_vote(request)
+                .await
+                .map_err(to_rpc_error)?
+                .into_inner(),
+        )
+        .map_err(malformed)
     }
 
     async fn full_snapshot(
@@ -405,15 +482,23 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let unreachable = |status: Status| StreamingError::Unreachable(Unreachable::from_string(status));
+        let unreachable =
+            |status: Status| StreamingError::Unreachable(Unreachable::from_string(status));
         let client = self.dial().map_err(unreachable)?;
         let head = wire::SnapshotHead {
             cluster_id: self.dialer.cluster_id,
             target: self.target,
             vote: Some(vote_to_wire(&vote)),
             last_log_id: snapshot.meta.last_log_id.as_ref().map(log_id_to_wire),
-            membership_log_id: snapshot.meta.last_membership.log_id().as_ref().map(log_id_to_wire),
-            membership: Some(codec::membership_to_wire(snapshot.meta.last_membership.membership())),
+            membership_log_id: snapshot
+                .meta
+                .last_membership
+                .log_id()
+                .as_ref()
+                .map(log_id_to_wire),
+            membership: Some(codec::membership_to_wire(
+                snapshot.meta.last_membership.membership(),
+            )),
             format: snapshot::FORMAT,
             ticket: 0,
         };
@@ -441,9 +526,18 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             last_log_id: request.last_log_id().map(log_id_to_wire),
         });
         message.set_timeout(option.soft_ttl());
-        let response = self.client()?.transfer_leader(message).await.map_err(to_rpc_error)?.into_inner();
+        let response = self
+            .client()?
+            .transfer_leader(message)
+            .await
+            .map_err(to_rpc_error)?
+            .into_inner();
         if !response.rejected.is_empty() {
-            tracing::info!(reason = response.rejected, target = self.target, "leader transfer rejected");
+            tracing::info!(
+                reason = response.rejected,
+                target = self.target,
+                "leader transfer rejected"
+            );
         }
         Ok(Ok(()))
     }
@@ -464,10 +558,12 @@ mod tests {
     impl Connect for Nobody {
         fn channel(&self, _: &str) -> Result<PeerChannel, Status> {
             let dialed = self.0.clone();
-            Ok(BoxCloneSyncService::new(tower::service_fn(move |_: http::Request<Body>| {
-                dialed.fetch_add(1, Ordering::SeqCst);
-                std::future::ready(Err(Status::unavailable("nobody is there")))
-            })))
+            Ok(BoxCloneSyncService::new(tower::service_fn(
+                move |_: http::Request<Body>| {
+                    dialed.fetch_add(1, Ordering::SeqCst);
+                    std::future::ready(Err(Status::unavailable("nobody is there")))
+                },
+            )))
         }
     }
 
@@ -475,7 +571,10 @@ mod tests {
     async fn a_member_that_is_away_is_not_dialed_before_there_is_something_to_send() {
         let dialed = Arc::new(AtomicU32::new(0));
         let mut dialer = Dialer::with_connector(1, Arc::new(Nobody(dialed.clone())));
-        let peer = Peer { name: "m2".to_owned(), urls: vec!["http://m2".to_owned()] };
+        let peer = Peer {
+            name: "m2".to_owned(),
+            urls: vec!["http://m2".to_owned()],
+        };
         let mut network = dialer.new_client(2, &peer).await;
         let option = || RPCOption::new(Duration::from_millis(100));
         // The input is silent as long as openraft holds back.
@@ -483,9 +582,15 @@ mod tests {
         assert!(futures::FutureExt::now_or_never(silent).is_none());
         assert_eq!(dialed.load(Ordering::SeqCst), 0);
 
-        let request =
-            AppendEntriesRequest { vote: Vote::new(1, 1), prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        let refused = network.stream_append(futures::stream::iter([request]), option()).await;
+        let request = AppendEntriesRequest {
+            vote: Vote::new(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let refused = network
+            .stream_append(futures::stream::iter([request]), option())
+            .await;
         assert!(matches!(refused.err(), Some(RPCError::Unreachable(_))));
         assert_eq!(dialed.load(Ordering::SeqCst), 1);
     }

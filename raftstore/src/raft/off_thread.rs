@@ -13,19 +13,23 @@ mod threads {
     use tokio_stream::wrappers::ReceiverStream;
 
     /// Runs `work` on a blocking thread and returns its result.
-    pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    pub async fn run<T: Send + 'static>(
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
         keelson_process::spawn_blocking(work).await
     }
 
-    /// Runs `work` on a blocking thread and streams the items that it sends, buffering up to `capacity`. The send
-    /// function returns false once the stream is dropped.
+    /// Runs `work` on a blocking thread and streams the items that it sends, buffering up to
+    /// `capacity`. The send function returns false once the stream is dropped.
     pub fn stream<T, Work>(capacity: usize, work: Work) -> impl Stream<Item = T> + Send + 'static
     where
         T: Send + 'static,
         Work: FnOnce(&mut dyn FnMut(T) -> bool) + Send + 'static,
     {
         let (sender, receiver) = mpsc::channel(capacity);
-        keelson_process::spawn_blocking(move || work(&mut |item| sender.blocking_send(item).is_ok()));
+        keelson_process::spawn_blocking(move || {
+            work(&mut |item| sender.blocking_send(item).is_ok())
+        });
         ReceiverStream::new(receiver)
     }
 }
@@ -38,7 +42,10 @@ pub async fn run<T>(work: impl FnOnce() -> T) -> Result<T, tokio::task::JoinErro
 
 /// Runs `work` inline to its end, and streams the items that it sent.
 #[cfg(test)]
-pub fn stream<T, Work>(_capacity: usize, work: Work) -> impl futures::Stream<Item = T> + Send + 'static
+pub fn stream<T, Work>(
+    _capacity: usize,
+    work: Work,
+) -> impl futures::Stream<Item = T> + Send + 'static
 where
     T: Send + 'static,
     Work: FnOnce(&mut dyn FnMut(T) -> bool),

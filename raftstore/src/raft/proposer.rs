@@ -1,8 +1,9 @@
 //! Batches concurrent proposals on their way into the log.
 //!
-//! tokio runs a woken task next, ahead of the tasks that were ready already. Of many concurrent commands, openraft's
-//! task would take the first and be woken again by the second, and each turn of it costs as much as all its other work
-//! for a command. So a collector takes the proposals, and yields once to let every ready task add its own.
+//! tokio runs a woken task next, ahead of the tasks that were ready already. Of many concurrent
+//! commands, openraft's task would take the first and be woken again by the second, and each turn
+//! of it costs as much as all its other work for a command. So a collector takes the proposals, and
+//! yields once to let every ready task add its own.
 
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
@@ -28,8 +29,8 @@ pub fn channel() -> (Proposer, mpsc::Receiver<Proposed>) {
     mpsc::channel(QUEUE_CAPACITY)
 }
 
-/// Passes queued proposals to openraft in batches. Returns when openraft has stopped, which waiting callers learn from
-/// their dropped responders.
+/// Passes queued proposals to openraft in batches. Returns when openraft has stopped, which waiting
+/// callers learn from their dropped responders.
 pub async fn serve(raft: &RaftHandle, queue: &mut mpsc::Receiver<Proposed>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, QUEUE_CAPACITY).await > 0 {
@@ -38,7 +39,11 @@ pub async fn serve(raft: &RaftHandle, queue: &mut mpsc::Receiver<Proposed>) {
             batch.push(proposed);
         }
         for Proposed { command, responder } in batch.drain(..) {
-            if raft.client_write_ff(command, Some(responder)).await.is_err() {
+            if raft
+                .client_write_ff(command, Some(responder))
+                .await
+                .is_err()
+            {
                 return;
             }
         }

@@ -1,7 +1,8 @@
-//! A snapshot is a view of the state: the index knows which records belong to it, the database has them.
+//! A snapshot is a view of the state: the index knows which records belong to it, the database has
+//! them.
 //!
-//! Taking one costs nothing but the state's sync, by which the log before it is no longer needed. One is only spelled
-//! out, record by record, when it is sent to a member that is too far behind.
+//! Taking one costs nothing but the state's sync, by which the log before it is no longer needed.
+//! One is only spelled out, record by record, when it is sent to a member that is too far behind.
 
 use std::sync::Arc;
 
@@ -28,7 +29,9 @@ pub enum SnapshotData {
 impl std::fmt::Debug for SnapshotData {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Own(pinned) => write!(formatter, "snapshot at revision {}", pinned.state.revision),
+            Self::Own(pinned) => {
+                write!(formatter, "snapshot at revision {}", pinned.state.revision)
+            }
             Self::Received(_) => formatter.write_str("received"),
         }
     }
@@ -55,14 +58,20 @@ pub struct Pinned {
 }
 
 impl Pinned {
-    /// Iterates over all records in a fixed order, and ends with an error if they do not match the stored digest.
-    /// Deleted keys keep their history until it is compacted.
+    /// Iterates over all records in a fixed order, and ends with an error if they do not match the
+    /// stored digest. Deleted keys keep their history until it is compacted.
     pub fn records(&self) -> impl Iterator<Item = disk::Result<(Vec<u8>, Bytes)>> + '_ {
-        let mut records = self.metadata_records().into_iter().map(Ok).chain(self.revisions());
+        let mut records = self
+            .metadata_records()
+            .into_iter()
+            .map(Ok)
+            .chain(self.revisions());
         let mut verifier = Some(Verifier::default());
         std::iter::from_fn(move || {
             let outcome = match records.next() {
-                Some(Ok((key, value))) => verifier.as_mut()?.take(&key, &value).map(|()| (key, value)),
+                Some(Ok((key, value))) => {
+                    verifier.as_mut()?.take(&key, &value).map(|()| (key, value))
+                }
                 Some(Err(error)) => Err(error),
                 None => Err(verifier.take()?.finish().err()?),
             };
@@ -70,8 +79,8 @@ impl Pinned {
         })
     }
 
-    /// Computes the fingerprint of the state at `revision`, and reports any corruption that it meets. See
-    /// [`mvcc::fingerprint`].
+    /// Computes the fingerprint of the state at `revision`, and reports any corruption that it
+    /// meets. See [`mvcc::fingerprint`].
     pub fn fingerprint(&self, revision: i64) -> Result<FingerprintResponse, mvcc::Error> {
         mvcc::fingerprint(&self.state, revision).inspect_err(|error| {
             if let mvcc::Error::Disk(error) = error {
@@ -80,15 +89,25 @@ impl Pinned {
         })
     }
 
-    /// Encodes the records other than keys and values: the head, the membership, leases, alarms and members.
+    /// Encodes the records other than keys and values: the head, the membership, leases, alarms and
+    /// members.
     fn metadata_records(&self) -> Vec<(Vec<u8>, Bytes)> {
         let state = &self.state;
         let mut records = vec![
-            (Key::Head.encode(), Bytes::from(Digest::head(self.digest, state))),
-            (Key::Membership.encode(), state.position.membership.encode_to_vec().into()),
+            (
+                Key::Head.encode(),
+                Bytes::from(Digest::head(self.digest, state)),
+            ),
+            (
+                Key::Membership.encode(),
+                state.position.membership.encode_to_vec().into(),
+            ),
         ];
         for (id, lease) in &state.leases {
-            let grant = LeaseGrantRequest { id: *id, ttl: lease.ttl };
+            let grant = LeaseGrantRequest {
+                id: *id,
+                ttl: lease.ttl,
+            };
             records.push((Key::Lease(*id).encode(), grant.encode_to_vec().into()));
         }
         for (member, alarm) in &state.alarms {
@@ -100,13 +119,21 @@ impl Pinned {
         records
     }
 
-    /// Iterates over the record of every revision of every key. A missing record is skipped here, and the verifier
-    /// detects it.
+    /// Iterates over the record of every revision of every key. A missing record is skipped here,
+    /// and the verifier detects it.
     fn revisions(&self) -> impl Iterator<Item = disk::Result<(Vec<u8>, Bytes)>> + '_ {
         let state = &self.state;
-        state.keys.into_order().flat_map(|indexed| indexed.revisions(state.revision)).filter_map(|revision| {
-            let key = Key::Record(revision).encode();
-            state.storage.get(&key).map(|record| Some((key, record?))).transpose()
-        })
+        state
+            .keys
+            .into_order()
+            .flat_map(|indexed| indexed.revisions(state.revision))
+            .filter_map(|revision| {
+                let key = Key::Record(revision).encode();
+                state
+                    .storage
+                    .get(&key)
+                    .map(|record| Some((key, record?)))
+                    .transpose()
+            })
     }
 }

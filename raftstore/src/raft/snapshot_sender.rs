@@ -1,5 +1,5 @@
-//! A snapshot on its way out: in chunks, and after a broken connection from where the other side is, also if that was started
-//! again meanwhile.
+//! A snapshot on its way out: in chunks, and after a broken connection from where the other side
+//! is, also if that was started again meanwhile.
 
 use std::time::Duration;
 
@@ -12,18 +12,21 @@ use super::off_thread;
 use super::snapshot::{Pinned, SnapshotData};
 use super::types::PeerChannel;
 
-/// The size at which a chunk is sent. It is small in tests, so that a small state takes many chunks too.
+/// The size at which a chunk is sent. It is small in tests, so that a small state takes many chunks
+/// too.
 const CHUNK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 512 << 10 };
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A transfer fails after this many attempts in a row that deliver no record. openraft then decides again what to send.
+/// A transfer fails after this many attempts in a row that deliver no record. openraft then decides
+/// again what to send.
 const MAX_ATTEMPTS_WITHOUT_PROGRESS: u32 = 10;
-/// How long to wait for a receiver that stops responding during a transfer. It may be restarting and can resume this
-/// snapshot, whereas another would start from the beginning. The snapshot stays pinned meanwhile.
+/// How long to wait for a receiver that stops responding during a transfer. It may be restarting
+/// and can resume this snapshot, whereas another would start from the beginning. The snapshot stays
+/// pinned meanwhile.
 const RECEIVER_RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Sends a snapshot until it is installed, resuming after interruptions. `transfer` is a number that is unique in this
-/// process.
+/// Sends a snapshot until it is installed, resuming after interruptions. `transfer` is a number
+/// that is unique in this process.
 pub async fn send(
     mut client: RaftClient<PeerChannel>,
     head: wire::SnapshotHead,
@@ -50,15 +53,18 @@ pub async fn send(
             }
             Err(rejection)
                 if is_unreachable(&rejection)
-                    && last_response
-                        .is_some_and(|last_response| last_response.elapsed() < RECEIVER_RESTART_TIMEOUT) =>
+                    && last_response.is_some_and(|last_response| {
+                        last_response.elapsed() < RECEIVER_RESTART_TIMEOUT
+                    }) =>
             {
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(rejection) => Err(rejection),
         };
-        let Err(rejection) = outcome else { return outcome };
+        let Err(rejection) = outcome else {
+            return outcome;
+        };
         failed_attempts += 1;
         tracing::info!(error = %rejection, records = reached, "a snapshot transfer was interrupted");
         if failed_attempts >= MAX_ATTEMPTS_WITHOUT_PROGRESS {
@@ -70,7 +76,10 @@ pub async fn send(
 
 /// Returns true if the status means that the receiver did not respond or is not ready.
 fn is_unreachable(rejection: &Status) -> bool {
-    matches!(rejection.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
+    matches!(
+        rejection.code(),
+        Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown
+    )
 }
 
 /// Asks the receiver for a ticket, and for the number of records that it already has.
@@ -90,7 +99,10 @@ async fn send_remaining(
     data: SnapshotData,
     begun: wire::BeginSnapshotResponse,
 ) -> Result<wire::SnapshotResponse, Status> {
-    let head = wire::SnapshotHead { ticket: begun.ticket, ..head };
+    let head = wire::SnapshotHead {
+        ticket: begun.ticket,
+        ..head
+    };
     let SnapshotData::Own(pinned) = data else {
         return Err(Status::internal("a received snapshot is not sent on"));
     };
@@ -111,15 +123,19 @@ pub fn chunks(
     })
 }
 
-/// Passes the records after the first `received` to `send`, in chunks. The last chunk has the checksum of all records,
-/// so that the receiver can detect a truncated stream. Stops early if `send` returns false.
+/// Passes the records after the first `received` to `send`, in chunks. The last chunk has the
+/// checksum of all records, so that the receiver can detect a truncated stream. Stops early if
+/// `send` returns false.
 fn send_chunks(
     head: Option<wire::SnapshotHead>,
     received: u64,
     pinned: &Pinned,
     send: &mut dyn FnMut(wire::SnapshotChunk) -> bool,
 ) -> crate::disk::Result<()> {
-    let mut chunk = wire::SnapshotChunk { head, ..Default::default() };
+    let mut chunk = wire::SnapshotChunk {
+        head,
+        ..Default::default()
+    };
     let mut bytes = 0;
     let mut checksum = crc32fast::Hasher::new();
     let mut count = 0;
@@ -132,7 +148,10 @@ fn send_chunks(
             continue;
         }
         bytes += key.len() + value.len();
-        chunk.records.push(wire::Record { key: key.into(), value });
+        chunk.records.push(wire::Record {
+            key: key.into(),
+            value,
+        });
         if bytes >= CHUNK_BYTES {
             bytes = 0;
             if !send(std::mem::take(&mut chunk)) {
@@ -140,7 +159,10 @@ fn send_chunks(
             }
         }
     }
-    chunk.end = Some(wire::SnapshotEnd { checksum: checksum.finalize(), records: count });
+    chunk.end = Some(wire::SnapshotEnd {
+        checksum: checksum.finalize(),
+        records: count,
+    });
     // Nothing is left to do if the receiver has disconnected.
     let _ = send(chunk);
     Ok(())

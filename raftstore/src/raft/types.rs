@@ -27,7 +27,8 @@ pub type Runtime = openraft::impls::TokioRuntime;
 #[cfg(test)]
 pub type Runtime = crate::simulation::Runtime;
 
-/// A term and the member that was voted for in it. Each member votes once in a term, so a term has at most one leader.
+/// A term and the member that was voted for in it. Each member votes once in a term, so a term has
+/// at most one leader.
 pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 /// A Raft term. It is enough to identify an elected leader, because a term has at most one.
 pub type Term = <LeaderId as openraft::vote::RaftLeaderId>::Committed;
@@ -46,7 +47,8 @@ pub struct Peer {
     pub urls: Vec<String>,
 }
 
-/// One command of the log: encoded once for disk and network, decoded once for applying. Cheap to clone.
+/// One command of the log: encoded once for disk and network, decoded once for applying. Cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Command {
     pub message: Arc<wire::Command>,
@@ -54,17 +56,21 @@ pub struct Command {
 }
 
 impl Command {
-    /// Encodes the message and decodes it again, so that its keys and values share one buffer of just their size.
+    /// Encodes the message and decodes it again, so that its keys and values share one buffer of
+    /// just their size.
     ///
-    /// A client's keys and values are slices of a much larger receive buffer, which the log's tail and the ring of
-    /// changes would otherwise keep alive.
+    /// A client's keys and values are slices of a much larger receive buffer, which the log's tail
+    /// and the ring of changes would otherwise keep alive.
     pub fn new(message: &wire::Command) -> Result<Self, prost::DecodeError> {
         Self::decode(message.encode_to_vec().into())
     }
 
     pub fn decode(encoded: Bytes) -> Result<Self, prost::DecodeError> {
         let message = wire::Command::decode(encoded.clone())?;
-        Ok(Self { message: Arc::new(message), encoded })
+        Ok(Self {
+            message: Arc::new(message),
+            encoded,
+        })
     }
 }
 
@@ -106,7 +112,9 @@ impl Serialize for Outcome {
 impl<'de> Deserialize<'de> for Outcome {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let encoded = Vec::<u8>::deserialize(deserializer)?;
-        wire::Outcome::decode(encoded.as_slice()).map(Self).map_err(serde::de::Error::custom)
+        wire::Outcome::decode(encoded.as_slice())
+            .map(Self)
+            .map_err(serde::de::Error::custom)
     }
 }
 
@@ -122,13 +130,24 @@ mod tests {
     #[test]
     fn a_command_holds_nothing_of_the_buffer_that_it_was_received_in() {
         let received = Bytes::from(vec![b'v'; 8_192]);
-        let put = PutRequest { key: received.slice(..3), value: received.slice(3..100), ..PutRequest::default() };
-        let message = wire::Command { change: Some(wire::command::Change::Put(put)) };
+        let put = PutRequest {
+            key: received.slice(..3),
+            value: received.slice(3..100),
+            ..PutRequest::default()
+        };
+        let message = wire::Command {
+            change: Some(wire::command::Change::Put(put)),
+        };
         let command = Command::new(&message).expect("a command");
         drop(message);
         assert!(received.is_unique());
-        let Some(wire::command::Change::Put(put)) = &command.message.change else { panic!("a put") };
+        let Some(wire::command::Change::Put(put)) = &command.message.change else {
+            panic!("a put")
+        };
         let buffer = command.encoded.as_ptr_range();
-        assert!(buffer.contains(&put.key.as_ptr()) && buffer.contains(&put.value.as_ptr()), "one buffer has all of it");
+        assert!(
+            buffer.contains(&put.key.as_ptr()) && buffer.contains(&put.value.as_ptr()),
+            "one buffer has all of it"
+        );
     }
 }

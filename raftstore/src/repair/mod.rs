@@ -6,8 +6,8 @@
 //! | The log is damaged, or the directory is empty or an old copy | The member is [replaced](replacement) by one with a new ID | A quorum of the others |
 //! | Its keys [differ](comparison) from those of a quorum | The same | The same |
 //!
-//! A member that has lost its log has lost its vote, and must never take part under its old ID again. Damaged data is removed only
-//! when its replacement is verified.
+//! A member that has lost its log has lost its vote, and must never take part under its old ID
+//! again. Damaged data is removed only when its replacement is verified.
 //!
 //! A member that has lost its log gets a new ID, because under the old one it could vote twice.
 

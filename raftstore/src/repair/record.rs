@@ -1,6 +1,8 @@
-//! What a member knows of itself apart from its data: that it had some, who the others are, and how a repair is going.
+//! What a member knows of itself apart from its data: that it had some, who the others are, and how
+//! a repair is going.
 //!
-//! On another disk than the data, the record tells a directory that did not mount from a new member. `keelson status` reads it too.
+//! On another disk than the data, the record tells a directory that did not mount from a new
+//! member. `keelson status` reads it too.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,12 +40,17 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether this data is of another store than the one in which the member took part, by a restore or a recovery.
+    /// Whether this data is of another store than the one in which the member took part, by a
+    /// restore or a recovery.
     pub fn is_of_another_store(&self, identity: &Identity, instance: Option<u64>) -> bool {
         // A replacement is recorded before it has its directory.
         let has_run = self.member_id == identity.member_id && self.term > 0;
         self.cluster_id != identity.cluster_id
-            || (has_run && self.instance.zip(instance).is_some_and(|(recorded, found)| recorded != found))
+            || (has_run
+                && self
+                    .instance
+                    .zip(instance)
+                    .is_some_and(|(recorded, found)| recorded != found))
     }
 }
 
@@ -87,8 +94,15 @@ impl RecordFile {
             }
             Err(Failure::Inconclusive(error)) => return Err(error),
         };
-        show(record.as_ref().and_then(|record: &Record| record.repair.as_ref()));
-        Ok(Arc::new(Self { path, record: Mutex::new(record) }))
+        show(
+            record
+                .as_ref()
+                .and_then(|record: &Record| record.repair.as_ref()),
+        );
+        Ok(Arc::new(Self {
+            path,
+            record: Mutex::new(record),
+        }))
     }
 
     pub fn exists(&self) -> bool {
@@ -103,7 +117,8 @@ impl RecordFile {
         self.record.lock().as_ref()?.repair.clone()
     }
 
-    /// Writes the file if the change is one. A full disk must not stop the member, so a failure is only logged.
+    /// Writes the file if the change is one. A full disk must not stop the member, so a failure is
+    /// only logged.
     pub fn change(&self, change: impl FnOnce(&mut Record)) {
         let mut current = self.record.lock();
         let mut changed = current.clone().unwrap_or_default();
@@ -122,13 +137,25 @@ impl RecordFile {
     pub fn enter(&self, phase: Phase, cause: Option<&str>) {
         self.change(|record| {
             let was_voter = record.member.as_ref().is_some_and(|member| member.is_voter);
-            let before = record.repair.take().filter(|repair| repair.phase != Phase::Done);
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            let before = record
+                .repair
+                .take()
+                .filter(|repair| repair.phase != Phase::Done);
+            let now = SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs();
             record.repair = Some(Repair {
                 phase,
-                since: before.as_ref().filter(|before| before.phase == phase).map_or(now, |before| before.since),
+                since: before
+                    .as_ref()
+                    .filter(|before| before.phase == phase)
+                    .map_or(now, |before| before.since),
                 promotes: was_voter || before.as_ref().is_some_and(|before| before.promotes),
-                cause: cause.map(str::to_owned).or(before.map(|before| before.cause)).unwrap_or_default(),
+                cause: cause
+                    .map(str::to_owned)
+                    .or(before.map(|before| before.cause))
+                    .unwrap_or_default(),
             });
         });
     }
@@ -136,16 +163,27 @@ impl RecordFile {
     /// Brings the record up to date with a member that runs.
     pub async fn update(self: &Arc<Self>, consensus: &Consensus, instance: Option<u64>) {
         let term = consensus.log().progress().term.load(Ordering::Acquire);
-        let (own, others): (Vec<_>, Vec<_>) =
-            consensus.members().into_iter().partition(|(id, ..)| *id == consensus.id());
+        let (own, others): (Vec<_>, Vec<_>) = consensus
+            .members()
+            .into_iter()
+            .partition(|(id, ..)| *id == consensus.id());
         // A learner knows no members before its first entries.
-        let Some((member_id, _, is_learner)) = own.into_iter().next().filter(|_| term > 0) else { return };
+        let Some((member_id, _, is_learner)) = own.into_iter().next().filter(|_| term > 0) else {
+            return;
+        };
         let others = others.into_iter().map(|(_, peer, _)| peer).collect();
-        let member =
-            Member { cluster_id: consensus.cluster_id(), member_id, instance, term, is_voter: !is_learner, others };
+        let member = Member {
+            cluster_id: consensus.cluster_id(),
+            member_id,
+            instance,
+            term,
+            is_voter: !is_learner,
+            others,
+        };
         if self.member().as_ref() != Some(&member) {
             let file = self.clone();
-            let _ = off_thread::run(move || file.change(|record| record.member = Some(member))).await;
+            let _ =
+                off_thread::run(move || file.change(|record| record.member = Some(member))).await;
         }
     }
 

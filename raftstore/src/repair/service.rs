@@ -27,41 +27,67 @@ impl RepairService {
     fn check(&self, cluster_id: u64) -> Result<(), Status> {
         match cluster_id == self.0.cluster_id() {
             true => Ok(()),
-            false => Err(Status::aborted("it belongs to another cluster, as after a restore or a recovery")),
+            false => Err(Status::aborted(
+                "it belongs to another cluster, as after a restore or a recovery",
+            )),
         }
     }
 
     async fn wait_applied(&self, index: u64) -> Result<(), Status> {
-        let applied = tokio::time::timeout(CATCH_UP_TIMEOUT, self.0.machine().wait_applied(index)).await;
+        let applied =
+            tokio::time::timeout(CATCH_UP_TIMEOUT, self.0.machine().wait_applied(index)).await;
         applied.map_err(|_| Status::unavailable("it has not applied enough of the log"))
     }
 }
 
 #[tonic::async_trait]
 impl Repair for RepairService {
-    async fn fingerprint(&self, request: Request<FingerprintRequest>) -> Result<Response<FingerprintResponse>, Status> {
-        let FingerprintRequest { cluster_id, index, revision } = request.into_inner();
+    async fn fingerprint(
+        &self,
+        request: Request<FingerprintRequest>,
+    ) -> Result<Response<FingerprintResponse>, Status> {
+        let FingerprintRequest {
+            cluster_id,
+            index,
+            revision,
+        } = request.into_inner();
         self.check(cluster_id)?;
         self.wait_applied(index).await?;
         let machine = self.0.machine().clone();
         let computed = off_thread::run(move || machine.pinned_state().fingerprint(revision)).await;
         let computed = computed.map_err(|error| Status::internal(error.to_string()))?;
-        computed.map(Response::new).map_err(|error| Status::unavailable(error.to_string()))
+        computed
+            .map(Response::new)
+            .map_err(|error| Status::unavailable(error.to_string()))
     }
 
     type CopyStateStream = Pin<Box<dyn Stream<Item = Result<SnapshotChunk, Status>> + Send>>;
 
-    async fn copy_state(&self, request: Request<CopyStateRequest>) -> Result<Response<Self::CopyStateStream>, Status> {
-        let CopyStateRequest { cluster_id, least_index } = request.into_inner();
+    async fn copy_state(
+        &self,
+        request: Request<CopyStateRequest>,
+    ) -> Result<Response<Self::CopyStateStream>, Status> {
+        let CopyStateRequest {
+            cluster_id,
+            least_index,
+        } = request.into_inner();
         self.check(cluster_id)?;
         self.wait_applied(least_index).await?;
         let machine = self.0.machine().clone();
         let pinned = off_thread::run(move || machine.pinned_state()).await;
         let pinned = pinned.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Response::new(Box::pin(snapshot_chunks(None, 0, pinned).map(Ok))))
+        Ok(Response::new(Box::pin(
+            snapshot_chunks(None, 0, pinned).map(Ok),
+        )))
     }
 
-    async fn replace(&self, request: Request<ReplaceRequest>) -> Result<Response<ReplaceResponse>, Status> {
-        self.0.replace_member_here(request.get_ref()).await.map(Response::new)
+    async fn replace(
+        &self,
+        request: Request<ReplaceRequest>,
+    ) -> Result<Response<ReplaceResponse>, Status> {
+        self.0
+            .replace_member_here(request.get_ref())
+            .await
+            .map(Response::new)
     }
 }

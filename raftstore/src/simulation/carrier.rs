@@ -1,5 +1,5 @@
-//! gRPC over the simulated network: tonic's client on one side and the peer listener on the other, and between them the
-//! frames of their bodies.
+//! gRPC over the simulated network: tonic's client on one side and the peer listener on the other,
+//! and between them the frames of their bodies.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -22,7 +22,14 @@ use super::trace::digest;
 use crate::raft::{Connect, PeerChannel};
 
 /// Requests that may come a second time, late: all that Raft itself must bear.
-const REPEATED: [&str; 6] = ["/Append", "/Vote", "/PreVote", "/VoteOf", "/ReadIndex", "/InstallSnapshot"];
+const REPEATED: [&str; 6] = [
+    "/Append",
+    "/Vote",
+    "/PreVote",
+    "/VoteOf",
+    "/ReadIndex",
+    "/InstallSnapshot",
+];
 /// Frames of a request that are repeated at most.
 const REPEATED_FRAMES: u64 = 6;
 /// A snapshot whose stream breaks has sent so many bytes before, at most.
@@ -57,8 +64,13 @@ pub struct Carriers {
 impl Connect for Carriers {
     fn channel(&self, url: &str) -> Result<PeerChannel, Status> {
         let peer = url.strip_prefix("sim://").and_then(|id| id.parse().ok());
-        let peer = peer.ok_or_else(|| Status::unavailable(format!("{url} is no URL of the simulation")))?;
-        Ok(BoxCloneSyncService::new(Carrier { net: self.net.clone(), own: self.own, peer }))
+        let peer =
+            peer.ok_or_else(|| Status::unavailable(format!("{url} is no URL of the simulation")))?;
+        Ok(BoxCloneSyncService::new(Carrier {
+            net: self.net.clone(),
+            own: self.own,
+            peer,
+        }))
     }
 }
 
@@ -88,7 +100,10 @@ impl HttpBody for Received {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.items.poll_recv(context).map(|item| match item {
             Some(Item::Frame(frame)) => Some(Ok(frame)),
             Some(Item::End) => None,
@@ -123,43 +138,57 @@ fn timeout_of(headers: &http::HeaderMap) -> Option<Duration> {
 /// The way to the peer: opens a call there, and its response goes into `responses`.
 fn way(net: &Net, own: Id, peer: Id, responses: mpsc::UnboundedSender<Item>) -> Inlet<Item> {
     let told = responses.clone();
-    let back = Inlet::new(net, (own, peer, own), KEEP_ALIVE_MILLIS, move |_, arrival| {
-        // Whoever asked may have gone.
-        let _ = told.send(match arrival {
-            Arrival::Parcel(item) => item,
-            Arrival::Broken => Item::Broken,
-        });
-    });
+    let back = Inlet::new(
+        net,
+        (own, peer, own),
+        KEEP_ALIVE_MILLIS,
+        move |_, arrival| {
+            // Whoever asked may have gone.
+            let _ = told.send(match arrival {
+                Arrival::Parcel(item) => item,
+                Arrival::Broken => Item::Broken,
+            });
+        },
+    );
     let mut back = Some(back);
     let mut server: Option<mpsc::UnboundedSender<Item>> = None;
-    Inlet::new(net, (own, own, peer), CONNECT_MILLIS.max(KEEP_ALIVE_MILLIS), move |net, arrival| match arrival {
-        Arrival::Parcel(Item::Open(head)) => {
-            // Nobody listens: the response's end of the stream breaks when it is dropped.
-            let Some(back) = back.take() else { return };
-            let Some(Server { runtime, service }) = net.server(peer) else { return };
-            let (sender, items) = mpsc::unbounded_channel();
-            server = Some(sender);
-            runtime.spawn(serve(net.clone(), peer, service, head, items, back));
-        }
-        Arrival::Parcel(item) => {
-            if let Some(server) = &server {
-                // The server may have stopped reading.
-                let _ = server.send(item);
+    Inlet::new(
+        net,
+        (own, own, peer),
+        CONNECT_MILLIS.max(KEEP_ALIVE_MILLIS),
+        move |net, arrival| match arrival {
+            Arrival::Parcel(Item::Open(head)) => {
+                // Nobody listens: the response's end of the stream breaks when it is dropped.
+                let Some(back) = back.take() else { return };
+                let Some(Server { runtime, service }) = net.server(peer) else {
+                    return;
+                };
+                let (sender, items) = mpsc::unbounded_channel();
+                server = Some(sender);
+                runtime.spawn(serve(net.clone(), peer, service, head, items, back));
             }
-        }
-        Arrival::Broken => {
-            if let Some(server) = &server {
-                let _ = server.send(Item::Broken);
+            Arrival::Parcel(item) => {
+                if let Some(server) = &server {
+                    // The server may have stopped reading.
+                    let _ = server.send(item);
+                }
             }
-            let _ = responses.send(Item::Broken);
-        }
-    })
+            Arrival::Broken => {
+                if let Some(server) = &server {
+                    let _ = server.send(Item::Broken);
+                }
+                let _ = responses.send(Item::Broken);
+            }
+        },
+    )
 }
 
 /// What a member says that is of interest for the run.
 fn note(net: &Net, own: Id, path: &str, reply: &[u8]) {
     if path.ends_with("/Vote") && !net.is_dark(own) {
-        let vote = wire::VoteResponse::decode(reply).ok().and_then(|response| response.vote);
+        let vote = wire::VoteResponse::decode(reply)
+            .ok()
+            .and_then(|response| response.vote);
         vote.into_iter().for_each(|vote| net.promised(own, vote));
     }
     if path.ends_with("/BeginSnapshot")
@@ -178,7 +207,10 @@ async fn serve(
     back: Inlet<Item>,
 ) {
     let path = head.uri.path().to_owned();
-    let body = Body::new(Received { items, _sending: None });
+    let body = Body::new(Received {
+        items,
+        _sending: None,
+    });
     let Ok(response) = service.call(http::Request::from_parts(head, body)).await;
     let (head, mut body) = response.into_parts();
     back.send(Item::Head(head), 2);
@@ -226,8 +258,13 @@ async fn send(net: Net, own: Id, peer: Id, request: http::Request<Body>, way: In
         frames: Vec::new(),
         wanted: net.draw(1, REPEATED_FRAMES),
     });
-    let is_torn = head.uri.path().ends_with("/InstallSnapshot") && net.chance(|weather| weather.tears);
-    let mut left = if is_torn { net.draw(1, TORN_BYTES) as usize } else { usize::MAX };
+    let is_torn =
+        head.uri.path().ends_with("/InstallSnapshot") && net.chance(|weather| weather.tears);
+    let mut left = if is_torn {
+        net.draw(1, TORN_BYTES) as usize
+    } else {
+        usize::MAX
+    };
     way.send(Item::Open(head), digest(&own.to_le_bytes()));
     while let Some(frame) = next_frame(&mut body).await {
         let Ok(frame) = frame else { return };
@@ -246,7 +283,9 @@ async fn send(net: Net, own: Id, peer: Id, request: http::Request<Body>, way: In
         if let Some(repeated) = &mut repeat {
             repeated.frames.extend(frame.data_ref().cloned());
         }
-        if let Some(whole) = repeat.take_if(|repeated| repeated.frames.len() as u64 >= repeated.wanted) {
+        if let Some(whole) =
+            repeat.take_if(|repeated| repeated.frames.len() as u64 >= repeated.wanted)
+        {
             whole.send(&net, own, peer);
         }
         let digest = frame_digest(&frame);
@@ -287,7 +326,10 @@ impl Service<http::Request<Body>> for Carrier {
                     .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))),
                 None => head.await,
             };
-            let body = Body::new(Received { items, _sending: Some(sending) });
+            let body = Body::new(Received {
+                items,
+                _sending: Some(sending),
+            });
             Ok(http::Response::from_parts(head?, body))
         })
     }
@@ -295,5 +337,8 @@ impl Service<http::Request<Body>> for Carrier {
 
 /// For [`crate::raft::Dialer::by`].
 pub fn connect(net: &Net, own: Id) -> Arc<dyn Connect> {
-    Arc::new(Carriers { net: net.clone(), own })
+    Arc::new(Carriers {
+        net: net.clone(),
+        own,
+    })
 }

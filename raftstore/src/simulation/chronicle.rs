@@ -1,4 +1,5 @@
-//! The store's history, taken from whichever member showed a revision first: what watches and lists are checked by.
+//! The store's history, taken from whichever member showed a revision first: what watches and lists
+//! are checked by.
 //!
 //! The members' states are compared with each other elsewhere, so one member's word is enough.
 
@@ -29,7 +30,13 @@ pub struct Chronicle {
 
 impl Default for Chronicle {
     fn default() -> Self {
-        Self { revision: FIRST, compacted: 0, is_torn: false, changes: BTreeMap::new(), records: BTreeMap::new() }
+        Self {
+            revision: FIRST,
+            compacted: 0,
+            is_torn: false,
+            changes: BTreeMap::new(),
+            records: BTreeMap::new(),
+        }
     }
 }
 
@@ -44,11 +51,15 @@ impl Chronicle {
         if state.revision <= self.revision {
             return Ok(());
         }
-        let removed = Compaction::pending(state).map_err(|error| error.to_string())?.done;
+        let removed = Compaction::pending(state)
+            .map_err(|error| error.to_string())?
+            .done;
         self.is_torn |= removed > self.revision;
         for record in state_records(state.storage.as_ref(), self.revision + 1, state.revision) {
             let (key, value) = record.map_err(|error| error.to_string())?;
-            let Some(Key::Record(revision)) = Key::decode(&key) else { continue };
+            let Some(Key::Record(revision)) = Key::decode(&key) else {
+                continue;
+            };
             let kv = KeyValue::decode(value).map_err(|error| error.to_string())?;
             self.note(revision.main, kv);
         }
@@ -60,14 +71,27 @@ impl Chronicle {
         let records = self.records.entry(kv.key.clone()).or_default();
         let prev_kv = records.last().filter(|kv| is_alive(kv)).cloned();
         records.push(kv.clone());
-        let kind = if is_alive(&kv) { EventType::Put } else { EventType::Delete };
+        let kind = if is_alive(&kv) {
+            EventType::Put
+        } else {
+            EventType::Delete
+        };
         // A delete tells its key and its revision, and nothing else.
-        let event = Event { r#type: kind as i32, kv: Some(kv), prev_kv };
+        let event = Event {
+            r#type: kind as i32,
+            kv: Some(kv),
+            prev_kv,
+        };
         self.changes.entry(revision).or_default().push(event);
     }
 
     /// The events of a range from one revision to another, both with them.
-    pub fn events<'a>(&'a self, range: &'a KeyRange, first: i64, last: i64) -> impl Iterator<Item = &'a Event> {
+    pub fn events<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        first: i64,
+        last: i64,
+    ) -> impl Iterator<Item = &'a Event> {
         let changes = (first <= last).then(|| self.changes.range(first..=last));
         let events = changes.into_iter().flatten().flat_map(|(_, events)| events);
         events.filter(|event| event.kv.as_ref().is_some_and(|kv| range.contains(&kv.key)))

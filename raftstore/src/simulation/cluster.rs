@@ -68,13 +68,26 @@ pub fn run(plan: Plan) -> Result<Report, Violation> {
     plant(None);
     disarm();
     match outcome {
-        Ok(()) => Ok(Report { trace, events, ..cluster.report }),
-        Err(what) => Err(Violation { seed: plan.seed, at: net.now(), what, trace, tail }),
+        Ok(()) => Ok(Report {
+            trace,
+            events,
+            ..cluster.report
+        }),
+        Err(what) => Err(Violation {
+            seed: plan.seed,
+            at: net.now(),
+            what,
+            trace,
+            tail,
+        }),
     }
 }
 
 pub fn peer(id: Id) -> Peer {
-    Peer { name: format!("member-{id}"), urls: vec![url(id)] }
+    Peer {
+        name: format!("member-{id}"),
+        urls: vec![url(id)],
+    }
 }
 
 impl Cluster {
@@ -87,7 +100,11 @@ impl Cluster {
             check_votes: plan.check_votes,
         };
         let watchers = watchers::all(&mut random);
-        let stand = |watcher| Stand { watcher, session: None, resume_at: 0 };
+        let stand = |watcher| Stand {
+            watcher,
+            session: None,
+            resume_at: 0,
+        };
         let mut cluster = Self {
             plan,
             random,
@@ -153,12 +170,18 @@ impl Cluster {
             }
         }
         let violation = self.surroundings.history.lock().violation.take();
-        let broken = || self.net().broken_promise().filter(|_| self.plan.check_votes);
+        let broken = || {
+            self.net()
+                .broken_promise()
+                .filter(|_| self.plan.check_votes)
+        };
         violation.or_else(broken).map_or(Ok(()), Err)
     }
 
     fn turn(&mut self, id: Id, now: u64) -> Outcome {
-        let Some(member) = self.members.get_mut(&id).filter(|member| !member.removed) else { return Ok(()) };
+        let Some(member) = self.members.get_mut(&id).filter(|member| !member.removed) else {
+            return Ok(());
+        };
         let Some(process) = &mut member.process else {
             if now >= member.down_until {
                 self.start(id);
@@ -174,7 +197,10 @@ impl Cluster {
             None => {}
         }
         if self.surroundings.net.take_doom(id) {
-            let (power, down) = (self.random.random_bool(0.7), self.random.random_range(1..2_000));
+            let (power, down) = (
+                self.random.random_bool(0.7),
+                self.random.random_range(1..2_000),
+            );
             self.stop(id, power, now + down);
             return Ok(());
         }
@@ -183,10 +209,13 @@ impl Cluster {
         let requests = process.requests();
         if let Some(requests) = requests.as_ref().filter(|_| member.disk.is_off()) {
             // Nobody else may have seen what it has told its watches.
-            self.evidence.chronicle.observe(&requests.machine().state())?;
+            self.evidence
+                .chronicle
+                .observe(&requests.machine().state())?;
         }
         if member.disk.is_off() {
-            self.net().say(&format!("the power of member {id} failed at a write"));
+            self.net()
+                .say(&format!("the power of member {id} failed at a write"));
             let down = self.random.random_range(1..3_000);
             self.stop(id, true, now + down);
             return Ok(());
@@ -207,17 +236,27 @@ impl Cluster {
         // Nothing is waited for but memory.
         futures::executor::block_on(self.evidence.observe(requests.consensus(), now, history))?;
         if self.evidence.terms() > terms {
-            net.say(&format!("member {} leads: {:?}", requests.consensus().id(), requests.consensus().leadership()));
+            net.say(&format!(
+                "member {} leads: {:?}",
+                requests.consensus().id(),
+                requests.consensus().leadership()
+            ));
         }
         let mut history = history.lock();
-        history.leases.news.drain(..).for_each(|news| net.say(&news));
+        history
+            .leases
+            .news
+            .drain(..)
+            .for_each(|news| net.say(&news));
         let told = std::mem::take(&mut history.told);
         told.iter().try_for_each(|told| history.leases.told(told))
     }
 
     /// Checks what watches were shown.
     fn hear(&mut self) -> Outcome {
-        self.stands.iter().try_for_each(|stand| stand.watcher.lock().check(&self.evidence.chronicle))
+        self.stands
+            .iter()
+            .try_for_each(|stand| stand.watcher.lock().check(&self.evidence.chronicle))
     }
 
     /// Clients that watch and have lost their streams go to some member that takes part.
@@ -234,15 +273,36 @@ impl Cluster {
             }
             let open = self.members.iter().filter_map(|(id, member)| {
                 let requests = member.process.as_ref()?.ready()?;
-                let takes_part = requests.consensus().members().iter().any(|(member, ..)| member == id);
+                let takes_part = requests
+                    .consensus()
+                    .members()
+                    .iter()
+                    .any(|(member, ..)| member == id);
                 takes_part.then_some((*id, requests))
             });
             let open: Vec<(Id, Arc<Requests>)> = open.collect();
-            let Some((id, requests)) = open.choose(&mut self.random).cloned() else { continue };
-            let Surroundings { history, clients_ended, .. } = self.surroundings.clone();
-            let session = Session::on(requests, stand.watcher.clone(), history, clients_ended, self.random.random());
-            let process = self.members.get(&id).and_then(|member| member.process.as_ref());
-            stand.session = process.and_then(|process| process.spawn(session)).map(|session| (id, session));
+            let Some((id, requests)) = open.choose(&mut self.random).cloned() else {
+                continue;
+            };
+            let Surroundings {
+                history,
+                clients_ended,
+                ..
+            } = self.surroundings.clone();
+            let session = Session::on(
+                requests,
+                stand.watcher.clone(),
+                history,
+                clients_ended,
+                self.random.random(),
+            );
+            let process = self
+                .members
+                .get(&id)
+                .and_then(|member| member.process.as_ref());
+            stand.session = process
+                .and_then(|process| process.spawn(session))
+                .map(|session| (id, session));
         }
     }
 
@@ -251,14 +311,24 @@ impl Cluster {
         let seed = self.random.random();
         self.net().say(&format!("member {id} starts"));
         self.evidence.forget(id);
-        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(member) = self.members.get_mut(&id) else {
+            return;
+        };
         let founders = member.founder.then_some(founders);
-        member.process = Some(Process::start(id, &member.disk, &self.surroundings, founders, seed));
+        member.process = Some(Process::start(
+            id,
+            &member.disk,
+            &self.surroundings,
+            founders,
+            seed,
+        ));
     }
 
     /// Ends the member's process between two of its steps.
     pub fn stop(&mut self, id: Id, power: bool, down_until: u64) {
-        let Some(member) = self.members.get_mut(&id) else { return };
+        let Some(member) = self.members.get_mut(&id) else {
+            return;
+        };
         if member.process.is_none() {
             return;
         }
@@ -274,7 +344,10 @@ impl Cluster {
     }
 
     pub fn running(&self) -> Vec<Id> {
-        let running = self.members.iter().filter(|(_, member)| member.process.is_some());
+        let running = self
+            .members
+            .iter()
+            .filter(|(_, member)| member.process.is_some());
         running.map(|(id, _)| *id).collect()
     }
 
@@ -282,7 +355,12 @@ impl Cluster {
         self.members
             .iter()
             .filter_map(|(id, member)| {
-                let leadership = member.process.as_ref()?.requests()?.consensus().leadership();
+                let leadership = member
+                    .process
+                    .as_ref()?
+                    .requests()?
+                    .consensus()
+                    .leadership();
                 leadership.is_leader.then_some((leadership.term, *id))
             })
             .max()

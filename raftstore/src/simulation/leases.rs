@@ -1,7 +1,9 @@
-//! Whether a lease ever ended too early: before its time after the last renewal that somebody was told of.
+//! Whether a lease ever ended too early: before its time after the last renewal that somebody was
+//! told of.
 //!
-//! That a lease begins and ends is read off the entries that are applied; its time is the run's. The clock of a member may
-//! jump ahead, which a machine's monotonic clock does not do: a lease may end earlier by as much as any member's did.
+//! That a lease begins and ends is read off the entries that are applied; its time is the run's.
+//! The clock of a member may jump ahead, which a machine's monotonic clock does not do: a lease may
+//! end earlier by as much as any member's did.
 
 use std::collections::BTreeMap;
 
@@ -88,19 +90,29 @@ impl Leases {
         let lives = self.lives.entry(grant.id).or_default();
         if lives.last().is_none_or(|life| life.ended.is_some()) {
             let millis = grant.ttl.unsigned_abs() * 1_000;
-            self.news.push(format!("lease {} is granted for {millis} ms", grant.id));
-            lives.push(Life { millis, granted: now, since: now, ended: None, is_revoked: false });
+            self.news
+                .push(format!("lease {} is granted for {millis} ms", grant.id));
+            lives.push(Life {
+                millis,
+                granted: now,
+                since: now,
+                ended: None,
+                is_revoked: false,
+            });
         }
     }
 
     fn end(&mut self, id: i64, now: u64) -> Outcome {
         let is_revoked = self.revocations.get(&id).is_some_and(|open| *open > 0);
-        let Some(life) = self.lives.get_mut(&id).and_then(|lives| lives.last_mut()) else { return Ok(()) };
+        let Some(life) = self.lives.get_mut(&id).and_then(|lives| lives.last_mut()) else {
+            return Ok(());
+        };
         if life.ended.is_some() {
             return Ok(());
         }
         (life.ended, life.is_revoked) = (Some(now), is_revoked);
-        self.news.push(format!("lease {id} has ended, by a client: {is_revoked}"));
+        self.news
+            .push(format!("lease {id} has ended, by a client: {is_revoked}"));
         self.ended += u64::from(!is_revoked);
         let life = self.lives[&id].len() - 1;
         self.check(id, life)
@@ -108,25 +120,37 @@ impl Leases {
 
     fn renewed(&mut self, id: i64, asked: u64) -> Outcome {
         self.renewals += 1;
-        let lives = self.lives.get_mut(&id).map(Vec::as_mut_slice).unwrap_or_default();
-        let mut meant =
-            lives.iter_mut().enumerate().rev().filter(|(_, life)| life.ended.is_none_or(|ended| ended >= asked));
+        let lives = self
+            .lives
+            .get_mut(&id)
+            .map(Vec::as_mut_slice)
+            .unwrap_or_default();
+        let mut meant = lives
+            .iter_mut()
+            .enumerate()
+            .rev()
+            .filter(|(_, life)| life.ended.is_none_or(|ended| ended >= asked));
         match (meant.next(), meant.next()) {
             (Some((index, life)), None) => {
                 life.since = life.since.max(asked);
-                self.news.push(format!("lease {id} is renewed from {asked} on"));
+                self.news
+                    .push(format!("lease {id} is renewed from {asked} on"));
                 self.check(id, index)
             }
             // It was granted anew meanwhile.
             (Some(_), Some(_)) => Ok(()),
             (None, _) if self.is_torn => Ok(()),
-            (None, _) => Err(format!("lease {id} was not there, and a client was told that it was renewed")),
+            (None, _) => Err(format!(
+                "lease {id} was not there, and a client was told that it was renewed"
+            )),
         }
     }
 
     fn check(&self, id: i64, index: usize) -> Outcome {
         let life = &self.lives[&id][index];
-        let Some(ended) = life.ended.filter(|_| !life.is_revoked && !self.is_torn) else { return Ok(()) };
+        let Some(ended) = life.ended.filter(|_| !life.is_revoked && !self.is_torn) else {
+            return Ok(());
+        };
         let mut jumped: BTreeMap<Id, u64> = BTreeMap::new();
         for (at, member, millis) in &self.jumps {
             if (life.since..=ended).contains(at) {
@@ -135,7 +159,12 @@ impl Leases {
         }
         let lived = ended - life.since.min(ended) + jumped.into_values().max().unwrap_or(0);
         if lived + EXACTNESS < life.millis {
-            let Life { millis, granted, since, .. } = life;
+            let Life {
+                millis,
+                granted,
+                since,
+                ..
+            } = life;
             return Err(format!(
                 "lease {id} of {millis} ms, granted at {granted} and renewed at {since}, ended at {ended}"
             ));

@@ -1,6 +1,7 @@
 //! One member: its disk, which outlives it, and a runtime of its own, which does not.
 //!
-//! Each member has a runtime, so that all of it can end at one moment, as a process does, and so that its clock is its own.
+//! Each member has a runtime, so that all of it can end at one moment, as a process does, and so
+//! that its clock is its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,9 @@ use crate::journal::power::PowerDirectory;
 use crate::listeners::Requests;
 use crate::mvcc::Limits;
 use crate::raft::leases::{Expirer, Leases};
-use crate::raft::{Consensus, Dialer, Log, LogWriter, Machine, Peer, PeerService, Settings, vote_to_wire};
+use crate::raft::{
+    Consensus, Dialer, Log, LogWriter, Machine, Peer, PeerService, Settings, vote_to_wire,
+};
 
 /// Small, so that there are many and they come and go.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -63,7 +66,11 @@ impl Disk {
 
     /// What a snapshot of a virtual machine keeps. The member must not run.
     pub fn image(&self, random: &mut StdRng) -> Self {
-        Self { log: self.log.image(), states: self.states.image(random), slowness: Arc::default() }
+        Self {
+            log: self.log.image(),
+            states: self.states.image(random),
+            slowness: Arc::default(),
+        }
     }
 
     /// The power fails within so many steps of the log.
@@ -90,7 +97,8 @@ pub struct Surroundings {
     pub net: Net,
     pub history: SharedHistory,
     pub clients_ended: Arc<AtomicBool>,
-    /// Whether a forgotten vote is looked for, on the disk and in what the others are told, or only what comes of it.
+    /// Whether a forgotten vote is looked for, on the disk and in what the others are told, or only
+    /// what comes of it.
     pub check_votes: bool,
 }
 
@@ -118,7 +126,10 @@ impl Process {
         founders: Option<BTreeMap<Id, Peer>>,
         seed: u64,
     ) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
         let runtime = runtime.expect("a runtime");
         let start = runtime.block_on(async { Instant::now() });
         let progress = Arc::new(Mutex::new(Progress::default()));
@@ -129,7 +140,12 @@ impl Process {
                 told.lock().failure.get_or_insert(cause);
             }
         });
-        Self { runtime: Some(runtime), start, clock: 0, progress }
+        Self {
+            runtime: Some(runtime),
+            start,
+            clock: 0,
+            progress,
+        }
     }
 
     pub fn requests(&self) -> Option<Arc<Requests>> {
@@ -155,12 +171,15 @@ impl Process {
     pub fn jump(&mut self, millis: u64) {
         self.clock += millis;
         if let Some(runtime) = &self.runtime {
-            runtime.block_on(async move { tokio::time::advance(Duration::from_millis(millis)).await });
+            runtime
+                .block_on(async move { tokio::time::advance(Duration::from_millis(millis)).await });
         }
     }
 
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
-        self.runtime.as_ref().map(|runtime| runtime.spawn(task).abort_handle())
+        self.runtime
+            .as_ref()
+            .map(|runtime| runtime.spawn(task).abort_handle())
     }
 }
 
@@ -176,16 +195,29 @@ async fn begin(
 ) -> Result<(), String> {
     let net = &surroundings.net;
     let hub = Arc::new(Hub::default());
-    let machine = Machine::open(Box::new(disk.states.clone()), hub).map_err(|error| error.to_string())?;
+    let machine =
+        Machine::open(Box::new(disk.states.clone()), hub).map_err(|error| error.to_string())?;
     let machine = Arc::new(machine);
-    let journal = Journal::recover(std::path::Path::new("/simulated"), Box::new(disk.log.clone()), SEGMENT_BYTES);
+    let journal = Journal::recover(
+        std::path::Path::new("/simulated"),
+        Box::new(disk.log.clone()),
+        SEGMENT_BYTES,
+    );
     let journal = journal.map_err(|error| error.to_string())?;
     let mut random = StdRng::seed_from_u64(seed);
     let slowness = disk.slowness.clone();
-    let disk_time = move || Duration::from_millis(random.random_range(0..=slowness.load(Ordering::Relaxed).max(1)));
-    let log = Log::with_writer(journal, |journal, progress| Ok(LogWriter::simulated(journal, progress, disk_time)));
+    let disk_time = move || {
+        Duration::from_millis(random.random_range(0..=slowness.load(Ordering::Relaxed).max(1)))
+    };
+    let log = Log::with_writer(journal, |journal, progress| {
+        Ok(LogWriter::simulated(journal, progress, disk_time))
+    });
     let log = log.map_err(|error| error.to_string())?;
-    let kept = log.clone().read_vote().await.map_err(|error| error.to_string())?;
+    let kept = log
+        .clone()
+        .read_vote()
+        .await
+        .map_err(|error| error.to_string())?;
     if surroundings.check_votes {
         Evidence::vote(id, kept.as_ref().map(vote_to_wire), net.promise(id))?;
     }
@@ -199,18 +231,39 @@ async fn begin(
         kept_entries: KEPT_ENTRIES,
     };
     let dialer = Dialer::with_connector(CLUSTER, carrier::connect(net, id));
-    let consensus = Consensus::start(settings, log, machine, dialer).await.map_err(|error| error.to_string())?;
+    let consensus = Consensus::start(settings, log, machine, dialer)
+        .await
+        .map_err(|error| error.to_string())?;
     let leases = Leases::new(consensus.clone());
-    net.listen(id, Server { runtime, service: PeerService::service(consensus.clone(), leases.clone()) });
+    net.listen(
+        id,
+        Server {
+            runtime,
+            service: PeerService::service(consensus.clone(), leases.clone()),
+        },
+    );
     if let Some(founders) = founders.filter(|_| is_new) {
-        consensus.initialize(founders).await.map_err(|error| error.to_string())?;
+        consensus
+            .initialize(founders)
+            .await
+            .map_err(|error| error.to_string())?;
     }
-    let limits = Limits { max_txn_ops: 128, max_request_bytes: 1 << 20 };
+    let limits = Limits {
+        max_txn_ops: 128,
+        max_request_bytes: 1 << 20,
+    };
     let requests = Arc::new(Requests::new(consensus.clone(), leases.clone(), limits));
     progress.lock().requests = Some(requests.clone());
     tokio::spawn(play(Expirer::new(leases)));
-    tokio::spawn(play(Housekeeper::new(consensus.clone(), Retention::Everything, CHECKPOINT_ENTRIES)));
-    consensus.recovered().await.map_err(|error| error.to_string())?;
+    tokio::spawn(play(Housekeeper::new(
+        consensus.clone(),
+        Retention::Everything,
+        CHECKPOINT_ENTRIES,
+    )));
+    consensus
+        .recovered()
+        .await
+        .map_err(|error| error.to_string())?;
     progress.lock().is_ready = true;
     for number in 0..CLIENTS {
         let name = seed.wrapping_mul(31).wrapping_add(number);

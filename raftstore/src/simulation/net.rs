@@ -1,9 +1,11 @@
-//! The network between members: what one stream of a connection carries, in order, with delays, and not always.
+//! The network between members: what one stream of a connection carries, in order, with delays, and
+//! not always.
 //!
-//! It is a network of connections, as TCP and HTTP/2 make it: a lost packet shows as a delay and everything of its stream
-//! behind it waits, too; whoever hears nothing of the other end soon sends no more; a connection that carries nothing for
-//! as long as a keep-alive takes is broken, and then both ends know. Messages are never doubled by a connection; requests
-//! are repeated whole, on a later one.
+//! It is a network of connections, as TCP and HTTP/2 make it: a lost packet shows as a delay and
+//! everything of its stream behind it waits, too; whoever hears nothing of the other end soon sends
+//! no more; a connection that carries nothing for as long as a keep-alive takes is broken, and then
+//! both ends know. Messages are never doubled by a connection; requests are repeated whole, on a
+//! later one.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,7 +22,8 @@ use crate::raft::PeerService;
 
 pub type Id = u64;
 
-/// A connection that cannot be made is given up after this time, and one that is silent after that: as in the dialer.
+/// A connection that cannot be made is given up after this time, and one that is silent after that:
+/// as in the dialer.
 pub const CONNECT_MILLIS: u64 = 2_000;
 pub const KEEP_ALIVE_MILLIS: u64 = 4_000;
 /// How often a message that is held up by a cut tries to get through.
@@ -29,7 +32,8 @@ const HELD_MILLIS: u64 = 5;
 const LATE_MILLIS: u64 = 200;
 /// What was held up comes in one by one, with pauses up to this, as it is sent again.
 const AGAIN_MILLIS: u64 = 3;
-/// So long after the other way is cut, what is sent still comes through: then it fills the window, unacknowledged.
+/// So long after the other way is cut, what is sent still comes through: then it fills the window,
+/// unacknowledged.
 const WINDOW_MILLIS: u64 = 250;
 
 /// What the network does by chance.
@@ -46,7 +50,13 @@ pub struct Weather {
     pub tears: f64,
 }
 
-pub const FAIR: Weather = Weather { delay: (1, 2), loss: 0.0, breaks: 0.0, repeats: 0.0, tears: 0.0 };
+pub const FAIR: Weather = Weather {
+    delay: (1, 2),
+    loss: 0.0,
+    breaks: 0.0,
+    repeats: 0.0,
+    tears: 0.0,
+};
 /// How a run begins.
 const CALM: Weather = Weather { tears: 0.4, ..FAIR };
 
@@ -141,7 +151,10 @@ impl Net {
         state.late.retain(|_, until| *until > now);
         for (from, to) in state.cut.keys().copied().filter(|way| !cut.contains(way)) {
             for dialed in [from, to] {
-                state.late.insert((dialed, from, to), now + state.random.random_range(0..=LATE_MILLIS));
+                state.late.insert(
+                    (dialed, from, to),
+                    now + state.random.random_range(0..=LATE_MILLIS),
+                );
             }
         }
         let since = |way| (way, state.cut.get(&way).copied().unwrap_or(now));
@@ -152,8 +165,9 @@ impl Net {
         self.0.lock().servers.insert(id, server);
     }
 
-    /// The member has ended, and its streams break: in the order of their making, for a runtime drops its tasks in an
-    /// order that depends on how many tasks there were before in this process.
+    /// The member has ended, and its streams break: in the order of their making, for a runtime
+    /// drops its tasks in an order that depends on how many tasks there were before in this
+    /// process.
     pub fn stop_listening(&self, id: Id) {
         let server = self.0.lock().servers.remove(&id);
         // What it holds may have something to say when it goes.
@@ -191,7 +205,9 @@ impl Net {
         if follows(&vote, known) {
             *known = vote;
         } else if (vote.term, vote.node) != (known.term, known.node) {
-            state.broken_promise.get_or_insert(format!("member {id} told {vote:?} after {known:?}"));
+            state
+                .broken_promise
+                .get_or_insert(format!("member {id} told {vote:?} after {known:?}"));
         }
     }
 
@@ -270,8 +286,8 @@ impl Net {
     }
 }
 
-/// Whether a member may have this vote after the other: it votes for one member of a term, and goes over to whom a quorum
-/// has voted for.
+/// Whether a member may have this vote after the other: it votes for one member of a term, and goes
+/// over to whom a quorum has voted for.
 pub fn follows(vote: &wire::Vote, before: &wire::Vote) -> bool {
     match (vote.term, vote.committed).cmp(&(before.term, before.committed)) {
         Ordering::Less => false,
@@ -289,8 +305,13 @@ impl State {
     /// Whether what was sent then is held up now.
     fn holds_up(&self, way: Way, sent: u64) -> bool {
         let (_, from, to) = way;
-        let is_unacknowledged = self.cut.get(&(to, from)).is_some_and(|since| sent > since + WINDOW_MILLIS);
-        self.cut.contains_key(&(from, to)) || is_unacknowledged || self.late.get(&way).is_some_and(|at| *at > self.now)
+        let is_unacknowledged = self
+            .cut
+            .get(&(to, from))
+            .is_some_and(|since| sent > since + WINDOW_MILLIS);
+        self.cut.contains_key(&(from, to))
+            || is_unacknowledged
+            || self.late.get(&way).is_some_and(|at| *at > self.now)
     }
 }
 
@@ -327,23 +348,40 @@ pub struct Inlet<T: Send + 'static> {
 }
 
 impl<T: Send + 'static> Inlet<T> {
-    pub fn new(net: &Net, way: Way, timeout: u64, sink: impl FnMut(&Net, Arrival<T>) + Send + 'static) -> Self {
+    pub fn new(
+        net: &Net,
+        way: Way,
+        timeout: u64,
+        sink: impl FnMut(&Net, Arrival<T>) + Send + 'static,
+    ) -> Self {
         let number = {
             let mut state = net.0.lock();
             state.pipes += 1;
             state.pipes
         };
         let sink: Option<Sink<T>> = Some(Box::new(sink));
-        let pipe = Pipe { number, way, parcels: VecDeque::new(), last: 0, is_held: false, timeout, sink };
-        Self { net: net.clone(), pipe: Arc::new(Mutex::new(pipe)), finished: false }
+        let pipe = Pipe {
+            number,
+            way,
+            parcels: VecDeque::new(),
+            last: 0,
+            is_held: false,
+            timeout,
+            sink,
+        };
+        Self {
+            net: net.clone(),
+            pipe: Arc::new(Mutex::new(pipe)),
+            finished: false,
+        }
     }
 
     pub fn send(&self, what: T, digest: u64) {
         self.put(Arrival::Parcel(Parcel { what, digest }));
     }
 
-    /// Whose power is off does not end a stream well: its last words are lost as all else is, and the other end sees a
-    /// broken connection.
+    /// Whose power is off does not end a stream well: its last words are lost as all else is, and
+    /// the other end sees a broken connection.
     pub fn finish(mut self) {
         let (_, from, _) = self.pipe.lock().way;
         self.finished = !self.net.is_dark(from);
@@ -376,7 +414,8 @@ fn put<T: Send + 'static>(net: &Net, shared: &Arc<Mutex<Pipe<T>>>, arrival: Arri
     let at = pipe.last.max(state.now + delay);
     pipe.last = at;
     let sent = state.now;
-    pipe.parcels.push_back((at, sent, if breaks { Arrival::Broken } else { arrival }));
+    pipe.parcels
+        .push_back((at, sent, if breaks { Arrival::Broken } else { arrival }));
     let delivered = shared.clone();
     state.schedule(at, Box::new(move |net| deliver(net, &delivered)));
 }
@@ -394,7 +433,9 @@ fn deliver<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
         let (mut sink, arrival) = {
             let mut pipe_guard = pipe.lock();
             let this = &mut *pipe_guard;
-            let Some((at, sent, _)) = this.parcels.front() else { return };
+            let Some((at, sent, _)) = this.parcels.front() else {
+                return;
+            };
             let (at, sent) = (*at, *sent);
             let mut state = net.0.lock();
             let now = state.now;
@@ -411,7 +452,8 @@ fn deliver<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
                 }
                 arrival = Some(Arrival::Broken);
             }
-            let arrival = arrival.or_else(|| this.parcels.pop_front().map(|(_, _, arrival)| arrival));
+            let arrival =
+                arrival.or_else(|| this.parcels.pop_front().map(|(_, _, arrival)| arrival));
             this.is_held &= !this.parcels.is_empty();
             if this.is_held
                 && let Some(next) = this.parcels.front_mut()
@@ -429,7 +471,8 @@ fn deliver<T: Send + 'static>(net: &Net, pipe: &Arc<Mutex<Pipe<T>>>) {
             } else {
                 this.parcels.clear();
             }
-            seen.iter().for_each(|number| state.trace.mix(&number.to_le_bytes()));
+            seen.iter()
+                .for_each(|number| state.trace.mix(&number.to_le_bytes()));
             state.trace.events += 1;
             (sink, arrival)
         };

@@ -21,7 +21,15 @@ impl Plan {
     /// What the seed alone decides.
     pub fn of(seed: u64) -> Self {
         let members = if seed.is_multiple_of(3) { 5 } else { 3 };
-        Self { seed, members, millis: 20_000, bug: None, check_votes: true, power_cuts_only: false, loud: false }
+        Self {
+            seed,
+            members,
+            millis: 20_000,
+            bug: None,
+            check_votes: true,
+            power_cuts_only: false,
+            loud: false,
+        }
     }
 }
 
@@ -34,7 +42,8 @@ pub struct Report {
     pub reads: u64,
     pub unknown: u64,
     pub terms: u64,
-    /// Snapshots that members took over from others, and how often one went on after its stream had broken.
+    /// Snapshots that members took over from others, and how often one went on after its stream had
+    /// broken.
     pub snapshots: u64,
     pub resumed: u64,
     /// How many of the resumed snapshots went on after their receiver had crashed.
@@ -45,7 +54,8 @@ pub struct Report {
     pub leases_ended: u64,
     pub renewals: u64,
     pub watched: Counts,
-    /// The history was compacted, or the log was purged, before it was seen: a part of the run was not checked.
+    /// The history was compacted, or the log was purged, before it was seen: a part of the run was
+    /// not checked.
     pub is_torn: bool,
     pub last_index: u64,
     /// Simulated time from the healing to the rest.
@@ -63,9 +73,24 @@ pub struct Violation {
 
 impl std::fmt::Display for Violation {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { seed, at, what, trace, tail } = self;
-        write!(formatter, "{tail}seed {seed}, at {at} ms: {what} (trace {trace:016x})\nreplay: ")?;
-        write!(formatter, "RAFTSTORE_SEEDS={seed} RAFTSTORE_TRACE=1 cargo test --release -p raftstore --lib ")?;
-        write!(formatter, "simulation::tests::many_seeds -- --ignored --nocapture")
+        let Self {
+            seed,
+            at,
+            what,
+            trace,
+            tail,
+        } = self;
+        write!(
+            formatter,
+            "{tail}seed {seed}, at {at} ms: {what} (trace {trace:016x})\nreplay: "
+        )?;
+        write!(
+            formatter,
+            "RAFTSTORE_SEEDS={seed} RAFTSTORE_TRACE=1 cargo test --release -p raftstore --lib "
+        )?;
+        write!(
+            formatter,
+            "simulation::tests::many_seeds -- --ignored --nocapture"
+        )
     }
 }

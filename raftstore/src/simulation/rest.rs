@@ -1,5 +1,5 @@
-//! Everything is healed, and must come to rest: writes are taken, all members are the same, all watches have seen all, and
-//! leases that nobody renews have ended.
+//! Everything is healed, and must come to rest: writes are taken, all members are the same, all
+//! watches have seen all, and leases that nobody renews have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,9 @@ impl Cluster {
         self.net().set_cut(BTreeSet::new());
         self.net().set_weather(FAIR);
         disarm();
-        self.surroundings.clients_ended.store(true, Ordering::Relaxed);
+        self.surroundings
+            .clients_ended
+            .store(true, Ordering::Relaxed);
         for member in self.members.values_mut() {
             member.disk.set_slowness(1);
             member.disk.steady();
@@ -47,7 +49,9 @@ impl Cluster {
             if spent > REST_MILLIS {
                 return Err(self.restlessness(&responded.lock()));
             }
-            let Some(leader) = self.leader() else { continue };
+            let Some(leader) = self.leader() else {
+                continue;
+            };
             let (voters, learners) = self.voters_and_learners(leader);
             self.probe(&voters, &mut asked, &responded);
             let members: BTreeSet<Id> = voters.iter().chain(&learners).copied().collect();
@@ -66,8 +70,16 @@ impl Cluster {
     /// Each voter is asked for a write, once it is there.
     fn probe(&self, voters: &[Id], asked: &mut BTreeSet<Id>, responded: &Arc<Mutex<BTreeSet<Id>>>) {
         for id in voters.iter().copied() {
-            let Some(process) = self.members.get(&id).and_then(|member| member.process.as_ref()) else { continue };
-            let Some(requests) = process.requests().filter(|_| !asked.contains(&id)) else { continue };
+            let Some(process) = self
+                .members
+                .get(&id)
+                .and_then(|member| member.process.as_ref())
+            else {
+                continue;
+            };
+            let Some(requests) = process.requests().filter(|_| !asked.contains(&id)) else {
+                continue;
+            };
             asked.insert(id);
             let (history, responded) = (self.surroundings.history.clone(), responded.clone());
             process.spawn(async move {
@@ -80,13 +92,21 @@ impl Cluster {
 
     /// Whoever watches on a machine that belongs to the cluster no more looks for another.
     fn leave_strangers(&self, members: &BTreeSet<Id>) {
-        let sessions = self.stands.iter().filter_map(|stand| stand.session.as_ref());
-        sessions.filter(|(on, _)| !members.contains(on)).for_each(|(_, session)| session.abort());
+        let sessions = self
+            .stands
+            .iter()
+            .filter_map(|stand| stand.session.as_ref());
+        sessions
+            .filter(|(on, _)| !members.contains(on))
+            .for_each(|(_, session)| session.abort());
     }
 
     fn is_converged(&self, members: &BTreeSet<Id>) -> bool {
         let mut applied = members.iter().map(|id| {
-            let requests = self.members.get(id).and_then(|member| member.process.as_ref()?.requests());
+            let requests = self
+                .members
+                .get(id)
+                .and_then(|member| member.process.as_ref()?.requests());
             requests.map(|requests| requests.consensus().machine().applied_index())
         });
         let last = Some(self.evidence.last());
@@ -94,12 +114,19 @@ impl Cluster {
     }
 
     fn are_up_to_date(&self) -> bool {
-        self.stands.iter().all(|stand| stand.watcher.lock().is_up_to_date(&self.evidence.chronicle))
+        self.stands
+            .iter()
+            .all(|stand| stand.watcher.lock().is_up_to_date(&self.evidence.chronicle))
     }
 
     /// Nobody renews leases any more.
     fn have_ended(&self, leader: Id) -> bool {
-        self.state(leader).is_some_and(|state| state.leases.values().all(|lease| lease.ttl >= SHORT_SECONDS))
+        self.state(leader).is_some_and(|state| {
+            state
+                .leases
+                .values()
+                .all(|lease| lease.ttl >= SHORT_SECONDS)
+        })
     }
 
     fn state(&self, id: Id) -> Option<State> {
@@ -109,15 +136,30 @@ impl Cluster {
 
     /// What is still not as it shall be.
     fn restlessness(&self, responded: &BTreeSet<Id>) -> String {
-        let mut lines = vec![format!("no rest {REST_MILLIS} ms after the healing: took writes {responded:?}")];
+        let mut lines = vec![format!(
+            "no rest {REST_MILLIS} ms after the healing: took writes {responded:?}"
+        )];
         if let Some(leader) = self.leader() {
             let leases = self.state(leader).map(|state| state.leases);
             let (voters, learners) = self.voters_and_learners(leader);
-            lines.push(format!("voters {voters:?}, learners {learners:?}, leases {leases:?}"));
+            lines.push(format!(
+                "voters {voters:?}, learners {learners:?}, leases {leases:?}"
+            ));
         }
-        lines.extend(self.members.iter().map(|(id, member)| describe(*id, member)));
-        lines.push(format!("the store is at revision {}", self.evidence.chronicle.revision));
-        lines.extend(self.stands.iter().map(|stand| stand.watcher.lock().position()));
+        lines.extend(
+            self.members
+                .iter()
+                .map(|(id, member)| describe(*id, member)),
+        );
+        lines.push(format!(
+            "the store is at revision {}",
+            self.evidence.chronicle.revision
+        ));
+        lines.extend(
+            self.stands
+                .iter()
+                .map(|stand| stand.watcher.lock().position()),
+        );
         lines.join("\n")
     }
 
@@ -130,10 +172,14 @@ impl Cluster {
             let watcher = stand.watcher.lock();
             watcher.count(&mut self.report.watched);
             if !self.evidence.chronicle.is_torn {
-                watcher.watches().iter().try_for_each(|watch| watch.whole(&within(&state, &watch.range)?))?;
+                watcher
+                    .watches()
+                    .iter()
+                    .try_for_each(|watch| watch.whole(&within(&state, &watch.range)?))?;
             }
         }
-        (self.report.leases_ended, self.report.renewals) = (history.leases.ended, history.leases.renewals);
+        (self.report.leases_ended, self.report.renewals) =
+            (history.leases.ended, history.leases.renewals);
         self.report.acknowledged = history.acknowledged.len() as u64;
         (self.report.reads, self.report.unknown) = (history.reads, history.unknown);
         self.report.terms = self.evidence.terms();
@@ -148,12 +194,19 @@ impl Cluster {
 fn within(state: &State, range: &KeyRange) -> Result<BTreeMap<Bytes, KeyValue>, String> {
     let mut found = BTreeMap::new();
     for indexed in range.keys(state).iter() {
-        let Some(seen) = indexed.at(state.revision) else { continue };
+        let Some(seen) = indexed.at(state.revision) else {
+            continue;
+        };
         let key = indexed.key();
-        let kv = state.value(seen.revision).map_err(|error| error.to_string())?;
+        let kv = state
+            .value(seen.revision)
+            .map_err(|error| error.to_string())?;
         let kv = kv.ok_or_else(|| format!("{key:?} has no value"))?;
         if kv.lease != 0 && !state.leases.contains_key(&kv.lease) {
-            return Err(format!("{key:?} is there, and its lease {} is not", kv.lease));
+            return Err(format!(
+                "{key:?} is there, and its lease {} is not",
+                kv.lease
+            ));
         }
         found.insert(key.clone(), kv);
     }
@@ -165,8 +218,16 @@ fn describe(id: Id, member: &Member) -> String {
     match consensus {
         Some(requests) => {
             let consensus = requests.consensus();
-            format!("{id}: applied {}, {}", consensus.machine().applied_index(), consensus.in_words())
+            format!(
+                "{id}: applied {}, {}",
+                consensus.machine().applied_index(),
+                consensus.in_words()
+            )
         }
-        None => format!("{id}: running {}, removed {}", member.process.is_some(), member.removed),
+        None => format!(
+            "{id}: running {}, removed {}",
+            member.process.is_some(),
+            member.removed
+        ),
     }
 }

@@ -1,4 +1,5 @@
-//! The runtime that openraft is given: tokio's, with its chance from the seed and channels that wake in order.
+//! The runtime that openraft is given: tokio's, with its chance from the seed and channels that
+//! wake in order.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -65,7 +66,11 @@ pub fn set_current(member: u64) {
 }
 
 pub fn arm(member: u64, point: Point, act: impl FnOnce() + 'static) {
-    ARMED.set(Some(Armed { member, point, act: Box::new(act) }));
+    ARMED.set(Some(Armed {
+        member,
+        point,
+        act: Box::new(act),
+    }));
 }
 
 pub fn disarm() {
@@ -76,8 +81,9 @@ pub fn reached(point: Point) {
     if point == Point::AfterInstall {
         INSTALLED.set(INSTALLED.get() + 1);
     }
-    let hit =
-        ARMED.with_borrow_mut(|armed| armed.take_if(|armed| armed.member == CURRENT.get() && armed.point == point));
+    let hit = ARMED.with_borrow_mut(|armed| {
+        armed.take_if(|armed| armed.member == CURRENT.get() && armed.point == point)
+    });
     if let Some(armed) = hit {
         (armed.act)();
     }
@@ -124,11 +130,17 @@ impl AsyncRuntime for Runtime {
         Tokio::sleep_until(deadline)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         Tokio::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         Tokio::timeout_at(deadline, future)
     }
 
@@ -137,7 +149,9 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let drawn = DeterministicRng::<Tokio>::scope(next_chance(), async { DeterministicRng::<Tokio>::thread_rng() });
+        let drawn = DeterministicRng::<Tokio>::scope(next_chance(), async {
+            DeterministicRng::<Tokio>::thread_rng()
+        });
         drawn.now_or_never().expect("nothing is waited for")
     }
 

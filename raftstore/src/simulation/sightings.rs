@@ -1,7 +1,8 @@
 //! What one watch was shown, checked by the store's history as it comes in.
 //!
-//! Every change in its range once, in order, all changes of a revision together, from where it began; a list is the
-//! contents of its revision; a progress message means that everything up to it was shown; only a compaction ends a watch.
+//! Every change in its range once, in order, all changes of a revision together, from where it
+//! began; a list is the contents of its revision; a progress message means that everything up to it
+//! was shown; only a compaction ends a watch.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +39,8 @@ pub enum Seen {
     },
 }
 
-/// How often each thing was seen, so that a run in which nothing happens does not pass for one in which all is well.
+/// How often each thing was seen, so that a run in which nothing happens does not pass for one in
+/// which all is well.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Counts {
     pub events: u64,
@@ -99,22 +101,36 @@ impl Sightings {
         if self.cache == *state {
             return Ok(());
         }
-        Err(format!("watch {}: what it was shown adds up to {:?} instead of {state:?}", self.name, self.cache))
+        Err(format!(
+            "watch {}: what it was shown adds up to {:?} instead of {state:?}",
+            self.name, self.cache
+        ))
     }
 
     fn missed<'a>(&'a self, up_to: i64, chronicle: &'a Chronicle) -> Option<&'a Event> {
         chronicle.events(&self.range, self.next, up_to).next()
     }
 
-    fn listed(&mut self, kvs: Vec<KeyValue>, floor: i64, revision: i64, chronicle: &Chronicle) -> Outcome {
+    fn listed(
+        &mut self,
+        kvs: Vec<KeyValue>,
+        floor: i64,
+        revision: i64,
+        chronicle: &Chronicle,
+    ) -> Outcome {
         self.counts.lists += 1;
         if revision < floor {
-            return Err(format!("a linearizable list saw revision {revision} after {floor} was known"));
+            return Err(format!(
+                "a linearizable list saw revision {revision} after {floor} was known"
+            ));
         }
-        let listed: BTreeMap<Bytes, KeyValue> = kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+        let listed: BTreeMap<Bytes, KeyValue> =
+            kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
         let expected = chronicle.contents(&self.range, revision);
         if listed != expected {
-            return Err(format!("a list at revision {revision} was {listed:?} instead of {expected:?}"));
+            return Err(format!(
+                "a list at revision {revision} was {listed:?} instead of {expected:?}"
+            ));
         }
         self.cache = listed;
         self.next = revision + 1;
@@ -134,22 +150,37 @@ impl Sightings {
         Ok(())
     }
 
-    fn events(&mut self, events: Vec<Event>, more: bool, revision: i64, chronicle: &Chronicle) -> Outcome {
+    fn events(
+        &mut self,
+        events: Vec<Event>,
+        more: bool,
+        revision: i64,
+        chronicle: &Chronicle,
+    ) -> Outcome {
         self.parts.extend(events);
         if more {
             return Ok(());
         }
         let events = std::mem::take(&mut self.parts);
-        let last = events.iter().filter_map(|event| event.kv.as_ref()).map(|kv| kv.mod_revision).max().unwrap_or(0);
+        let last = events
+            .iter()
+            .filter_map(|event| event.kv.as_ref())
+            .map(|kv| kv.mod_revision)
+            .max()
+            .unwrap_or(0);
         if last > revision {
-            return Err(format!("an event of revision {last} in an answer of {revision}"));
+            return Err(format!(
+                "an event of revision {last} in an answer of {revision}"
+            ));
         }
         let expected: Vec<&Event> = chronicle.events(&self.range, self.next, last).collect();
         for index in 0..expected.len().max(events.len()) {
             let (shown, due) = (events.get(index), expected.get(index).copied());
             if !self.fits(shown, due, chronicle) {
                 let next = self.next;
-                return Err(format!("from revision {next} on it was shown {shown:?} where {due:?} was due"));
+                return Err(format!(
+                    "from revision {next} on it was shown {shown:?} where {due:?} was due"
+                ));
             }
         }
         self.counts.events += events.len() as u64;
@@ -165,7 +196,9 @@ impl Sightings {
     }
 
     fn fits(&self, shown: Option<&Event>, due: Option<&Event>, chronicle: &Chronicle) -> bool {
-        let (Some(shown), Some(due)) = (shown, due) else { return false };
+        let (Some(shown), Some(due)) = (shown, due) else {
+            return false;
+        };
         let previous_fits = match (&shown.prev_kv, &due.prev_kv) {
             (Some(_), _) if !self.wants_previous => false,
             (None, _) if !self.wants_previous => true,
@@ -179,7 +212,9 @@ impl Sightings {
     fn progress(&mut self, revision: i64, chronicle: &Chronicle) -> Outcome {
         self.counts.progress += 1;
         if let Some(missed) = self.missed(revision, chronicle) {
-            return Err(format!("all up to {revision} was said to be shown, and {missed:?} was not"));
+            return Err(format!(
+                "all up to {revision} was said to be shown, and {missed:?} was not"
+            ));
         }
         self.next = self.next.max(revision + 1);
         Ok(())
@@ -189,7 +224,9 @@ impl Sightings {
         self.counts.compacted += 1;
         let next = self.next;
         if compacted == 0 || compacted > chronicle.compacted || next >= compacted {
-            return Err(format!("needed {next} and was ended: {reason:?}, compacted at {compacted}"));
+            return Err(format!(
+                "needed {next} and was ended: {reason:?}, compacted at {compacted}"
+            ));
         }
         self.must_list = true;
         Ok(())

@@ -1,4 +1,5 @@
-//! What happened, as one number: two runs of a seed are the same if it is. And the last lines of it, to read.
+//! What happened, as one number: two runs of a seed are the same if it is. And the last lines of
+//! it, to read.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher as _};
@@ -15,7 +16,12 @@ pub struct Trace {
 
 impl Trace {
     pub fn new(loud: bool) -> Self {
-        Self { hash: DefaultHasher::new(), events: 0, lines: VecDeque::new(), loud }
+        Self {
+            hash: DefaultHasher::new(),
+            events: 0,
+            lines: VecDeque::new(),
+            loud,
+        }
     }
 
     pub fn mix(&mut self, bytes: &[u8]) {

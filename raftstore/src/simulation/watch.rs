@@ -1,4 +1,5 @@
-//! A channel of which only the newest value counts, like tokio's; those who wait are woken in the order of their making.
+//! A channel of which only the newest value counts, like tokio's; those who wait are woken in the
+//! order of their making.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -38,7 +39,11 @@ impl<T> Shared<T> {
     fn receiver(self: &Arc<Self>, seen: Option<u64>) -> Receiver<T> {
         let mut waiting = self.waiting.lock();
         waiting.receivers += 1;
-        Receiver { id: waiting.receivers, seen: seen.unwrap_or(waiting.version), shared: self.clone() }
+        Receiver {
+            id: waiting.receivers,
+            seen: seen.unwrap_or(waiting.version),
+            shared: self.clone(),
+        }
     }
 }
 
@@ -62,8 +67,14 @@ impl<T> Deref for Ref<'_, T> {
 
 impl<T> Sender<T> {
     pub fn new(value: T) -> Self {
-        let waiting = Waiting { senders: 1, ..Waiting::default() };
-        Self(Arc::new(Shared { value: RwLock::new(value), waiting: Mutex::new(waiting) }))
+        let waiting = Waiting {
+            senders: 1,
+            ..Waiting::default()
+        };
+        Self(Arc::new(Shared {
+            value: RwLock::new(value),
+            waiting: Mutex::new(waiting),
+        }))
     }
 
     pub fn borrow(&self) -> Ref<'_, T> {
@@ -164,7 +175,9 @@ impl openraft_watch::Watch for SimulatedWatch {
     type Receiver<T: openraft::OptionalSend + openraft::OptionalSync> = Receiver<T>;
     type Ref<'a, T: openraft::OptionalSend + 'a> = Ref<'a, T>;
 
-    fn channel<T: openraft::OptionalSend + openraft::OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
+    fn channel<T: openraft::OptionalSend + openraft::OptionalSync>(
+        init: T,
+    ) -> (Sender<T>, Receiver<T>) {
         let sender = Sender::new(init);
         let receiver = sender.subscribe();
         (sender, receiver)
@@ -192,7 +205,9 @@ impl<T: Send + Sync> openraft_watch::WatchSender<SimulatedWatch, T> for Sender<T
 
 impl<T: Send + Sync> openraft_watch::WatchReceiver<SimulatedWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), openraft_watch::RecvError> {
-        Receiver::changed(self).await.map_err(|Closed| openraft_watch::RecvError(()))
+        Receiver::changed(self)
+            .await
+            .map_err(|Closed| openraft_watch::RecvError(()))
     }
 
     fn borrow_watched(&self) -> Ref<'_, T> {

@@ -1,7 +1,8 @@
 //! Clients that watch: each has a stream on some member, and takes another when it ends.
 //!
-//! What they are told waits in an inbox until the store's history is known so far, and is checked then. A client goes on
-//! behind the last revision that it was told of; told that this is compacted, it lists, and watches from there.
+//! What they are told waits in an inbox until the store's history is known so far, and is checked
+//! then. A client goes on behind the last revision that it was told of; told that this is
+//! compacted, it lists, and watches from there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
-use keelson_grpc::etcdserverpb::{RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use keelson_grpc::etcdserverpb::{
+    RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -56,11 +59,24 @@ pub type SharedWatcher = Arc<Mutex<Watcher>>;
 pub fn all(random: &mut StdRng) -> Vec<SharedWatcher> {
     let watcher = |(number, spans): (usize, &&[(&str, &str)])| {
         let watches = spans.iter().enumerate().map(|(index, (key, end))| {
-            let range = KeyRange::new(Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(end.as_bytes()));
-            Sightings::new(format!("{number}.{index}"), range, random.random_bool(0.5), random.random_bool(0.5))
+            let range = KeyRange::new(
+                Bytes::copy_from_slice(key.as_bytes()),
+                Bytes::copy_from_slice(end.as_bytes()),
+            );
+            Sightings::new(
+                format!("{number}.{index}"),
+                range,
+                random.random_bool(0.5),
+                random.random_bool(0.5),
+            )
         });
         let watches = watches.collect();
-        Arc::new(Mutex::new(Watcher { watches, inbox: VecDeque::new(), is_attached: false, failure: None }))
+        Arc::new(Mutex::new(Watcher {
+            watches,
+            inbox: VecDeque::new(),
+            is_attached: false,
+            failure: None,
+        }))
     };
     CLIENTS.iter().enumerate().map(watcher).collect()
 }
@@ -75,7 +91,10 @@ impl Watcher {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        while let Some((index, revision, seen)) = self.inbox.pop_front_if(|(_, at, _)| *at <= chronicle.revision) {
+        while let Some((index, revision, seen)) = self
+            .inbox
+            .pop_front_if(|(_, at, _)| *at <= chronicle.revision)
+        {
             self.watches[index].take(seen, revision, chronicle)?;
         }
         Ok(())
@@ -88,13 +107,21 @@ impl Watcher {
 
     pub fn is_up_to_date(&self, chronicle: &Chronicle) -> bool {
         let up_to_date = |watch: &Sightings| watch.is_up_to_date(chronicle);
-        chronicle.is_torn || (self.is_attached && self.inbox.is_empty() && self.watches.iter().all(up_to_date))
+        chronicle.is_torn
+            || (self.is_attached && self.inbox.is_empty() && self.watches.iter().all(up_to_date))
     }
 
     /// Describes how far each watch has come, for the failure message of a wait that times out.
     pub fn position(&self) -> String {
-        let watches = self.watches.iter().map(|watch| format!("{} needs {}", watch.name, watch.next));
-        format!("{}, attached: {}", watches.collect::<Vec<_>>().join(", "), self.is_attached)
+        let watches = self
+            .watches
+            .iter()
+            .map(|watch| format!("{} needs {}", watch.name, watch.next));
+        format!(
+            "{}, attached: {}",
+            watches.collect::<Vec<_>>().join(", "),
+            self.is_attached
+        )
     }
 
     pub fn watches(&self) -> &[Sightings] {
@@ -157,10 +184,23 @@ impl Session {
                 header: Arc::new(move |revision| header.header(revision)),
             };
             let asked = UnboundedReceiverStream::new(asked);
-            tokio::spawn(WatchStream::run(requests.machine().clone(), settings, asked, responses));
+            tokio::spawn(WatchStream::run(
+                requests.machine().clone(),
+                settings,
+                asked,
+                responses,
+            ));
             let starts = vec![(0, false); watcher.lock().watches.len()];
             let random = StdRng::seed_from_u64(seed);
-            let mut session = Self { requests, watcher, history, ended, random, asks, starts };
+            let mut session = Self {
+                requests,
+                watcher,
+                history,
+                ended,
+                random,
+                asks,
+                starts,
+            };
             for index in 0..session.starts.len() {
                 let must_list = session.watcher.lock().watches[index].must_list;
                 if session.begin(index, must_list).await.is_err() {
@@ -209,19 +249,42 @@ impl Session {
         Ok(())
     }
 
-    async fn list(&mut self, index: usize, key: Bytes, range_end: Bytes) -> Result<i64, tonic::Status> {
+    async fn list(
+        &mut self,
+        index: usize,
+        key: Bytes,
+        range_end: Bytes,
+    ) -> Result<i64, tonic::Status> {
         let serializable = self.random.random_bool(0.5);
-        let floor = if serializable { 0 } else { self.history.lock().known };
-        let request = RangeRequest { key, range_end, serializable, ..RangeRequest::default() };
+        let floor = if serializable {
+            0
+        } else {
+            self.history.lock().known
+        };
+        let request = RangeRequest {
+            key,
+            range_end,
+            serializable,
+            ..RangeRequest::default()
+        };
         let response = self.requests.range(&request).await?;
         let revision = response.header.map_or(0, |header| header.revision);
-        self.tell(index, revision, Seen::Listed { kvs: response.kvs, floor });
+        self.tell(
+            index,
+            revision,
+            Seen::Listed {
+                kvs: response.kvs,
+                floor,
+            },
+        );
         Ok(revision)
     }
 
     fn ask(&self, request: RequestUnion) {
         // A stream that has ended is seen by its responses.
-        let _ = self.asks.send(Ok(WatchRequest { request_union: Some(request) }));
+        let _ = self.asks.send(Ok(WatchRequest {
+            request_union: Some(request),
+        }));
     }
 
     fn tell(&self, index: usize, revision: i64, seen: Seen) {
@@ -230,24 +293,49 @@ impl Session {
 
     async fn take(&mut self, response: WatchResponse) -> Result<(), tonic::Status> {
         let revision = response.header.map_or(0, |header| header.revision);
-        let index = usize::try_from(response.watch_id - 1).ok().filter(|index| *index < self.starts.len());
+        let index = usize::try_from(response.watch_id - 1)
+            .ok()
+            .filter(|index| *index < self.starts.len());
         match index {
             Some(index) if response.created => {
                 self.starts[index].1 = true;
-                self.tell(index, revision, Seen::Created { start: self.starts[index].0 });
+                self.tell(
+                    index,
+                    revision,
+                    Seen::Created {
+                        start: self.starts[index].0,
+                    },
+                );
             }
             Some(index) if response.canceled => {
                 let compacted = response.compact_revision;
                 self.starts[index].1 = false;
-                self.tell(index, revision, Seen::Cancelled { compacted, reason: response.cancel_reason });
+                self.tell(
+                    index,
+                    revision,
+                    Seen::Cancelled {
+                        compacted,
+                        reason: response.cancel_reason,
+                    },
+                );
                 return self.begin(index, true).await;
             }
             Some(index) if response.events.is_empty() => self.tell(index, revision, Seen::Progress),
             Some(index) => {
-                self.tell(index, revision, Seen::Events { events: response.events, more: response.fragment });
+                self.tell(
+                    index,
+                    revision,
+                    Seen::Events {
+                        events: response.events,
+                        more: response.fragment,
+                    },
+                );
             }
             None if response.created || response.canceled => {
-                self.watcher.lock().failure.get_or_insert(format!("a watch was refused: {}", response.cancel_reason));
+                self.watcher
+                    .lock()
+                    .failure
+                    .get_or_insert(format!("a watch was refused: {}", response.cancel_reason));
             }
             None => {
                 let standing = (0..self.starts.len()).filter(|index| self.starts[*index].1);

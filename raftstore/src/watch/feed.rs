@@ -1,4 +1,5 @@
-//! From changes to the events of one watch: from the ring while they are there, else from the database.
+//! From changes to the events of one watch: from the ring while they are there, else from the
+//! database.
 
 use std::sync::Arc;
 
@@ -58,7 +59,11 @@ impl Watcher {
             EventType::Put => self.no_put,
             EventType::Delete => self.no_delete,
         };
-        !filtered && event.kv.as_ref().is_some_and(|kv| self.range.contains(&kv.key))
+        !filtered
+            && event
+                .kv
+                .as_ref()
+                .is_some_and(|kv| self.range.contains(&kv.key))
     }
 
     fn dressed(&self, change: &ChangeEvent, state: &State) -> disk::Result<Event> {
@@ -74,8 +79,15 @@ impl Watcher {
     }
 }
 
-/// The changes from `first` on, about `limit` bytes of them, at least one if there is any up to `last`.
-pub fn changes(hub: &Hub, state: &State, first: i64, last: i64, limit: usize) -> disk::Result<Vec<Arc<Change>>> {
+/// The changes from `first` on, about `limit` bytes of them, at least one if there is any up to
+/// `last`.
+pub fn changes(
+    hub: &Hub,
+    state: &State,
+    first: i64,
+    last: i64,
+    limit: usize,
+) -> disk::Result<Vec<Arc<Change>>> {
     if first > last {
         return Ok(Vec::new());
     }
@@ -94,20 +106,38 @@ fn from_disk(state: &State, first: i64, last: i64, limit: usize) -> disk::Result
     let mut bytes = 0;
     for record in state_records(state.storage.as_ref(), first, last) {
         let (key, value) = record?;
-        let Some(Key::Record(revision)) = Key::decode(&key) else { continue };
-        let is_next = changes.last().is_none_or(|change| change.revision != revision.main);
+        let Some(Key::Record(revision)) = Key::decode(&key) else {
+            continue;
+        };
+        let is_next = changes
+            .last()
+            .is_none_or(|change| change.revision != revision.main);
         if is_next && bytes >= limit {
             break;
         }
         bytes += value.len();
         let kv = KeyValue::decode(value)?;
-        let previous = state.keys.get(&kv.key).and_then(|indexed| indexed.before(revision));
-        let kind = if kv.version == 0 { EventType::Delete } else { EventType::Put };
-        let event = Event { r#type: kind as i32, kv: Some(kv), prev_kv: None };
+        let previous = state
+            .keys
+            .get(&kv.key)
+            .and_then(|indexed| indexed.before(revision));
+        let kind = if kv.version == 0 {
+            EventType::Delete
+        } else {
+            EventType::Put
+        };
+        let event = Event {
+            r#type: kind as i32,
+            kv: Some(kv),
+            prev_kv: None,
+        };
         let event = ChangeEvent { event, previous };
         match changes.last_mut() {
             Some(change) if !is_next => change.events.push(event),
-            _ => changes.push(Change { revision: revision.main, events: vec![event] }),
+            _ => changes.push(Change {
+                revision: revision.main,
+                events: vec![event],
+            }),
         }
     }
     Ok(changes.into_iter().map(Arc::new).collect())

@@ -1,7 +1,8 @@
 //! The responses of one watch stream on their way to the client, few at a time.
 //!
-//! A client that takes none for too long is given up: what waits for it is thrown away at once, and it is told why when
-//! it reads on. It loses nothing by that, since it can begin again behind the last revision that it saw.
+//! A client that takes none for too long is given up: what waits for it is thrown away at once, and
+//! it is told why when it reads on. It loses nothing by that, since it can begin again behind the
+//! last revision that it saw.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,7 +49,14 @@ pub enum Closed {
 pub fn channel(timeout: Duration) -> (Responses, ResponseStream) {
     let (queue, responses) = mpsc::channel(WAITING);
     let taken = Arc::new(Mutex::new(Taken::From(responses)));
-    (Responses { queue, taken: taken.clone(), timeout }, ResponseStream(taken))
+    (
+        Responses {
+            queue,
+            taken: taken.clone(),
+            timeout,
+        },
+        ResponseStream(taken),
+    )
 }
 
 impl Responses {
@@ -63,7 +71,10 @@ impl Responses {
         match tokio::time::timeout(self.timeout, self.queue.send(response)).await {
             Ok(sent) => sent.map_err(|_| Closed::Gone),
             Err(_) => {
-                let reason = format!("etcdserver: the client read no response for {:?}; watch again", self.timeout);
+                let reason = format!(
+                    "etcdserver: the client read no response for {:?}; watch again",
+                    self.timeout
+                );
                 *self.taken.lock() = Taken::GivenUp(Some(Status::resource_exhausted(reason)));
                 Err(Closed::Stalled)
             }
@@ -92,10 +103,20 @@ mod tests {
     async fn who_takes_nothing_is_given_up_and_told_why() {
         let (responses, mut stream) = channel(Duration::from_secs(60));
         for _ in 0..WAITING {
-            responses.send(Ok(WatchResponse::default())).await.expect("it waits");
+            responses
+                .send(Ok(WatchResponse::default()))
+                .await
+                .expect("it waits");
         }
-        assert_eq!(responses.send(Ok(WatchResponse::default())).await, Err(Closed::Stalled));
-        let reason = stream.next().await.expect("a reason").expect_err("not an answer");
+        assert_eq!(
+            responses.send(Ok(WatchResponse::default())).await,
+            Err(Closed::Stalled)
+        );
+        let reason = stream
+            .next()
+            .await
+            .expect("a reason")
+            .expect_err("not an answer");
         assert_eq!(reason.code(), tonic::Code::ResourceExhausted);
         assert!(stream.next().await.is_none());
     }
@@ -113,7 +134,13 @@ mod tests {
             seen
         });
         for watch_id in 0..20 {
-            responses.send(Ok(WatchResponse { watch_id, ..Default::default() })).await.expect("it is taken in time");
+            responses
+                .send(Ok(WatchResponse {
+                    watch_id,
+                    ..Default::default()
+                }))
+                .await
+                .expect("it is taken in time");
         }
         drop(responses);
         assert_eq!(reader.await.expect("it ends"), 20);

@@ -1,7 +1,7 @@
 //! One client's watch stream, with all its watches.
 //!
-//! Watches that have seen everything up to the stream's cursor move on together with it; a watch that starts in the
-//! past catches up to the cursor alone, in parts, between the others' turns.
+//! Watches that have seen everything up to the stream's cursor move on together with it; a watch
+//! that starts in the past catches up to the cursor alone, in parts, between the others' turns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,7 +102,9 @@ impl WatchStream {
         progress.tick().await;
         let mut requests_first = true;
         loop {
-            // Requests and changes take turns, so that neither a busy store nor a busy client starves the other. The order is not random, so that the simulation can replay it. Progress is due so rarely that it starves nothing.
+            // Requests and changes take turns, so that neither a busy store nor a busy client
+            // starves the other. The order is not random, so that the simulation can replay it.
+            // Progress is due so rarely that it starves nothing.
             let turn = tokio::select! {
                 biased;
                 _ = progress.tick() => Turn::Progress,
@@ -127,12 +129,18 @@ impl WatchStream {
                 Err(Ended::Closed(Closed::Gone)) => return,
                 Err(Ended::Closed(Closed::Stalled)) => {
                     let watches = stream.watchers.len();
-                    tracing::warn!(watches, "closing a watch stream whose client reads no responses");
+                    tracing::warn!(
+                        watches,
+                        "closing a watch stream whose client reads no responses"
+                    );
                     return;
                 }
                 Err(Ended::Disk(error)) => {
                     tracing::error!(%error, "a watch cannot read the history");
-                    let _ = stream.responses.send(Err(Status::internal(error.to_string()))).await;
+                    let _ = stream
+                        .responses
+                        .send(Err(Status::internal(error.to_string())))
+                        .await;
                     return;
                 }
             }
@@ -142,7 +150,9 @@ impl WatchStream {
     async fn handle(&mut self, request: WatchRequest) -> Result<(), Ended> {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request).await,
-            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, 0, "").await,
+            Some(RequestUnion::CancelRequest(request)) => {
+                self.cancel(request.watch_id, 0, "").await
+            }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.progress_wanted = true;
                 self.advance().await
@@ -153,14 +163,20 @@ impl WatchStream {
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Ended> {
         // As in etcd: no key means from the first key on.
-        let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
+        let key = if request.key.is_empty() {
+            Bytes::from_static(&[0])
+        } else {
+            request.key.clone()
+        };
         let range = KeyRange::new(key, request.range_end.clone());
         let rejection = match &range {
             KeyRange::Span(start, end) if start >= end => Some("mvcc: watcher range is empty"),
             _ if self.watchers.contains_key(&request.watch_id) && request.watch_id != 0 => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream")
             }
-            _ if self.watchers.len() >= MAX_WATCHES => Some("etcdserver: too many watches on the stream"),
+            _ if self.watchers.len() >= MAX_WATCHES => {
+                Some("etcdserver: too many watches on the stream")
+            }
             _ => None,
         };
         if let Some(reason) = rejection {
@@ -173,7 +189,11 @@ impl WatchStream {
             };
             return self.send(response).await;
         }
-        let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let watch_id = if request.watch_id == 0 {
+            self.free_id()
+        } else {
+            request.watch_id
+        };
         let mut watcher = Watcher {
             range,
             no_put: false,
@@ -187,7 +207,9 @@ impl WatchStream {
         watcher.set_filters(request.filters());
         let (now, compacted) = {
             let mut permit = self.machine.permit();
-            self.machine.hub().register(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
+            self.machine
+                .hub()
+                .register(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
             (permit.state().revision, permit.state().compacted)
         };
         let start = request.start_revision;
@@ -199,10 +221,16 @@ impl WatchStream {
         }
         self.interest.add(&watcher.range, watch_id);
         self.watchers.insert(watch_id, watcher);
-        let response = WatchResponse { watch_id, created: true, ..self.response(now) };
+        let response = WatchResponse {
+            watch_id,
+            created: true,
+            ..self.response(now)
+        };
         self.send(response).await?;
         if start > 0 && start < compacted {
-            return self.cancel(watch_id, compacted, &Rejection::Compacted.to_string()).await;
+            return self
+                .cancel(watch_id, compacted, &Rejection::Compacted.to_string())
+                .await;
         }
         self.advance().await
     }
@@ -216,7 +244,12 @@ impl WatchStream {
         id
     }
 
-    async fn cancel(&mut self, watch_id: i64, compact_revision: i64, reason: &str) -> Result<(), Ended> {
+    async fn cancel(
+        &mut self,
+        watch_id: i64,
+        compact_revision: i64,
+        reason: &str,
+    ) -> Result<(), Ended> {
         if !self.forget(watch_id) {
             return Ok(());
         }
@@ -231,11 +264,15 @@ impl WatchStream {
     }
 
     fn forget(&mut self, watch_id: i64) -> bool {
-        let Some(watcher) = self.watchers.remove(&watch_id) else { return false };
+        let Some(watcher) = self.watchers.remove(&watch_id) else {
+            return false;
+        };
         self.behind.remove(&watch_id);
         self.interest.remove(&watcher.range, watch_id);
         let mut permit = self.machine.permit();
-        self.machine.hub().deregister(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
+        self.machine
+            .hub()
+            .deregister(permit.writer(), self.id, &watcher.range, watcher.prev_kv);
         true
     }
 
@@ -251,7 +288,10 @@ impl WatchStream {
             }
         }
         if std::mem::take(&mut self.progress_wanted) {
-            let response = WatchResponse { watch_id: NO_WATCH, ..self.response(self.cursor) };
+            let response = WatchResponse {
+                watch_id: NO_WATCH,
+                ..self.response(self.cursor)
+            };
             self.send(response).await?;
         }
         Ok(())
@@ -264,12 +304,20 @@ impl WatchStream {
             // So far behind that nobody on the stream can be told what it missed.
             return self.cancel_compacted(state).await;
         }
-        let batch = changes(self.machine.hub(), state, first, state.revision, MAX_RESPONSE_HINT)?;
+        let batch = changes(
+            self.machine.hub(),
+            state,
+            first,
+            state.revision,
+            MAX_RESPONSE_HINT,
+        )?;
         if self.machine.compacted() > first {
             // A compaction overtook the reading: the next turn finds out what is lost.
             return Ok(());
         }
-        let mut reached = batch.last().map_or(state.revision, |change| change.revision);
+        let mut reached = batch
+            .last()
+            .map_or(state.revision, |change| change.revision);
         let mut previous_bytes = 0;
         let mut told: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
         for change in &batch {
@@ -309,9 +357,17 @@ impl WatchStream {
             return Ok(());
         };
         if watcher.next < state.compacted {
-            return self.cancel(watch_id, state.compacted, &Rejection::Compacted.to_string()).await;
+            return self
+                .cancel(watch_id, state.compacted, &Rejection::Compacted.to_string())
+                .await;
         }
-        let batch = changes(self.machine.hub(), state, watcher.next, self.cursor, MAX_RESPONSE_HINT)?;
+        let batch = changes(
+            self.machine.hub(),
+            state,
+            watcher.next,
+            self.cursor,
+            MAX_RESPONSE_HINT,
+        )?;
         if self.machine.compacted() > watcher.next {
             return Ok(());
         }
@@ -346,22 +402,39 @@ impl WatchStream {
             .map(|(id, _)| *id)
             .collect();
         for watch_id in lost {
-            self.cancel(watch_id, state.compacted, &Rejection::Compacted.to_string()).await?;
+            self.cancel(watch_id, state.compacted, &Rejection::Compacted.to_string())
+                .await?;
         }
         self.cursor = state.compacted - 1;
         Ok(())
     }
 
-    async fn tell(&mut self, watch_id: i64, events: Vec<Event>, revision: i64) -> Result<(), Ended> {
+    async fn tell(
+        &mut self,
+        watch_id: i64,
+        events: Vec<Event>,
+        revision: i64,
+    ) -> Result<(), Ended> {
         if events.is_empty() {
             return Ok(());
         }
-        let Some(watcher) = self.watchers.get_mut(&watch_id) else { return Ok(()) };
+        let Some(watcher) = self.watchers.get_mut(&watch_id) else {
+            return Ok(());
+        };
         watcher.active = true;
-        let fragments = if watcher.fragment { fragments(events, self.settings.fragment_bytes) } else { vec![events] };
+        let fragments = if watcher.fragment {
+            fragments(events, self.settings.fragment_bytes)
+        } else {
+            vec![events]
+        };
         let last = fragments.len() - 1;
         for (number, events) in fragments.into_iter().enumerate() {
-            let response = WatchResponse { watch_id, fragment: number < last, events, ..self.response(revision) };
+            let response = WatchResponse {
+                watch_id,
+                fragment: number < last,
+                events,
+                ..self.response(revision)
+            };
             self.send(response).await?;
         }
         Ok(())
@@ -376,19 +449,28 @@ impl WatchStream {
             }
         }
         for watch_id in quiet {
-            let response = WatchResponse { watch_id, ..self.response(self.cursor) };
+            let response = WatchResponse {
+                watch_id,
+                ..self.response(self.cursor)
+            };
             self.send(response).await?;
         }
         Ok(())
     }
 
     fn response(&self, revision: i64) -> WatchResponse {
-        WatchResponse { header: Some((self.settings.header)(revision)), ..Default::default() }
+        WatchResponse {
+            header: Some((self.settings.header)(revision)),
+            ..Default::default()
+        }
     }
 
     /// Waits while the client does not read, for a while.
     async fn send(&self, response: WatchResponse) -> Result<(), Ended> {
-        self.responses.send(Ok(response)).await.map_err(Ended::Closed)
+        self.responses
+            .send(Ok(response))
+            .await
+            .map_err(Ended::Closed)
     }
 }
 
@@ -403,9 +485,14 @@ impl Drop for WatchStream {
     }
 }
 
-/// The size of the events' previous values. A batch of changes is bounded without them, and a small delete may bring a large one.
+/// The size of the events' previous values. A batch of changes is bounded without them, and a small
+/// delete may bring a large one.
 fn size_of_previous(events: &[Event]) -> usize {
-    events.iter().filter_map(|event| event.prev_kv.as_ref()).map(|previous| previous.value.len()).sum()
+    events
+        .iter()
+        .filter_map(|event| event.prev_kv.as_ref())
+        .map(|previous| previous.value.len())
+        .sum()
 }
 
 fn fragments(events: Vec<Event>, limit: usize) -> Vec<Vec<Event>> {

@@ -10,8 +10,12 @@ use crate::harness::{Cluster, Member, get, put};
 
 /// Debian: libfaketime.
 fn library() -> PathBuf {
-    let folders = std::fs::read_dir("/usr/lib").expect("it is there").flatten();
-    let found = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1")).find(|path| path.exists());
+    let folders = std::fs::read_dir("/usr/lib")
+        .expect("it is there")
+        .flatten();
+    let found = folders
+        .map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"))
+        .find(|path| path.exists());
     found.expect("libfaketime is installed (Debian: libfaketime)")
 }
 
@@ -41,22 +45,39 @@ fn with_a_clock_of_its_own(member: &mut Member, library: &Path) {
 
 /// YYYY-MM-DD, so many days ago.
 fn day(ago: u32) -> String {
-    let said = Command::new("date").args(["-u", "-d", &format!("{ago} days ago"), "+%F"]).output().expect("date runs");
-    String::from_utf8(said.stdout).expect("text").trim().to_owned()
+    let said = Command::new("date")
+        .args(["-u", "-d", &format!("{ago} days ago"), "+%F"])
+        .output()
+        .expect("date runs");
+    String::from_utf8(said.stdout)
+        .expect("text")
+        .trim()
+        .to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clocks_that_jump_end_no_lease_and_lose_nothing() {
     let library = library();
     let mut cluster = Cluster::new(3);
-    cluster.members.iter_mut().for_each(|member| with_a_clock_of_its_own(member, &library));
+    cluster
+        .members
+        .iter_mut()
+        .for_each(|member| with_a_clock_of_its_own(member, &library));
     cluster.members.iter_mut().for_each(Member::start);
     let leader = cluster.leader().await;
     let mut kv = cluster.members[leader].kv().await;
     let mut leases = LeaseClient::new(cluster.members[leader].channel().await);
     for id in [1, 2] {
-        leases.lease_grant(etcd::LeaseGrantRequest { ttl: 2, id }).await.expect("granted");
-        kv.put(etcd::PutRequest { lease: id, ..put(&format!("leased{id}"), "x") }).await.expect("put");
+        leases
+            .lease_grant(etcd::LeaseGrantRequest { ttl: 2, id })
+            .await
+            .expect("granted");
+        kv.put(etcd::PutRequest {
+            lease: id,
+            ..put(&format!("leased{id}"), "x")
+        })
+        .await
+        .expect("put");
     }
     // The leader's clock goes back, another one goes ahead.
     let (back, ahead) = (leader, (leader + 1) % 3);
@@ -70,17 +91,44 @@ async fn clocks_that_jump_end_no_lease_and_lose_nothing() {
         .into_inner();
     // One is kept alive until the other has ended: no sooner and no later by a clock's word.
     let mut turns = 0;
-    while kv.range(get("leased2")).await.expect("read").into_inner().count > 0 {
-        renew.send(etcd::LeaseKeepAliveRequest { id: 1 }).await.expect("asked");
-        let renewed = responses.message().await.expect("a response").expect("a response");
+    while kv
+        .range(get("leased2"))
+        .await
+        .expect("read")
+        .into_inner()
+        .count
+        > 0
+    {
+        renew
+            .send(etcd::LeaseKeepAliveRequest { id: 1 })
+            .await
+            .expect("asked");
+        let renewed = responses
+            .message()
+            .await
+            .expect("a response")
+            .expect("a response");
         assert_eq!((renewed.id, renewed.ttl), (1, 2), "after {turns} turns");
         kv.put(put(&format!("k{turns}"), "v")).await.expect("put");
         turns += 1;
-        set_clock(&cluster.members[back], if turns % 2 == 0 { "-2d" } else { "-3d" });
+        set_clock(
+            &cluster.members[back],
+            if turns % 2 == 0 { "-2d" } else { "-3d" },
+        );
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    assert!(turns > 10, "it ended after {turns} turns of 20 ms, and had 2 s to live");
-    assert_eq!(kv.range(get("leased1")).await.expect("read").into_inner().count, 1);
+    assert!(
+        turns > 10,
+        "it ended after {turns} turns of 20 ms, and had 2 s to live"
+    );
+    assert_eq!(
+        kv.range(get("leased1"))
+            .await
+            .expect("read")
+            .into_inner()
+            .count,
+        1
+    );
 
     // Started again in the past.
     set_clock(&cluster.members[back], "-2d");
@@ -92,7 +140,12 @@ async fn clocks_that_jump_end_no_lease_and_lose_nothing() {
     let last = format!("k{}", turns - 1);
     for member in &cluster.members {
         let mut kv = member.kv().await;
-        assert_eq!(kv.range(get(&last)).await.expect("read").into_inner().count, 1, "{}", member.name);
+        assert_eq!(
+            kv.range(get(&last)).await.expect("read").into_inner().count,
+            1,
+            "{}",
+            member.name
+        );
         kv.put(put("after", "v")).await.expect("put");
     }
     let said = std::fs::read_to_string(&log).expect("its log")[before..].to_owned();

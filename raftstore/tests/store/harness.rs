@@ -1,4 +1,5 @@
-//! Members as processes in directories of their own, on ports of the loopback; all of it goes with the test.
+//! Members as processes in directories of their own, on ports of the loopback; all of it goes with
+//! the test.
 
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
@@ -16,8 +17,9 @@ use tonic::transport::Channel;
 /// A bound for what should take far less: a machine under load is slow, a hang is longer.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A loopback address that is this process' alone. A port found free on 127.0.0.1 may be the source port of somebody's
-/// connection by the time it is bound (source addresses are 127.0.0.1), or be found by a second process too.
+/// A loopback address that is this process' alone. A port found free on 127.0.0.1 may be the source
+/// port of somebody's connection by the time it is bound (source addresses are 127.0.0.1), or be
+/// found by a second process too.
 pub fn own_loopback() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 64 | (high & 63), middle, low)
@@ -58,7 +60,10 @@ impl Member {
 
     /// As the others know it.
     pub fn peer_url(&self) -> String {
-        self.proxy.map_or_else(|| format!("http://{}", self.peer_address()), |proxy| format!("http://{proxy}"))
+        self.proxy.map_or_else(
+            || format!("http://{}", self.peer_address()),
+            |proxy| format!("http://{proxy}"),
+        )
     }
 
     /// Where it listens.
@@ -66,17 +71,25 @@ impl Member {
         (own_loopback(), self.peer_port).into()
     }
 
-    /// The value of one of its metrics, if it was started with --listen-metrics-urls at this address.
+    /// The value of one of its metrics, if it was started with --listen-metrics-urls at this
+    /// address.
     pub async fn metric(address: std::net::SocketAddr, name: &str) -> Option<f64> {
         let text = Self::page(address, "metrics").await?;
-        text.lines().find_map(|line| line.split_once(' ').filter(|(found, _)| *found == name))?.1.parse().ok()
+        text.lines()
+            .find_map(|line| line.split_once(' ').filter(|(found, _)| *found == name))?
+            .1
+            .parse()
+            .ok()
     }
 
     /// A whole response from the same listener.
     pub async fn page(address: std::net::SocketAddr, path: &str) -> Option<String> {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
-        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
+        stream
+            .write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())
+            .await
+            .ok()?;
         let mut text = String::new();
         stream.read_to_string(&mut text).await.ok()?;
         Some(text)
@@ -106,7 +119,10 @@ impl Member {
             .arg(&self.data_dir)
             .args(["--disk-reserve-bytes", "1048576"])
             .args(["--listen-client-urls", &self.client_url()])
-            .args(["--listen-peer-urls", &format!("http://{}", self.peer_address())])
+            .args([
+                "--listen-peer-urls",
+                &format!("http://{}", self.peer_address()),
+            ])
             .args(["--initial-advertise-peer-urls", &self.peer_url()])
             .args(&self.flags)
             // Its own group: a wrapper that is killed must not leave the member behind.
@@ -121,15 +137,23 @@ impl Member {
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             let group = format!("-{}", process.id());
-            let _ = Command::new("kill").args(["-9", "--", &group]).stderr(Stdio::null()).status();
+            let _ = Command::new("kill")
+                .args(["-9", "--", &group])
+                .stderr(Stdio::null())
+                .status();
             let _ = process.wait();
         }
     }
 
     /// SIGTERM, and waits for the end. Whether it ended well.
     pub fn stop(&mut self) -> bool {
-        let Some(mut process) = self.process.take() else { return true };
-        let asked = Command::new("kill").arg(process.id().to_string()).status().expect("kill runs");
+        let Some(mut process) = self.process.take() else {
+            return true;
+        };
+        let asked = Command::new("kill")
+            .arg(process.id().to_string())
+            .status()
+            .expect("kill runs");
         assert!(asked.success());
         process.wait().expect("it ends").success()
     }
@@ -137,7 +161,10 @@ impl Member {
     /// Waits until the member ends by itself, which must be with an error, and gives its log.
     pub async fn fails(&mut self) -> String {
         let mut process = self.process.take().expect("it was started");
-        let status = eventually(&format!("{} ends", self.name), async || process.try_wait().expect("a child")).await;
+        let status = eventually(&format!("{} ends", self.name), async || {
+            process.try_wait().expect("a child")
+        })
+        .await;
         assert!(!status.success(), "{} ended well", self.name);
         self.log()
     }
@@ -152,14 +179,26 @@ impl Member {
 
     /// Waits until it is ready for clients, or has ended.
     pub async fn serves(&mut self) -> bool {
-        eventually(&format!("{} serves or ends", self.name), async || match self.log() {
-            log if log.contains("ready for clients") => Ok(true),
-            log if self.process.as_mut().expect("it was started").try_wait().expect("a child").is_none() => Err(log),
-            _ => {
-                self.process = None;
-                Ok(false)
-            }
-        })
+        eventually(
+            &format!("{} serves or ends", self.name),
+            async || match self.log() {
+                log if log.contains("ready for clients") => Ok(true),
+                log if self
+                    .process
+                    .as_mut()
+                    .expect("it was started")
+                    .try_wait()
+                    .expect("a child")
+                    .is_none() =>
+                {
+                    Err(log)
+                }
+                _ => {
+                    self.process = None;
+                    Ok(false)
+                }
+            },
+        )
         .await
     }
 
@@ -170,14 +209,25 @@ impl Member {
 
     /// The term that this member is in.
     pub async fn term(&self) -> u64 {
-        let mut maintenance = etcd::maintenance_client::MaintenanceClient::new(self.channel().await);
-        maintenance.status(etcd::StatusRequest {}).await.expect("a status").into_inner().raft_term
+        let mut maintenance =
+            etcd::maintenance_client::MaintenanceClient::new(self.channel().await);
+        maintenance
+            .status(etcd::StatusRequest {})
+            .await
+            .expect("a status")
+            .into_inner()
+            .raft_term
     }
 
     /// Connects as soon as the port is open.
     pub async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(self.client_url()).expect("a URL");
-        let connect = async || endpoint.connect().await.map_err(|error| format!("{error}\n{}", self.log()));
+        let connect = async || {
+            endpoint
+                .connect()
+                .await
+                .map_err(|error| format!("{error}\n{}", self.log()))
+        };
         eventually(&format!("{} listens", self.name), connect).await
     }
 }
@@ -198,10 +248,14 @@ impl Cluster {
     pub fn new(count: usize) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let names: Vec<String> = (1..=count).map(|number| format!("m{number}")).collect();
-        let mut members: Vec<Member> =
-            names.iter().map(|name| Member::new(name, directory.path().join(name))).collect();
-        let initial: Vec<String> =
-            members.iter().map(|member| format!("{}={}", member.name, member.peer_url())).collect();
+        let mut members: Vec<Member> = names
+            .iter()
+            .map(|name| Member::new(name, directory.path().join(name)))
+            .collect();
+        let initial: Vec<String> = members
+            .iter()
+            .map(|member| format!("{}={}", member.name, member.peer_url()))
+            .collect();
         for member in &mut members {
             member.flags = vec!["--initial-cluster".to_owned(), initial.join(",")];
         }
@@ -214,10 +268,14 @@ impl Cluster {
         cluster
     }
 
-    /// Every member that was started takes part. A founding member that has not come so far cannot stand in for one that
-    /// is killed: with that one away nobody can tell whether it is new.
+    /// Every member that was started takes part. A founding member that has not come so far cannot
+    /// stand in for one that is killed: with that one away nobody can tell whether it is new.
     pub async fn ready(&self) {
-        for member in self.members.iter().filter(|member| member.process.is_some()) {
+        for member in self
+            .members
+            .iter()
+            .filter(|member| member.process.is_some())
+        {
             member.channel().await;
         }
     }
@@ -234,7 +292,10 @@ impl Cluster {
                 let mut maintenance = etcd::maintenance_client::MaintenanceClient::new(channel);
                 if let Ok(status) = maintenance.status(etcd::StatusRequest {}).await {
                     let status = status.into_inner();
-                    if status.header.is_some_and(|header| header.member_id == status.leader) {
+                    if status
+                        .header
+                        .is_some_and(|header| header.member_id == status.leader)
+                    {
                         return Some(index);
                     }
                 }
@@ -246,15 +307,26 @@ impl Cluster {
 }
 
 pub fn put(key: &str, value: impl Into<bytes::Bytes>) -> etcd::PutRequest {
-    etcd::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }
+    etcd::PutRequest {
+        key: key.to_owned().into(),
+        value: value.into(),
+        ..Default::default()
+    }
 }
 
 pub fn get(key: &str) -> etcd::RangeRequest {
-    etcd::RangeRequest { key: key.to_owned().into(), ..Default::default() }
+    etcd::RangeRequest {
+        key: key.to_owned().into(),
+        ..Default::default()
+    }
 }
 
 pub fn prefix(prefix: &str) -> etcd::RangeRequest {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("not empty") += 1;
-    etcd::RangeRequest { key: prefix.to_owned().into(), range_end: end.into(), ..Default::default() }
+    etcd::RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: end.into(),
+        ..Default::default()
+    }
 }

@@ -17,7 +17,12 @@ fn programs() -> Vec<String> {
 fn command(program: &str, member: &Member, arguments: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.env("ETCDCTL_API", "3");
-    command.args(["--endpoints", &format!("{}:{}", own_loopback(), member.client_port)]).args(arguments);
+    command
+        .args([
+            "--endpoints",
+            &format!("{}:{}", own_loopback(), member.client_port),
+        ])
+        .args(arguments);
     command
 }
 
@@ -28,10 +33,18 @@ fn etcdctl(program: &str, member: &Member, arguments: &[&str], input: &str) -> (
         .stderr(Stdio::piped())
         .spawn()
         .expect("etcdctl is installed (Debian: etcd-client)");
-    child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("written");
+    child
+        .stdin
+        .take()
+        .expect("a pipe")
+        .write_all(input.as_bytes())
+        .expect("written");
     let output = child.wait_with_output().expect("it ends");
     let text = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&text).into_owned(),
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,19 +66,44 @@ async fn does_its_work(program: &str) {
     assert_eq!(ok(&["put", "a", "1"], ""), "OK\n");
     assert_eq!(ok(&["put", "a", "2", "--prev-kv"], ""), "OK\na\n1\n");
     assert_eq!(ok(&["get", "a", "--print-value-only"], ""), "2\n");
-    assert_eq!(ok(&["get", "a", "--rev", "2", "--print-value-only"], ""), "1\n");
+    assert_eq!(
+        ok(&["get", "a", "--rev", "2", "--print-value-only"], ""),
+        "1\n"
+    );
     let txn = "mod(\"a\") = \"3\"\n\nput b 7\nget a\n\nget b\n\n";
     assert_eq!(ok(&["txn"], txn), "SUCCESS\n\nOK\n\na\n2\n");
-    assert_eq!(ok(&["get", "--prefix", "", "--keys-only"], ""), "a\n\nb\n\n");
-    assert_eq!(ok(&["get", "--prefix", "", "--order=DESCEND", "--limit=1", "--print-value-only"], ""), "7\n");
+    assert_eq!(
+        ok(&["get", "--prefix", "", "--keys-only"], ""),
+        "a\n\nb\n\n"
+    );
+    assert_eq!(
+        ok(
+            &[
+                "get",
+                "--prefix",
+                "",
+                "--order=DESCEND",
+                "--limit=1",
+                "--print-value-only"
+            ],
+            ""
+        ),
+        "7\n"
+    );
     assert_eq!(ok(&["del", "--prefix", ""], ""), "2\n");
     assert!(ok(&["lease", "grant", "100"], "").contains("granted with TTL(100s)"));
     assert!(ok(&["lease", "list"], "").contains("found 1 leases"));
     assert!(ok(&["compaction", "4", "--physical"], "").contains("compacted revision 4"));
     let (success, text) = etcdctl(program, member, &["get", "a", "--rev=2"], "");
-    assert!(!success && text.contains("etcdserver: mvcc: required revision has been compacted"), "{text}");
+    assert!(
+        !success && text.contains("etcdserver: mvcc: required revision has been compacted"),
+        "{text}"
+    );
     let (success, text) = etcdctl(program, member, &["compaction", "4"], "");
-    assert!(!success && text.contains("etcdserver: mvcc: required revision has been compacted"), "{text}");
+    assert!(
+        !success && text.contains("etcdserver: mvcc: required revision has been compacted"),
+        "{text}"
+    );
     assert!(ok(&["endpoint", "status", "-w", "json"], "").contains("\"dbSize\""));
     assert!(ok(&["endpoint", "health"], "").contains("is healthy"));
     assert!(ok(&["member", "list"], "").contains("m1"));
@@ -79,14 +117,19 @@ async fn does_its_work(program: &str) {
     let lease = lease.split_whitespace().nth(1).expect("its id");
     assert_eq!(ok(&["put", "leased", "1", "--lease", lease], ""), "OK\n");
     assert!(ok(&["lease", "timetolive", lease, "--keys"], "").contains("attached keys([leased])"));
-    assert!(ok(&["lease", "keep-alive", "--once", lease], "").contains("keepalived with TTL(1000)"));
+    assert!(
+        ok(&["lease", "keep-alive", "--once", lease], "").contains("keepalived with TTL(1000)")
+    );
     assert!(ok(&["lease", "revoke", lease], "").contains("revoked"));
     assert_eq!(ok(&["get", "leased"], ""), "");
 
     let backup = cluster.directory.path().join("backup.db");
     let backup = backup.to_str().expect("a path");
     assert!(ok(&["snapshot", "save", backup], "").contains("Snapshot saved at"));
-    assert!(ok(&["snapshot", "save", backup], "").contains("Snapshot saved at"), "also over an older one");
+    assert!(
+        ok(&["snapshot", "save", backup], "").contains("Snapshot saved at"),
+        "also over an older one"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,18 +150,40 @@ async fn changes_the_members(program: &str) {
     };
     let id_of = |name: &str| {
         let list = ok(&["member", "list"]);
-        let line = list.lines().find(|line| line.contains(name)).unwrap_or_else(|| panic!("{name} is not in {list}"));
+        let line = list
+            .lines()
+            .find(|line| line.contains(name))
+            .unwrap_or_else(|| panic!("{name} is not in {list}"));
         line.split(',').next().expect("an id").to_owned()
     };
     let other = &cluster.members[(leader + 1) % 3];
     assert!(ok(&["move-leader", &id_of(&other.name)]).contains("Leadership transferred"));
-    let added = ok(&["member", "add", "m4", "--learner", "--peer-urls", "http://127.0.0.1:1"]);
+    let added = ok(&[
+        "member",
+        "add",
+        "m4",
+        "--learner",
+        "--peer-urls",
+        "http://127.0.0.1:1",
+    ]);
     assert!(added.contains("added to cluster"), "{added}");
     assert!(ok(&["member", "list"]).contains("http://127.0.0.1:1"));
     let learner = added.split_whitespace().nth(1).expect("an id");
     let (success, text) = etcdctl(program, other, &["member", "promote", learner], "");
-    assert!(!success && text.contains("can only promote a learner member which is in sync with leader"), "{text}");
-    assert!(ok(&["member", "update", learner, "--peer-urls", "http://127.0.0.1:2"]).contains("updated in cluster"));
+    assert!(
+        !success && text.contains("can only promote a learner member which is in sync with leader"),
+        "{text}"
+    );
+    assert!(
+        ok(&[
+            "member",
+            "update",
+            learner,
+            "--peer-urls",
+            "http://127.0.0.1:2"
+        ])
+        .contains("updated in cluster")
+    );
     assert!(ok(&["member", "remove", learner]).contains("removed from cluster"));
     assert!(!ok(&["member", "list"]).contains(learner));
 }
@@ -136,7 +201,11 @@ async fn election(program: &str) {
     member.channel().await;
     let campaign = |value: &str| {
         let mut command = command(program, member, &["elect", "office", value]);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("etcdctl is installed")
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("etcdctl is installed")
     };
     let holder = || async {
         let mut kv = member.kv().await;
@@ -146,7 +215,13 @@ async fn election(program: &str) {
             ..prefix("office/")
         };
         let found = kv.range(office).await.expect("a range").into_inner().kvs;
-        (found.len(), found.first().map(|first| first.value.clone()).unwrap_or_default())
+        (
+            found.len(),
+            found
+                .first()
+                .map(|first| first.value.clone())
+                .unwrap_or_default(),
+        )
     };
     let mut first = campaign("first");
     eventually("the election", async || holder().await.0 == 1).await;
@@ -154,7 +229,10 @@ async fn election(program: &str) {
     eventually("the election", async || holder().await.0 == 2).await;
     assert_eq!(holder().await.1, "first");
     // It resigns when it is told to end.
-    let asked = Command::new("kill").args(["-INT", &first.id().to_string()]).status().expect("kill runs");
+    let asked = Command::new("kill")
+        .args(["-INT", &first.id().to_string()])
+        .status()
+        .expect("kill runs");
     assert!(asked.success());
     first.wait().expect("it ends");
     eventually("the election", async || holder().await.1 == "second").await;
@@ -169,9 +247,20 @@ async fn a_health_check_gets_a_response() {
     use tonic_health::pb::health_client::HealthClient;
     let cluster = Cluster::started(1);
     let mut health = HealthClient::new(cluster.members[0].channel().await);
-    let all = HealthCheckRequest { service: String::new() };
+    let all = HealthCheckRequest {
+        service: String::new(),
+    };
     let response = health.check(all).await.expect("a response").into_inner();
     assert_eq!(response.status(), ServingStatus::Serving);
-    let unknown = HealthCheckRequest { service: "no such service".to_owned() };
-    assert_eq!(health.check(unknown).await.expect_err("it is unknown").code(), tonic::Code::NotFound);
+    let unknown = HealthCheckRequest {
+        service: "no such service".to_owned(),
+    };
+    assert_eq!(
+        health
+            .check(unknown)
+            .await
+            .expect_err("it is unknown")
+            .code(),
+        tonic::Code::NotFound
+    );
 }

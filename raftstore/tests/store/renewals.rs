@@ -11,12 +11,19 @@ use crate::harness::{Cluster, get, put};
 const LEASE: &str = "/registry/leases/kube-node-lease/a";
 
 async fn read(kv: &mut KvClient<Channel>, key: &str) -> KeyValue {
-    kv.range(get(key)).await.expect("read").into_inner().kvs.remove(0)
+    kv.range(get(key))
+        .await
+        .expect("read")
+        .into_inner()
+        .kvs
+        .remove(0)
 }
 
 /// As the API server does it. None if the key is at another revision.
 async fn renew(kv: &mut KvClient<Channel>, key: &str, revision: i64, value: &str) -> Option<i64> {
-    let operation = |request| etcd::RequestOp { request: Some(request) };
+    let operation = |request| etcd::RequestOp {
+        request: Some(request),
+    };
     let compare = etcd::Compare {
         key: key.to_owned().into(),
         target: compare::CompareTarget::Mod.into(),
@@ -26,16 +33,22 @@ async fn renew(kv: &mut KvClient<Channel>, key: &str, revision: i64, value: &str
     let txn = etcd::TxnRequest {
         compare: vec![compare],
         success: vec![operation(Request::RequestPut(put(key, value.to_owned())))],
-        failure: [key, keelson_grpc::RENEWAL].map(|key| operation(Request::RequestRange(get(key)))).to_vec(),
+        failure: [key, keelson_grpc::RENEWAL]
+            .map(|key| operation(Request::RequestRange(get(key))))
+            .to_vec(),
     };
     let response = kv.txn(txn).await.expect("a transaction").into_inner();
-    response.succeeded.then(|| response.header.expect("a header").revision)
+    response
+        .succeeded
+        .then(|| response.header.expect("a header").revision)
 }
 
 async fn renew_often(kv: &mut KvClient<Channel>, key: &str, times: usize) -> i64 {
     let mut revision = read(kv, key).await.mod_revision;
     for number in 0..times {
-        revision = renew(kv, key, revision, &format!("renewal {number}.")).await.expect("renewed");
+        revision = renew(kv, key, revision, &format!("renewal {number}."))
+            .await
+            .expect("renewed");
     }
     revision
 }
@@ -57,8 +70,16 @@ async fn lost_renewals_take_no_revision_and_no_other_write_with_them() {
         let seen = renew_often(&mut kv, LEASE, times).await;
         kv = after_a_kill(&mut cluster).await;
         let lease = read(&mut kv, LEASE).await;
-        assert!(lease.mod_revision > seen, "{} after {seen}", lease.mod_revision);
-        assert_ne!(lease.value, format!("renewal {}.", times - 1), "the last renewal was never written");
+        assert!(
+            lease.mod_revision > seen,
+            "{} after {seen}",
+            lease.mod_revision
+        );
+        assert_ne!(
+            lease.value,
+            format!("renewal {}.", times - 1),
+            "the last renewal was never written"
+        );
     }
 
     // Another write takes them along, though the last two fail.
@@ -66,18 +87,33 @@ async fn lost_renewals_take_no_revision_and_no_other_write_with_them() {
     for stale in [revision - 1, revision - 7] {
         assert_eq!(renew(&mut kv, LEASE, stale, "stale").await, None);
     }
-    let written = kv.put(put("other", "1")).await.expect("put").into_inner().header.expect("a header").revision;
+    let written = kv
+        .put(put("other", "1"))
+        .await
+        .expect("put")
+        .into_inner()
+        .header
+        .expect("a header")
+        .revision;
     kv = after_a_kill(&mut cluster).await;
     assert_eq!(read(&mut kv, "other").await.mod_revision, written);
     assert_eq!(read(&mut kv, LEASE).await.value, "renewal 49.");
     let files = std::fs::read_dir(cluster.members[0].data_dir.join("log")).expect("the log");
-    let log: Vec<u8> = files.flat_map(|file| std::fs::read(file.expect("a file").path()).expect("readable")).collect();
-    assert!(!String::from_utf8_lossy(&log).contains("renewal 20."), "what was overwritten is not written");
+    let log: Vec<u8> = files
+        .flat_map(|file| std::fs::read(file.expect("a file").path()).expect("readable"))
+        .collect();
+    assert!(
+        !String::from_utf8_lossy(&log).contains("renewal 20."),
+        "what was overwritten is not written"
+    );
 
     renew_often(&mut kv, LEASE, 5).await;
     assert!(cluster.members[0].stop());
     cluster.members[0].start();
-    assert_eq!(read(&mut cluster.members[0].kv().await, LEASE).await.value, "renewal 4.");
+    assert_eq!(
+        read(&mut cluster.members[0].kv().await, LEASE).await.value,
+        "renewal 4."
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,6 +125,9 @@ async fn other_keys_and_several_members_defer_nothing() {
         kv.put(put(key, "created")).await.expect("put");
         let revision = renew_often(&mut kv, key, 5).await;
         let lease = read(&mut after_a_kill(&mut cluster).await, key).await;
-        assert_eq!((lease.mod_revision, &lease.value[..]), (revision, &b"renewal 4."[..]));
+        assert_eq!(
+            (lease.mod_revision, &lease.value[..]),
+            (revision, &b"renewal 4."[..])
+        );
     }
 }

@@ -18,10 +18,22 @@ fn large_batches_do_not_deadlock_while_the_file_shrinks() {
     let mut strace = Command::new("strace");
     strace.args(["-f", "--seccomp-bpf", "--trace=sync_file_range,ftruncate"]);
     strace.arg("--inject=sync_file_range:delay_exit=8ms");
-    strace.arg(std::env::current_exe().expect("this executable")).args(["--exact", TEST]);
-    let output = strace.env(DELAYED, "1").output().expect("strace is installed");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("ftruncate("), "the file never shrank");
+    strace
+        .arg(std::env::current_exe().expect("this executable"))
+        .args(["--exact", TEST]);
+    let output = strace
+        .env(DELAYED, "1")
+        .output()
+        .expect("strace is installed");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stdout)
+    );
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("ftruncate("),
+        "the file never shrank"
+    );
 }
 
 /// Leaves segments at the end of the file that become free during the last two batches.
@@ -46,5 +58,8 @@ fn grow_and_shrink(records: u32) {
     storage.sync().expect("synced");
     put(records);
     put(records);
-    assert_eq!(storage.scan(Bound::Unbounded, Bound::Unbounded).count(), records as usize);
+    assert_eq!(
+        storage.scan(Bound::Unbounded, Bound::Unbounded).count(),
+        records as usize
+    );
 }

@@ -11,7 +11,10 @@ use crate::harness::{Cluster, Member, own_loopback, own_port, put};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_database_or_log_hangs_hands_over_and_is_not_live() {
     // Only sled calls the first, and between checkpoints only the log calls the second.
-    tokio::join!(hang("sync_file_range", "a write to the database"), hang("fdatasync", "a write to the Raft log"));
+    tokio::join!(
+        hang("sync_file_range", "a write to the database"),
+        hang("fdatasync", "a write to the Raft log")
+    );
 }
 
 async fn hang(call: &str, work: &str) {
@@ -19,13 +22,20 @@ async fn hang(call: &str, work: &str) {
     let health = [(); 3].map(|()| SocketAddr::from((own_loopback(), own_port())));
     for (member, address) in cluster.members.iter_mut().zip(health) {
         member.wrapper = vec!["env".to_owned(), "KEELSON_TEST_CORES=8".to_owned()];
-        member.flags.push(format!("--listen-metrics-urls=http://{address}"));
+        member
+            .flags
+            .push(format!("--listen-metrics-urls=http://{address}"));
         member.start();
     }
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
     let mut strace = tokio::process::Command::new("strace");
-    strace.args(["-f", &format!("--trace={call}"), &format!("--inject={call}:delay_enter=900s"), "-p"]);
+    strace.args([
+        "-f",
+        &format!("--trace={call}"),
+        &format!("--inject={call}:delay_enter=900s"),
+        "-p",
+    ]);
     let _strace = strace
         .arg(cluster.members[leader].pid().to_string())
         .stderr(Stdio::null())
@@ -34,16 +44,26 @@ async fn hang(call: &str, work: &str) {
         .expect("strace is installed");
 
     let mut kv = cluster.members[other].kv().await;
-    let livez = async |member: usize| Member::page(health[member], "livez").await.unwrap_or_default();
+    let livez = async |member: usize| {
+        Member::page(health[member], "livez")
+            .await
+            .unwrap_or_default()
+    };
     eventually("the leader is not live", async || {
-        let _ = tokio::time::timeout(Duration::from_secs(1), kv.put(put("key", vec![0; 30_000]))).await;
+        let _ =
+            tokio::time::timeout(Duration::from_secs(1), kv.put(put("key", vec![0; 30_000]))).await;
         let page = livez(leader).await;
-        if page.contains(" 500 ") && page.contains(work) { Ok(()) } else { Err(page) }
+        if page.contains(" 500 ") && page.contains(work) {
+            Ok(())
+        } else {
+            Err(page)
+        }
     })
     .await;
     eventually("another member leads", async || {
-        let leads =
-            async |member: usize| Member::metric(health[member % 3], "etcd_server_is_leader").await == Some(1.0);
+        let leads = async |member: usize| {
+            Member::metric(health[member % 3], "etcd_server_is_leader").await == Some(1.0)
+        };
         leads(leader + 1).await || leads(leader + 2).await
     })
     .await;

@@ -23,13 +23,26 @@ struct Watching {
 impl Watching {
     async fn open(member: &Member) -> Self {
         let (requests, stream) = mpsc::channel(64);
-        let mut client = WatchClient::new(member.channel().await).max_decoding_message_size(usize::MAX);
-        let responses = client.watch(ReceiverStream::new(stream)).await.expect("a stream").into_inner();
-        Self { requests, responses }
+        let mut client =
+            WatchClient::new(member.channel().await).max_decoding_message_size(usize::MAX);
+        let responses = client
+            .watch(ReceiverStream::new(stream))
+            .await
+            .expect("a stream")
+            .into_inner();
+        Self {
+            requests,
+            responses,
+        }
     }
 
     async fn ask(&self, request: RequestUnion) {
-        self.requests.send(etcd::WatchRequest { request_union: Some(request) }).await.expect("asked");
+        self.requests
+            .send(etcd::WatchRequest {
+                request_union: Some(request),
+            })
+            .await
+            .expect("asked");
     }
 
     /// One watch of each key, asked for without waiting for the responses.
@@ -37,9 +50,15 @@ impl Watching {
         let (requests, count) = (self.requests.clone(), keys.len());
         tokio::spawn(async move {
             for key in keys {
-                let create = etcd::WatchCreateRequest { key: key.into(), ..Default::default() };
+                let create = etcd::WatchCreateRequest {
+                    key: key.into(),
+                    ..Default::default()
+                };
                 let request_union = Some(RequestUnion::CreateRequest(create));
-                requests.send(etcd::WatchRequest { request_union }).await.expect("asked");
+                requests
+                    .send(etcd::WatchRequest { request_union })
+                    .await
+                    .expect("asked");
             }
         });
         for _ in 0..count {
@@ -48,7 +67,9 @@ impl Watching {
     }
 
     async fn next(&mut self) -> etcd::WatchResponse {
-        let next = tokio::time::timeout(TIMEOUT, self.responses.message()).await.expect("in time");
+        let next = tokio::time::timeout(TIMEOUT, self.responses.message())
+            .await
+            .expect("in time");
         next.expect("no error").expect("not ended")
     }
 }
@@ -74,25 +95,43 @@ async fn watches_from_now_and_from_the_past_see_the_same() {
         let mut kv = kv.clone();
         async move {
             for number in 0..60 {
-                kv.put(put(&format!("k{writer}"), vec![b'a' + (number % 26) as u8; 3_000])).await.expect("put");
+                kv.put(put(
+                    &format!("k{writer}"),
+                    vec![b'a' + (number % 26) as u8; 3_000],
+                ))
+                .await
+                .expect("put");
             }
         }
     });
     futures::future::join_all(writers).await;
-    let last = kv.put(put("other", "x")).await.expect("put").into_inner().header.expect("a header").revision;
+    let last = kv
+        .put(put("other", "x"))
+        .await
+        .expect("put")
+        .into_inner()
+        .header
+        .expect("a header")
+        .revision;
 
     let mut seen = Vec::new();
     while seen.len() < 480 {
         let response = live.next().await;
         seen.extend(response.events);
     }
-    let revisions: Vec<i64> = seen.iter().map(|event| event.kv.as_ref().expect("a key").mod_revision).collect();
+    let revisions: Vec<i64> = seen
+        .iter()
+        .map(|event| event.kv.as_ref().expect("a key").mod_revision)
+        .collect();
     assert_eq!(revisions, (2..last).collect::<Vec<_>>());
     // Each previous value is what the same watch saw before.
     let mut values: BTreeMap<_, _> = BTreeMap::new();
     for event in &seen {
         let kv = event.kv.clone().expect("a key");
-        assert_eq!(event.prev_kv.as_ref().map(|previous| &previous.value), values.get(&kv.key));
+        assert_eq!(
+            event.prev_kv.as_ref().map(|previous| &previous.value),
+            values.get(&kv.key)
+        );
         values.insert(kv.key, kv.value);
     }
 
@@ -102,25 +141,46 @@ async fn watches_from_now_and_from_the_past_see_the_same() {
     let mut of: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     while of.get(&0).map_or(0, Vec::len) < 480 || of.get(&1).map_or(0, Vec::len) < 10 {
         let response = past.next().await;
-        let revisions = response.events.iter().map(|event| event.kv.as_ref().expect("a key").mod_revision);
+        let revisions = response
+            .events
+            .iter()
+            .map(|event| event.kv.as_ref().expect("a key").mod_revision);
         of.entry(response.watch_id).or_default().extend(revisions);
     }
     assert_eq!(of[&0], revisions);
     assert_eq!(of[&1], revisions[revisions.len() - 10..]);
 
-    past.ask(RequestUnion::ProgressRequest(etcd::WatchProgressRequest {})).await;
+    past.ask(RequestUnion::ProgressRequest(etcd::WatchProgressRequest {}))
+        .await;
     let progress = past.next().await;
-    assert_eq!((progress.watch_id, progress.header.expect("a header").revision), (-1, last));
+    assert_eq!(
+        (
+            progress.watch_id,
+            progress.header.expect("a header").revision
+        ),
+        (-1, last)
+    );
 
-    kv.compact(etcd::CompactionRequest { revision: last - 5, physical: true }).await.expect("compacted");
+    kv.compact(etcd::CompactionRequest {
+        revision: last - 5,
+        physical: true,
+    })
+    .await
+    .expect("compacted");
     past.ask(RequestUnion::CreateRequest(all(3))).await;
     assert!(past.next().await.created);
     let cancelled = past.next().await;
     assert!(cancelled.canceled);
     assert_eq!(cancelled.compact_revision, last - 5);
-    assert_eq!(cancelled.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
+    assert_eq!(
+        cancelled.cancel_reason,
+        "etcdserver: mvcc: required revision has been compacted"
+    );
 
-    past.ask(RequestUnion::CancelRequest(etcd::WatchCancelRequest { watch_id: 0 })).await;
+    past.ask(RequestUnion::CancelRequest(etcd::WatchCancelRequest {
+        watch_id: 0,
+    }))
+    .await;
     let cancelled = past.next().await;
     assert_eq!((cancelled.watch_id, cancelled.canceled), (0, true));
 }
@@ -139,7 +199,12 @@ async fn a_watch_that_is_not_read_holds_up_nobody_and_loses_nothing() {
     let mut revisions = Vec::new();
     while revisions.len() < 60 {
         let response = slow.next().await;
-        revisions.extend(response.events.iter().map(|event| event.kv.as_ref().expect("a key").mod_revision));
+        revisions.extend(
+            response
+                .events
+                .iter()
+                .map(|event| event.kv.as_ref().expect("a key").mod_revision),
+        );
     }
     assert_eq!(revisions, (2..62).collect::<Vec<_>>());
 }
@@ -148,18 +213,44 @@ async fn a_watch_that_is_not_read_holds_up_nobody_and_loses_nothing() {
 async fn the_pipeline_responds_to_every_call_by_its_id() {
     let cluster = Cluster::started(1);
     let mut store = StoreClient::new(cluster.members[0].channel().await);
-    let put_call = |id: u64| Call { id, request: Some(Asked::Put(put(&format!("k{id}"), "v"))), ..Call::default() };
+    let put_call = |id: u64| Call {
+        id,
+        request: Some(Asked::Put(put(&format!("k{id}"), "v"))),
+        ..Call::default()
+    };
     let mut calls: Vec<Call> = (1..=100).map(put_call).collect();
-    calls.push(Call { id: 200, request: Some(Asked::Put(put("", "no key"))), ..Call::default() });
+    calls.push(Call {
+        id: 200,
+        request: Some(Asked::Put(put("", "no key"))),
+        ..Call::default()
+    });
     let (requests, stream) = mpsc::channel(4);
-    requests.send(PipelineRequest { calls }).await.expect("sent");
-    let mut responses = store.pipeline(ReceiverStream::new(stream)).await.expect("a stream").into_inner();
+    requests
+        .send(PipelineRequest { calls })
+        .await
+        .expect("sent");
+    let mut responses = store
+        .pipeline(ReceiverStream::new(stream))
+        .await
+        .expect("a stream")
+        .into_inner();
     let mut responded = BTreeMap::new();
     while responded.len() < 101 {
-        let response = responses.message().await.expect("no error").expect("not ended");
-        responded.extend(response.answers.into_iter().map(|reply| (reply.id, reply.response)));
+        let response = responses
+            .message()
+            .await
+            .expect("no error")
+            .expect("not ended");
+        responded.extend(
+            response
+                .answers
+                .into_iter()
+                .map(|reply| (reply.id, reply.response)),
+        );
     }
-    let Some(Some(answer::Response::Failure(failure))) = responded.remove(&200) else { panic!("no key was taken") };
+    let Some(Some(answer::Response::Failure(failure))) = responded.remove(&200) else {
+        panic!("no key was taken")
+    };
     assert_eq!(failure.message, "etcdserver: key is not provided");
     let mut revisions: Vec<i64> = responded
         .into_values()
@@ -170,10 +261,23 @@ async fn the_pipeline_responds_to_every_call_by_its_id() {
         .collect();
     revisions.sort_unstable();
     assert_eq!(revisions, (2..102).collect::<Vec<_>>());
-    let read = Call { id: 1, request: Some(Asked::ReadIndex(ReadIndexRequest {})), ..Call::default() };
-    requests.send(PipelineRequest { calls: vec![read] }).await.expect("sent");
-    let response = responses.message().await.expect("no error").expect("not ended");
-    let Some(answer::Response::ReadIndex(index)) = &response.answers[0].response else { panic!() };
+    let read = Call {
+        id: 1,
+        request: Some(Asked::ReadIndex(ReadIndexRequest {})),
+        ..Call::default()
+    };
+    requests
+        .send(PipelineRequest { calls: vec![read] })
+        .await
+        .expect("sent");
+    let response = responses
+        .message()
+        .await
+        .expect("no error")
+        .expect("not ended");
+    let Some(answer::Response::ReadIndex(index)) = &response.answers[0].response else {
+        panic!()
+    };
     assert_eq!(index.header.as_ref().expect("a header").revision, 101);
 }
 
@@ -183,7 +287,9 @@ async fn ten_thousand_watches_of_one_connection_each_see_their_own() {
     let cluster = Cluster::started(1);
     let mut kv = cluster.members[0].kv().await;
     let mut flood = Watching::open(&cluster.members[0]).await;
-    flood.create((0..WATCHES).map(|number| format!("k/{number}")).collect()).await;
+    flood
+        .create((0..WATCHES).map(|number| format!("k/{number}")).collect())
+        .await;
     // One that all of them wait for, and then one of each.
     for number in [0, WATCHES / 2, WATCHES - 1] {
         kv.put(put(&format!("k/{number}"), "1")).await.expect("put");
@@ -196,15 +302,24 @@ async fn ten_thousand_watches_of_one_connection_each_see_their_own() {
     for _ in 0..WATCHES {
         let response = flood.next().await;
         assert_eq!(response.events.len(), 1);
-        assert!(told.insert(response.watch_id), "watch {} is told twice", response.watch_id);
+        assert!(
+            told.insert(response.watch_id),
+            "watch {} is told twice",
+            response.watch_id
+        );
     }
-    assert_eq!((told.first(), told.last()), (Some(&WATCHES), Some(&(2 * WATCHES - 1))));
+    assert_eq!(
+        (told.first(), told.last()),
+        (Some(&WATCHES), Some(&(2 * WATCHES - 1)))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_them() {
     let mut cluster = Cluster::new(1);
-    cluster.members[0].flags.push("--watch-stall-timeout=100ms".to_owned());
+    cluster.members[0]
+        .flags
+        .push("--watch-stall-timeout=100ms".to_owned());
     cluster.members[0].start();
     let member = &cluster.members[0];
     let mut kv = member.kv().await;
@@ -217,7 +332,9 @@ async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_t
     // Far more than HTTP/2 lets through unread.
     const PUTS: i64 = 64;
     for number in 0..PUTS {
-        kv.put(put(&format!("k{number}"), vec![b'x'; 1 << 20])).await.expect("put");
+        kv.put(put(&format!("k{number}"), vec![b'x'; 1 << 20]))
+            .await
+            .expect("put");
         let mut seen = 0;
         while seen == 0 {
             seen = lively.next().await.events.len();
@@ -241,7 +358,12 @@ async fn who_takes_no_responses_is_given_up_with_a_reason_and_can_go_on_behind_t
         }
     };
     assert_eq!(reason.code(), tonic::Code::ResourceExhausted, "{reason}");
-    assert!(reason.message().contains("the client read no response for 100ms"), "{reason}");
+    assert!(
+        reason
+            .message()
+            .contains("the client read no response for 100ms"),
+        "{reason}"
+    );
     assert!(last < 1 + PUTS);
     let mut again = Watching::open(member).await;
     again.ask(RequestUnion::CreateRequest(all(last + 1))).await;

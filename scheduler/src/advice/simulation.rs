@@ -1,4 +1,5 @@
-//! A copy of the cluster in which objects are changed and pods are placed, by the real filters, scores and preemption.
+//! A copy of the cluster in which objects are changed and pods are placed, by the real filters,
+//! scores and preemption.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::filters::volumes;
 use crate::preempt::make_room;
 use crate::profile::Profiles;
 
-/// How many of the real cluster's pending pods compete in the simulation, taken from the front. Each costs an evaluation of every node.
+/// How many of the real cluster's pending pods compete in the simulation, taken from the front.
+/// Each costs an evaluation of every node.
 const MAX_COMPETITORS: usize = 100;
 const MAX_ROUND_TIME: Duration = Duration::from_secs(20);
 
@@ -45,20 +47,47 @@ impl Simulation {
     ) -> Self {
         // They will have gone by the time that it matters.
         let pods = cluster.nodes().flat_map(|node| node.pods.values());
-        let leaving: Vec<ObjectKey> = pods.filter(|pod| pod.is_terminating()).map(|pod| pod.key.clone()).collect();
+        let leaving: Vec<ObjectKey> = pods
+            .filter(|pod| pod.is_terminating())
+            .map(|pod| pod.key.clone())
+            .collect();
         leaving.iter().for_each(|pod| drop(cluster.remove_pod(pod)));
-        let waiting = waiting.into_iter().take(MAX_COMPETITORS).map(|pod| Waiting { pod, outcome: None }).collect();
-        Simulation { cluster, waiting, profiles, extenders, start: 0 }
+        let waiting = waiting
+            .into_iter()
+            .take(MAX_COMPETITORS)
+            .map(|pod| Waiting { pod, outcome: None })
+            .collect();
+        Simulation {
+            cluster,
+            waiting,
+            profiles,
+            extenders,
+            start: 0,
+        }
     }
 
     pub fn apply(&mut self, change: Change) -> serde_json::Result<()> {
-        fn typed<Object: DeserializeOwned>(object: Option<Value>) -> serde_json::Result<Option<Arc<Object>>> {
-            object.map(keelson_client::codecs::from_value).transpose().map(|object| object.map(Arc::new))
+        fn typed<Object: DeserializeOwned>(
+            object: Option<Value>,
+        ) -> serde_json::Result<Option<Arc<Object>>> {
+            object
+                .map(keelson_client::codecs::from_value)
+                .transpose()
+                .map(|object| object.map(Arc::new))
         }
         let (kind, key, object) = match change {
-            Change::Remove { kind, namespace, name } => (kind, ObjectKey::new(&namespace, &name), None),
+            Change::Remove {
+                kind,
+                namespace,
+                name,
+            } => (kind, ObjectKey::new(&namespace, &name), None),
             Change::Put(object) => {
-                let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
+                let text = |pointer: &str| {
+                    object
+                        .pointer(pointer)
+                        .and_then(Value::as_str)
+                        .unwrap_or_default()
+                };
                 let key = ObjectKey::new(text("/metadata/namespace"), text("/metadata/name"));
                 (text("/kind").to_owned(), key, Some(object))
             }
@@ -71,7 +100,8 @@ impl Simulation {
                 None => cluster.remove_node(&key.name),
             },
             "Namespace" => {
-                let labels = typed::<Namespace>(object)?.map(|it| it.metadata.labels.clone().unwrap_or_default());
+                let labels = typed::<Namespace>(object)?
+                    .map(|it| it.metadata.labels.clone().unwrap_or_default());
                 cluster.set_namespace(&key.name, labels);
             }
             "PersistentVolumeClaim" => cluster.storage.set_claim(&key, typed(object)?),
@@ -85,7 +115,9 @@ impl Simulation {
     fn set_pod(&mut self, key: &ObjectKey, pod: Option<Arc<Pod>>) {
         self.cluster.remove_pod(key);
         self.waiting.retain(|waiting| waiting.pod.key != *key);
-        let Some(pod) = pod.filter(|pod| !pod.is_finished()).map(PodInfo::new) else { return };
+        let Some(pod) = pod.filter(|pod| !pod.is_finished()).map(PodInfo::new) else {
+            return;
+        };
         if pod.node_name().is_some() {
             self.cluster.set_pod(Arc::new(pod));
             return;
@@ -94,23 +126,34 @@ impl Simulation {
             Some(profile) => pod.under(profile).with_classes(&self.cluster.devices),
             None => pod,
         };
-        self.waiting.push(Waiting { pod: Arc::new(pod), outcome: None });
+        self.waiting.push(Waiting {
+            pod: Arc::new(pod),
+            outcome: None,
+        });
     }
 
-    /// Decides for the waiting pods, the most important first, until a whole pass places none: one pod may wait for another.
+    /// Decides for the waiting pods, the most important first, until a whole pass places none: one
+    /// pod may wait for another.
     pub fn settle(&mut self) -> Result<Vec<Decision>, String> {
         let began = Instant::now();
-        self.waiting.sort_by_key(|waiting| Reverse(waiting.pod.priority));
+        self.waiting
+            .sort_by_key(|waiting| Reverse(waiting.pod.priority));
         let mut decisions = Vec::new();
         loop {
             let mut unplaced = Vec::new();
             let before = decisions.len();
             for waiting in std::mem::take(&mut self.waiting) {
                 if began.elapsed() > MAX_ROUND_TIME {
-                    return Err(format!("so many pods take more than {} s to place", MAX_ROUND_TIME.as_secs()));
+                    return Err(format!(
+                        "so many pods take more than {} s to place",
+                        MAX_ROUND_TIME.as_secs()
+                    ));
                 }
                 match self.decide(&waiting.pod) {
-                    outcome @ Outcome::Placed { .. } => decisions.push(Decision { pod: key(&waiting.pod), outcome }),
+                    outcome @ Outcome::Placed { .. } => decisions.push(Decision {
+                        pod: key(&waiting.pod),
+                        outcome,
+                    }),
                     outcome => unplaced.push((waiting, outcome)),
                 }
             }
@@ -119,11 +162,24 @@ impl Simulation {
                 self.waiting = unplaced.into_iter().map(|(waiting, _)| waiting).collect();
                 continue;
             }
-            for (Waiting { pod, outcome: reported }, outcome) in unplaced {
+            for (
+                Waiting {
+                    pod,
+                    outcome: reported,
+                },
+                outcome,
+            ) in unplaced
+            {
                 if reported.as_ref() != Some(&outcome) {
-                    decisions.push(Decision { pod: key(&pod), outcome: outcome.clone() });
+                    decisions.push(Decision {
+                        pod: key(&pod),
+                        outcome: outcome.clone(),
+                    });
                 }
-                self.waiting.push(Waiting { pod, outcome: Some(outcome) });
+                self.waiting.push(Waiting {
+                    pod,
+                    outcome: Some(outcome),
+                });
             }
             return Ok(decisions);
         }
@@ -146,7 +202,13 @@ impl Simulation {
                     equals = among - 1;
                     0
                 };
-                (best(&choices, first).map(|node| node.name().to_owned()).unwrap_or_default(), equals, Vec::new())
+                (
+                    best(&choices, first)
+                        .map(|node| node.name().to_owned())
+                        .unwrap_or_default(),
+                    equals,
+                    Vec::new(),
+                )
             }
             Err(rejections) => match make_room(&self.cluster, pod, &rejections) {
                 Ok(candidate) => (candidate.node, 0, candidate.victims),
@@ -154,20 +216,38 @@ impl Simulation {
             },
         };
         // An extender may be slow, and may count what it is asked.
-        if self.extenders.iter().any(|extender| extender.is_concerned(pod)) {
+        if self
+            .extenders
+            .iter()
+            .any(|extender| extender.is_concerned(pod))
+        {
             return Outcome::Unknown("a scheduler extender".to_owned());
         }
-        victims.iter().for_each(|victim| drop(self.cluster.remove_pod(&victim.key)));
+        victims
+            .iter()
+            .for_each(|victim| drop(self.cluster.remove_pod(&victim.key)));
         let plan = volumes::plan(&self.cluster, pod, &node);
         for (claim, volume) in &plan.bindings {
-            self.cluster.storage.promise(volume.metadata.name.as_deref().unwrap_or_default(), &claim.key());
+            self.cluster.storage.promise(
+                volume.metadata.name.as_deref().unwrap_or_default(),
+                &claim.key(),
+            );
         }
-        plan.provisions.iter().for_each(|claim| self.cluster.storage.place(&claim.key(), &node));
+        plan.provisions
+            .iter()
+            .for_each(|claim| self.cluster.storage.place(&claim.key(), &node));
         self.cluster.assume(pod.clone(), &node);
-        Outcome::Placed { node, equals, victims: victims.iter().map(|victim| key(victim)).collect() }
+        Outcome::Placed {
+            node,
+            equals,
+            victims: victims.iter().map(|victim| key(victim)).collect(),
+        }
     }
 }
 
 fn key(pod: &PodInfo) -> PodKey {
-    PodKey { namespace: pod.key.namespace.to_string(), name: pod.key.name.to_string() }
+    PodKey {
+        namespace: pod.key.namespace.to_string(),
+        name: pod.key.name.to_string(),
+    }
 }

@@ -1,4 +1,5 @@
-//! What each node has against a pod, with the figures that upstream's messages leave out, and what would have to change.
+//! What each node has against a pod, with the figures that upstream's messages leave out, and what
+//! would have to change.
 
 use std::cmp::Reverse;
 
@@ -12,11 +13,25 @@ use crate::filters::{Plugin, Rejection, tolerates};
 const MAX_NODES: usize = 10;
 
 pub(crate) fn of(cluster: &ClusterState, pod: &PodInfo) -> Verdicts {
-    let Err(Rejections::ByNodes(mut all)) = filter_and_score(cluster, pod, 0) else { return Verdicts::default() };
+    let Err(Rejections::ByNodes(mut all)) = filter_and_score(cluster, pod, 0) else {
+        return Verdicts::default();
+    };
     // Filters run in the order of their plugins, so a later one has seen a node that comes closer.
-    all.sort_by_key(|(node, refused)| (Reverse(refused.plugin), node.requested.milli_cpu - node.allocatable.milli_cpu));
-    let nodes = all.iter().take(MAX_NODES).map(|(node, rejection)| verdict(pod, node, rejection)).collect();
-    Verdicts { nodes, omitted: all.len().saturating_sub(MAX_NODES) }
+    all.sort_by_key(|(node, refused)| {
+        (
+            Reverse(refused.plugin),
+            node.requested.milli_cpu - node.allocatable.milli_cpu,
+        )
+    });
+    let nodes = all
+        .iter()
+        .take(MAX_NODES)
+        .map(|(node, rejection)| verdict(pod, node, rejection))
+        .collect();
+    Verdicts {
+        nodes,
+        omitted: all.len().saturating_sub(MAX_NODES),
+    }
 }
 
 fn verdict(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> Verdict {
@@ -78,24 +93,37 @@ fn verdict(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> Verdict {
         ),
         _ => (recorded(), String::new()),
     };
-    Verdict { node: name.to_owned(), reason, change }
+    Verdict {
+        node: name.to_owned(),
+        reason,
+        change,
+    }
 }
 
 fn lack_of_room(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> (String, String) {
     let (mut reasons, mut changes) = (Vec::new(), Vec::new());
     for reason in &rejection.reasons {
         let Some(resource) = reason.strip_prefix("Insufficient ") else {
-            reasons.push(format!("it has its limit of {} pods", node.allocatable.pods));
+            reasons.push(format!(
+                "it has its limit of {} pods",
+                node.allocatable.pods
+            ));
             continue;
         };
         let all = node.allocatable.amount(resource);
         let free = (all - node.requested.amount(resource)).max(0);
-        let [asked, shown_free, all] = [pod.requests.amount(resource), free, all].map(|it| amount(resource, it));
-        reasons.push(format!("the pod requests {resource} {asked}, and {shown_free} of {all} is free"));
+        let [asked, shown_free, all] =
+            [pod.requests.amount(resource), free, all].map(|it| amount(resource, it));
+        reasons.push(format!(
+            "the pod requests {resource} {asked}, and {shown_free} of {all} is free"
+        ));
         changes.extend((free > 0).then(|| format!("{resource} {shown_free}")));
     }
     let change = match changes.len() == reasons.len() {
-        true => format!("request at most {}, or add a node with room", changes.join(" and ")),
+        true => format!(
+            "request at most {}, or add a node with room",
+            changes.join(" and ")
+        ),
         false => "add a node with room, or remove other pods".to_owned(),
     };
     (reasons.join("; "), change)
@@ -103,10 +131,13 @@ fn lack_of_room(pod: &PodInfo, node: &NodeInfo, rejection: &Rejection) -> (Strin
 
 /// Bytes are rounded down, so that what is called free can be had.
 fn amount(resource: &str, amount: i64) -> String {
-    let is_bytes = matches!(resource, "memory" | "ephemeral-storage") || resource.starts_with("hugepages-");
+    let is_bytes =
+        matches!(resource, "memory" | "ephemeral-storage") || resource.starts_with("hugepages-");
     match resource {
         "cpu" => Quantity::millis(amount).to_string(),
-        _ if is_bytes && amount >= 1 << 30 && amount % (1 << 30) == 0 => format!("{}Gi", amount >> 30),
+        _ if is_bytes && amount >= 1 << 30 && amount % (1 << 30) == 0 => {
+            format!("{}Gi", amount >> 30)
+        }
         _ if is_bytes && amount >= 1 << 20 => format!("{}Mi", amount >> 20),
         _ => amount.to_string(),
     }

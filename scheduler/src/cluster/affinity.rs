@@ -45,8 +45,13 @@ impl AffinityTerm {
     /// Whether the term means `pod`; `namespace_labels` are those of the pod's namespace.
     pub fn matches(&self, pod: &PodInfo, namespace_labels: Option<&Labels>) -> bool {
         let none = Labels::new();
-        let in_namespace = self.namespaces.iter().any(|namespace| **namespace == *pod.key.namespace)
-            || self.namespace_selector.matches(namespace_labels.unwrap_or(&none));
+        let in_namespace = self
+            .namespaces
+            .iter()
+            .any(|namespace| **namespace == *pod.key.namespace)
+            || self
+                .namespace_selector
+                .matches(namespace_labels.unwrap_or(&none));
         in_namespace && self.selector.matches(pod.labels())
     }
 }
@@ -62,7 +67,11 @@ pub(super) fn required(pod: &Pod, terms: Option<&Vec<PodAffinityTerm>>) -> Vec<A
         .collect()
 }
 
-pub(super) fn preferred(pod: &Pod, terms: Option<&Vec<WeightedPodAffinityTerm>>, sign: i64) -> Vec<WeightedTerm> {
+pub(super) fn preferred(
+    pod: &Pod,
+    terms: Option<&Vec<WeightedPodAffinityTerm>>,
+    sign: i64,
+) -> Vec<WeightedTerm> {
     let weighted = |weighted: &WeightedPodAffinityTerm| WeightedTerm {
         weight: sign * i64::from(weighted.weight),
         term: AffinityTerm::new(pod, &weighted.pod_affinity_term),

@@ -20,26 +20,39 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// `None`: it means no pod. That an empty selector does is upstream's reading, here and nowhere else.
+    /// `None`: it means no pod. That an empty selector does is upstream's reading, here and nowhere
+    /// else.
     pub fn of(budget: &PodDisruptionBudget) -> Option<Budget> {
         let selector = selector(budget.spec.as_ref()?.selector.as_ref());
         let status = budget.status.as_ref();
         let disrupted = status.and_then(|status| status.disrupted_pods.as_ref());
         (!selector.is_everything() && !selector.is_nothing()).then(|| Budget {
             selector,
-            allowed: status.and_then(|status| status.disruptions_allowed).unwrap_or(0),
-            disrupted: disrupted.into_iter().flatten().map(|(name, _)| name.clone()).collect(),
+            allowed: status
+                .and_then(|status| status.disruptions_allowed)
+                .unwrap_or(0),
+            disrupted: disrupted
+                .into_iter()
+                .flatten()
+                .map(|(name, _)| name.clone())
+                .collect(),
         })
     }
 }
 
-/// Moves to the front the pods whose eviction, in the given order, would violate a PodDisruptionBudget, and returns their number.
-pub(super) fn protected_first(budgets: &BTreeMap<ObjectKey, Budget>, pods: &mut Vec<&Arc<PodInfo>>) -> usize {
+/// Moves to the front the pods whose eviction, in the given order, would violate a
+/// PodDisruptionBudget, and returns their number.
+pub(super) fn protected_first(
+    budgets: &BTreeMap<ObjectKey, Budget>,
+    pods: &mut Vec<&Arc<PodInfo>>,
+) -> usize {
     if budgets.is_empty() {
         return 0;
     }
-    let mut left: Vec<(&ObjectKey, &Budget, i32)> =
-        budgets.iter().map(|(key, budget)| (key, budget, budget.allowed)).collect();
+    let mut left: Vec<(&ObjectKey, &Budget, i32)> = budgets
+        .iter()
+        .map(|(key, budget)| (key, budget, budget.allowed))
+        .collect();
     let (protected, free): (Vec<_>, Vec<_>) = pods.drain(..).partition(|pod| {
         let mut is_broken = false;
         for (key, budget, left) in &mut left {

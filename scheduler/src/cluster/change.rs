@@ -12,11 +12,16 @@ pub struct PodChange {
 }
 
 impl PodChange {
-    /// Nothing if no other pod can tell the difference: the binding of a pod that was counted already, or its status.
-    pub(super) fn between(before: Option<Arc<PodInfo>>, after: Option<Arc<PodInfo>>) -> Option<PodChange> {
+    /// Nothing if no other pod can tell the difference: the binding of a pod that was counted
+    /// already, or its status.
+    pub(super) fn between(
+        before: Option<Arc<PodInfo>>,
+        after: Option<Arc<PodInfo>>,
+    ) -> Option<PodChange> {
         let is_same = match (&before, &after) {
             (Some(before), Some(after)) => {
-                before.labels() == after.labels() && before.is_terminating() == after.is_terminating()
+                before.labels() == after.labels()
+                    && before.is_terminating() == after.is_terminating()
             }
             (None, None) => true,
             _ => false,

@@ -1,4 +1,5 @@
-//! One copy of each set of labels: the pods of a workload have the same, and the smallest map takes 640 bytes.
+//! One copy of each set of labels: the pods of a workload have the same, and the smallest map takes
+//! 640 bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,10 @@ struct Pool {
 
 impl Pool {
     const fn new() -> Pool {
-        Pool { known: BTreeSet::new(), survivors: 0 }
+        Pool {
+            known: BTreeSet::new(),
+            survivors: 0,
+        }
     }
 
     fn share(&mut self, labels: Labels) -> Arc<Labels> {

@@ -1,7 +1,8 @@
-//! What the scheduler knows of the cluster: nodes with what is taken of them, and pods reduced to what decides.
+//! What the scheduler knows of the cluster: nodes with what is taken of them, and pods reduced to
+//! what decides.
 //!
-//! The state changes in small steps as nodes and pods change; a pod that was just given a node is *assumed* there until
-//! the cache shows it bound, so that the next decision counts it.
+//! The state changes in small steps as nodes and pods change; a pod that was just given a node is
+//! *assumed* there until the cache shows it bound, so that the next decision counts it.
 
 mod affinity;
 mod budget;

@@ -11,7 +11,8 @@ use smallvec::SmallVec;
 use super::topology::domains;
 use super::{Domain, PodInfo, Resources, Topology};
 
-/// Amounts are kept as sums, so that adding and removing a pod costs the same however many there are.
+/// Amounts are kept as sums, so that adding and removing a pod costs the same however many there
+/// are.
 #[derive(Debug, Default)]
 pub struct NodeInfo {
     name: Arc<str>,
@@ -25,7 +26,8 @@ pub struct NodeInfo {
     pub images: BTreeMap<String, i64>,
     /// Pods of it with required anti-affinity.
     pub anti_affine_pods: usize,
-    /// What every decision asks of the object stands here too: the way through its pointers takes longer than the filters.
+    /// What every decision asks of the object stands here too: the way through its pointers takes
+    /// longer than the filters.
     is_tainted: bool,
     is_unschedulable: bool,
     /// Its labels. As many as nodes have by themselves need no pointer.
@@ -44,20 +46,38 @@ impl NodeInfo {
         let status = node.status.as_ref();
         self.allocatable = Resources::of(status.and_then(|status| status.allocatable.as_ref()));
         self.images.clear();
-        for image in status.and_then(|status| status.images.as_ref()).into_iter().flatten() {
+        for image in status
+            .and_then(|status| status.images.as_ref())
+            .into_iter()
+            .flatten()
+        {
             for name in image.names.iter().flatten() {
-                self.images.insert(name.clone(), image.size_bytes.unwrap_or_default());
+                self.images
+                    .insert(name.clone(), image.size_bytes.unwrap_or_default());
             }
         }
         self.domains = domains(node.metadata.labels.as_ref()).into();
-        self.is_tainted =
-            node.spec.as_ref().and_then(|spec| spec.taints.as_ref()).is_some_and(|taints| !taints.is_empty());
-        self.is_unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
+        self.is_tainted = node
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.taints.as_ref())
+            .is_some_and(|taints| !taints.is_empty());
+        self.is_unschedulable = node
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.unschedulable)
+            .unwrap_or_default();
         self.node = Some(node);
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.node.as_ref()?.metadata.labels.as_ref()?.get(key).map(String::as_str)
+        self.node
+            .as_ref()?
+            .metadata
+            .labels
+            .as_ref()?
+            .get(key)
+            .map(String::as_str)
     }
 
     /// Returns what the node says about its room for volumes of the class `sized`.
@@ -66,19 +86,31 @@ impl NodeInfo {
     }
 
     pub fn domain(&self, topology: Topology) -> Option<Domain> {
-        self.domains.iter().find(|(of, _)| *of == topology).map(|(_, domain)| *domain)
+        self.domains
+            .iter()
+            .find(|(of, _)| *of == topology)
+            .map(|(_, domain)| *domain)
     }
 
     /// Whether it has all of the labels, and meets one of the affinity's terms.
-    pub fn is_selected(&self, labels: &[(Topology, Domain)], affinity: Option<&NodeSelector>) -> bool {
+    pub fn is_selected(
+        &self,
+        labels: &[(Topology, Domain)],
+        affinity: Option<&NodeSelector>,
+    ) -> bool {
         let is_met = |term| placement::matches_term(term, Some(self.name()), |key| self.label(key));
         labels.iter().all(|label| self.domains.contains(label))
             && affinity.is_none_or(|affinity| affinity.node_selector_terms.iter().any(is_met))
     }
 
     pub fn taints(&self) -> &[Taint] {
-        let spec = self.node.as_ref().filter(|_| self.is_tainted).and_then(|node| node.spec.as_ref());
-        spec.and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
+        let spec = self
+            .node
+            .as_ref()
+            .filter(|_| self.is_tainted)
+            .and_then(|node| node.spec.as_ref());
+        spec.and_then(|spec| spec.taints.as_deref())
+            .unwrap_or_default()
     }
 
     pub fn is_unschedulable(&self) -> bool {
@@ -87,7 +119,9 @@ impl NodeInfo {
 
     /// The pods that are not here yet, and whose room is kept from `pod`.
     pub(crate) fn nominated_before(&self, pod: &PodInfo) -> impl Iterator<Item = &Arc<PodInfo>> {
-        self.nominees.iter().filter(|other| other.priority >= pod.priority && other.key != pod.key)
+        self.nominees
+            .iter()
+            .filter(|other| other.priority >= pod.priority && other.key != pod.key)
     }
 
     /// Nothing speaks of this node any more.

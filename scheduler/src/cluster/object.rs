@@ -1,4 +1,5 @@
-//! A pod as the scheduler reads it from the API: only the fields that filters, scores and the queue look at.
+//! A pod as the scheduler reads it from the API: only the fields that filters, scores and the queue
+//! look at.
 //!
 //! The full type is several kilobytes before its first string; a cluster's pods are many.
 
@@ -6,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    Affinity, ContainerPort, ObjectReference, PersistentVolumeClaimVolumeSource, PodCondition, PodResourceClaim,
-    PodResourceClaimStatus, PodSchedulingGate, ResourceRequirements, Toleration, TopologySpreadConstraint,
+    Affinity, ContainerPort, ObjectReference, PersistentVolumeClaimVolumeSource, PodCondition,
+    PodResourceClaim, PodResourceClaimStatus, PodSchedulingGate, ResourceRequirements, Toleration,
+    TopologySpreadConstraint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -29,9 +31,11 @@ pub struct Pod {
     pub status: PodStatus,
     /// Its `spec.resourceClaims`, until it has its node.
     pub(super) resource_claims: Box<[Reference]>,
-    /// What [`Pod::requests`] returns. A bound pod in the cache keeps these sums instead of its containers' resources.
+    /// What [`Pod::requests`] returns. A bound pod in the cache keeps these sums instead of its
+    /// containers' resources.
     summed: Option<[Resources; 2]>,
-    /// What [`Pod::labels`] returns. A pod in the scheduler's cache keeps its labels here instead of in `metadata`.
+    /// What [`Pod::labels`] returns. A pod in the scheduler's cache keeps its labels here instead
+    /// of in `metadata`.
     shared_labels: Option<Arc<Labels>>,
 }
 
@@ -45,16 +49,32 @@ struct ReadPod {
 }
 
 impl From<ReadPod> for Pod {
-    fn from(ReadPod { metadata, spec, status }: ReadPod) -> Pod {
+    fn from(
+        ReadPod {
+            metadata,
+            spec,
+            status,
+        }: ReadPod,
+    ) -> Pod {
         let ((spec, claims), (status, statuses)) = (spec.split(), status.split());
         let is_bound = spec.node_name.as_ref().is_some_and(|name| !name.is_empty());
-        let resource_claims = claims.iter().filter(|_| !is_bound).map(|it| Reference::of(it, &statuses)).collect();
-        Pod { metadata, spec, status, resource_claims, ..Pod::default() }
+        let resource_claims = claims
+            .iter()
+            .filter(|_| !is_bound)
+            .map(|it| Reference::of(it, &statuses))
+            .collect();
+        Pod {
+            metadata,
+            spec,
+            status,
+            resource_claims,
+            ..Pod::default()
+        }
     }
 }
 
-/// Declares a part of a pod, and a reader of that part with its list of claims, which is not kept. serde's `flatten` would copy
-/// every pod before it is read.
+/// Declares a part of a pod, and a reader of that part with its list of claims, which is not kept.
+/// serde's `flatten` would copy every pod before it is read.
 macro_rules! with_claims {
     ($reader:ident reads $claims:ident: $claim:ty; pub struct $part:ident { $($(#[$doc:meta])* pub $field:ident: $type:ty,)* }) => {
         #[derive(Clone, Debug, Default, Deserialize)]
@@ -152,41 +172,82 @@ impl Pod {
         }
     }
 
-    /// While a resize is not done, the pod takes what it has and what it asks for, whichever is more; only what it has where
-    /// its node can never give it more (KEP-1287).
+    /// While a resize is not done, the pod takes what it has and what it asks for, whichever is
+    /// more; only what it has where its node can never give it more (KEP-1287).
     fn count_resize(&mut self) {
         let conditions = self.status.conditions.as_deref().unwrap_or_default();
         let of_kind = |kind: &str| conditions.iter().find(|condition| condition.type_ == kind);
         let (pending, progress) = (of_kind("PodResizePending"), of_kind("PodResizeInProgress"));
-        let is_vain = pending.is_some_and(|pending| pending.reason.as_deref() == Some("Infeasible"));
+        let is_vain =
+            pending.is_some_and(|pending| pending.reason.as_deref() == Some("Infeasible"));
         if pending.is_none() && progress.is_none() {
             return;
         }
-        let amount =
-            |quantity: &Quantity| quantity.0.parse::<keelson_formats::quantity::Quantity>().unwrap_or_default();
+        let amount = |quantity: &Quantity| {
+            quantity
+                .0
+                .parse::<keelson_formats::quantity::Quantity>()
+                .unwrap_or_default()
+        };
         let count = |requests: &mut BTreeMap<String, Quantity>, name: &String, given: &Quantity| {
-            if is_vain || requests.get(name).is_none_or(|asked| amount(asked) < amount(given)) {
+            if is_vain
+                || requests
+                    .get(name)
+                    .is_none_or(|asked| amount(asked) < amount(given))
+            {
                 requests.insert(name.clone(), given.clone());
             }
         };
-        for status in
-            [&self.status.container_statuses, &self.status.init_container_statuses].into_iter().flatten().flatten()
+        for status in [
+            &self.status.container_statuses,
+            &self.status.init_container_statuses,
+        ]
+        .into_iter()
+        .flatten()
+        .flatten()
         {
-            let named = |container: &&mut Container| container.name.as_deref() == Some(status.name.as_str());
-            let mut all = self.spec.containers.iter_mut().chain(self.spec.init_containers.iter_mut().flatten());
-            let Some(container) = all.find(named) else { continue };
-            let requests = container.resources.get_or_insert_default().requests.get_or_insert_default();
-            status.allocated_resources.iter().flatten().for_each(|(name, given)| count(requests, name, given));
+            let named = |container: &&mut Container| {
+                container.name.as_deref() == Some(status.name.as_str())
+            };
+            let mut all = self
+                .spec
+                .containers
+                .iter_mut()
+                .chain(self.spec.init_containers.iter_mut().flatten());
+            let Some(container) = all.find(named) else {
+                continue;
+            };
+            let requests = container
+                .resources
+                .get_or_insert_default()
+                .requests
+                .get_or_insert_default();
+            status
+                .allocated_resources
+                .iter()
+                .flatten()
+                .for_each(|(name, given)| count(requests, name, given));
         }
-        if let Some(requests) = self.spec.resources.as_mut().and_then(|whole| whole.requests.as_mut()) {
-            let given = self.status.resources.iter().flat_map(|given| given.requests.iter().flatten());
+        if let Some(requests) = self
+            .spec
+            .resources
+            .as_mut()
+            .and_then(|whole| whole.requests.as_mut())
+        {
+            let given = self
+                .status
+                .resources
+                .iter()
+                .flat_map(|given| given.requests.iter().flatten());
             given.for_each(|(name, given)| count(requests, name, given));
         }
     }
 
     /// What it asks for, and the same with the floor that scores count.
     pub fn requests(&self) -> [Resources; 2] {
-        self.summed.clone().unwrap_or_else(|| [false, true].map(|floor| pod_requests(&self.spec, floor)))
+        self.summed
+            .clone()
+            .unwrap_or_else(|| [false, true].map(|floor| pod_requests(&self.spec, floor)))
     }
 
     pub(crate) fn share_labels(&mut self) {
@@ -197,13 +258,22 @@ impl Pod {
 
     pub(super) fn labels(&self) -> &Labels {
         static NONE: Labels = Labels::new();
-        self.metadata.labels.as_ref().or(self.shared_labels.as_deref()).unwrap_or(&NONE)
+        self.metadata
+            .labels
+            .as_ref()
+            .or(self.shared_labels.as_deref())
+            .unwrap_or(&NONE)
     }
 
     /// A pod that waits for another scheduler does not, until it has its node.
     pub(crate) fn concerns(&self, profiles: &Profiles) -> bool {
-        self.spec.node_name.as_ref().is_some_and(|name| !name.is_empty())
-            || profiles.get(self.spec.scheduler_name.as_deref().unwrap_or(DEFAULT_NAME)).is_some()
+        self.spec
+            .node_name
+            .as_ref()
+            .is_some_and(|name| !name.is_empty())
+            || profiles
+                .get(self.spec.scheduler_name.as_deref().unwrap_or(DEFAULT_NAME))
+                .is_some()
     }
 
     /// It takes nothing of its node any more.
@@ -222,7 +292,10 @@ impl Cached for Pod {
     }
 
     fn resource_version(&self) -> &str {
-        self.metadata.resource_version.as_deref().unwrap_or_default()
+        self.metadata
+            .resource_version
+            .as_deref()
+            .unwrap_or_default()
     }
 
     fn slim(&mut self) {
@@ -231,15 +304,30 @@ impl Cached for Pod {
         self.status.init_container_statuses = None;
         self.status.resources = None;
         for container in &mut self.spec.containers {
-            let mut requests = container.resources.iter().flat_map(|resources| resources.requests.iter().flatten());
-            container.name.take_if(|_| !requests.any(|(resource, _)| resource.contains('/')));
+            let mut requests = container
+                .resources
+                .iter()
+                .flat_map(|resources| resources.requests.iter().flatten());
+            container
+                .name
+                .take_if(|_| !requests.any(|(resource, _)| resource.contains('/')));
         }
-        self.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+        self.spec.volumes.retain(|volume| {
+            volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+        });
         self.spec.volumes.shrink_to_fit();
         // A list that was read has room for four.
         self.spec.containers.shrink_to_fit();
-        self.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
-        if self.spec.node_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        self.metadata
+            .owner_references
+            .iter_mut()
+            .for_each(Vec::shrink_to_fit);
+        if self
+            .spec
+            .node_name
+            .as_ref()
+            .is_some_and(|name| !name.is_empty())
+        {
             // These only matter until the pod has its node.
             self.metadata.annotations = None;
             self.spec.tolerations = None;
@@ -247,8 +335,19 @@ impl Cached for Pod {
             self.spec.topology_spread_constraints = None;
             self.status.conditions = None;
             self.summed = Some(self.requests());
-            for containers in self.spec.init_containers.iter_mut().chain([&mut self.spec.containers]) {
-                containers.retain(|container| container.ports.iter().flatten().any(|port| port.host_port.is_some()));
+            for containers in self
+                .spec
+                .init_containers
+                .iter_mut()
+                .chain([&mut self.spec.containers])
+            {
+                containers.retain(|container| {
+                    container
+                        .ports
+                        .iter()
+                        .flatten()
+                        .any(|port| port.host_port.is_some())
+                });
                 containers.shrink_to_fit();
             }
         }
@@ -294,7 +393,11 @@ mod tests {
     #[test]
     fn a_pod_of_another_scheduler_is_of_no_concern_until_it_is_bound() {
         let profiles = Profiles::new([crate::profile::Profile::named(DEFAULT_NAME)]);
-        let specs = [json!({}), json!({"schedulerName": "other"}), json!({"schedulerName": "other", "nodeName": "n"})];
+        let specs = [
+            json!({}),
+            json!({"schedulerName": "other"}),
+            json!({"schedulerName": "other", "nodeName": "n"}),
+        ];
         let concerned = specs.map(|spec| crate::testing::pod("a", spec).pod.concerns(&profiles));
         assert_eq!(concerned, [true, false, true]);
     }

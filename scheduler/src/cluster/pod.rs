@@ -16,7 +16,8 @@ use super::topology::domains;
 use super::{AffinityTerm, Devices, Domain, Pod, PodSpec, Resources, Topology, WeightedTerm};
 use crate::profile::{DEFAULT_NAME, Profile};
 
-/// The name of a claim for extended resources has at most 63 characters: a base, a hyphen and a suffix.
+/// The name of a claim for extended resources has at most 63 characters: a base, a hyphen and a
+/// suffix.
 const MAX_CLAIM_BASE: usize = 57;
 const CLAIM_SUFFIX: usize = 5;
 
@@ -80,11 +81,14 @@ pub struct PodInfo {
     pub claims: Vec<(ObjectKey, bool)>,
     /// Only of pods that this scheduler is to place.
     profile: Option<Arc<Profile>>,
-    /// The extended resources of a waiting pod that a DeviceClass provides, each with the name of that class.
+    /// The extended resources of a waiting pod that a DeviceClass provides, each with the name of
+    /// that class.
     device_classes: Box<[(String, String)]>,
-    /// It stands for the pod that would replace a bound one, and so does not have that pod's claim for extended resources.
+    /// It stands for the pod that would replace a bound one, and so does not have that pod's claim
+    /// for extended resources.
     pub(crate) is_successor: bool,
-    /// When the pod's scheduling attempts began. It is set once the pod has left the queue to be bound.
+    /// When the pod's scheduling attempts began. It is set once the pod has left the queue to be
+    /// bound.
     pub(crate) began: OnceLock<Began>,
 }
 
@@ -96,11 +100,15 @@ impl PodInfo {
         let away = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
         let mut preferred_affinity = Vec::new();
         if let Some(towards) = towards {
-            let terms = towards.preferred_during_scheduling_ignored_during_execution.as_ref();
+            let terms = towards
+                .preferred_during_scheduling_ignored_during_execution
+                .as_ref();
             preferred_affinity.extend(preferred(&pod, terms, 1));
         }
         if let Some(away) = away {
-            let terms = away.preferred_during_scheduling_ignored_during_execution.as_ref();
+            let terms = away
+                .preferred_during_scheduling_ignored_during_execution
+                .as_ref();
             preferred_affinity.extend(preferred(&pod, terms, -1));
         }
         let required_terms = |terms| required(&pod, terms);
@@ -113,10 +121,18 @@ impl PodInfo {
             node_selector: domains(spec.node_selector.as_ref()),
             priority: spec.priority.unwrap_or_default(),
             affinity: towards.map_or_else(Vec::new, |terms| {
-                required_terms(terms.required_during_scheduling_ignored_during_execution.as_ref())
+                required_terms(
+                    terms
+                        .required_during_scheduling_ignored_during_execution
+                        .as_ref(),
+                )
             }),
             anti_affinity: away.map_or_else(Vec::new, |terms| {
-                required_terms(terms.required_during_scheduling_ignored_during_execution.as_ref())
+                required_terms(
+                    terms
+                        .required_during_scheduling_ignored_during_execution
+                        .as_ref(),
+                )
             }),
             preferred_affinity,
             spread: spread(&pod, spec),
@@ -132,7 +148,9 @@ impl PodInfo {
     /// The pod as one that gets its node by these rules.
     #[must_use]
     pub fn under(mut self, profile: &Arc<Profile>) -> PodInfo {
-        self.requests.scalars.retain(|name, _| !profile.ignores(name));
+        self.requests
+            .scalars
+            .retain(|name, _| !profile.ignores(name));
         self.profile = Some(profile.clone());
         self
     }
@@ -140,9 +158,14 @@ impl PodInfo {
     /// Looks up the DeviceClasses that provide the pod's extended resources.
     #[must_use]
     pub(crate) fn with_classes(mut self, devices: &Devices) -> PodInfo {
-        let asked = self.requests.scalars.iter().filter(|(_, count)| **count > 0);
-        self.device_classes =
-            asked.filter_map(|(name, _)| Some((name.clone(), devices.class_for(name)?.clone()))).collect();
+        let asked = self
+            .requests
+            .scalars
+            .iter()
+            .filter(|(_, count)| **count > 0);
+        self.device_classes = asked
+            .filter_map(|(name, _)| Some((name.clone(), devices.class_for(name)?.clone())))
+            .collect();
         self
     }
 
@@ -150,13 +173,32 @@ impl PodInfo {
         &self.device_classes
     }
 
-    /// Returns the key of the ResourceClaim for its extended resources, if it requests any. The name follows from the pod, so a
-    /// repeated attempt cannot create a second claim.
+    /// Returns the key of the ResourceClaim for its extended resources, if it requests any. The
+    /// name follows from the pod, so a repeated attempt cannot create a second claim.
     pub(crate) fn extended_claim(&self) -> Option<ObjectKey> {
-        self.requests.scalars.keys().find(|name| name.contains('/'))?;
-        let base: String = self.key.name.chars().chain("-extended-resources".chars()).take(MAX_CLAIM_BASE).collect();
-        let suffix = names::safe_encode(&self.uid().chars().rev().take(CLAIM_SUFFIX).collect::<String>());
-        Some(ObjectKey::new(&self.key.namespace, &format!("{}-{suffix}", base.trim_end_matches('.'))))
+        self.requests
+            .scalars
+            .keys()
+            .find(|name| name.contains('/'))?;
+        let base: String = self
+            .key
+            .name
+            .chars()
+            .chain("-extended-resources".chars())
+            .take(MAX_CLAIM_BASE)
+            .collect();
+        let suffix = names::safe_encode(
+            &self
+                .uid()
+                .chars()
+                .rev()
+                .take(CLAIM_SUFFIX)
+                .collect::<String>(),
+        );
+        Some(ObjectKey::new(
+            &self.key.namespace,
+            &format!("{}-{suffix}", base.trim_end_matches('.')),
+        ))
     }
 
     pub fn profile(&self) -> &Profile {
@@ -164,7 +206,10 @@ impl PodInfo {
     }
 
     pub fn scheduler_name(&self) -> &str {
-        self.spec().scheduler_name.as_deref().unwrap_or(DEFAULT_NAME)
+        self.spec()
+            .scheduler_name
+            .as_deref()
+            .unwrap_or(DEFAULT_NAME)
     }
 
     pub fn spec(&self) -> &PodSpec {
@@ -197,7 +242,10 @@ impl PodInfo {
 
     /// The node that the pod is bound to.
     pub fn node_name(&self) -> Option<&str> {
-        self.spec().node_name.as_deref().filter(|name| !name.is_empty())
+        self.spec()
+            .node_name
+            .as_deref()
+            .filter(|name| !name.is_empty())
     }
 
     pub fn is_terminating(&self) -> bool {
@@ -207,7 +255,10 @@ impl PodInfo {
     /// The uid of the owner that manages the pod.
     pub fn controller(&self) -> Option<&str> {
         let owners = self.pod.metadata.owner_references.iter().flatten();
-        owners.filter(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str()).next()
+        owners
+            .filter(|owner| owner.controller == Some(true))
+            .map(|owner| owner.uid.as_str())
+            .next()
     }
 
     pub fn can_preempt(&self) -> bool {
@@ -217,26 +268,45 @@ impl PodInfo {
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
     let sidecars = spec.init_containers.iter().flatten();
-    let sidecars = sidecars.filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
+    let sidecars =
+        sidecars.filter(|container| container.restart_policy.as_deref() == Some("Always"));
+    let ports = spec
+        .containers
+        .iter()
+        .chain(sidecars)
+        .flat_map(|container| container.ports.iter().flatten());
     let used = ports.filter_map(|port| {
         let number = port.host_port.filter(|number| *number > 0)?;
         let text = |value: &Option<String>, default: &str| {
-            value.clone().filter(|value| !value.is_empty()).unwrap_or_else(|| default.to_owned())
+            value
+                .clone()
+                .filter(|value| !value.is_empty())
+                .unwrap_or_else(|| default.to_owned())
         };
-        Some(HostPort { ip: text(&port.host_ip, HostPort::ANY), protocol: text(&port.protocol, "TCP"), port: number })
+        Some(HostPort {
+            ip: text(&port.host_ip, HostPort::ANY),
+            protocol: text(&port.protocol, "TCP"),
+            port: number,
+        })
     });
     used.collect()
 }
 
 fn claims(pod: &Pod) -> Vec<(ObjectKey, bool)> {
     let key = pod.key();
-    let claims = pod.spec.volumes.iter().filter_map(|volume| match &volume.persistent_volume_claim {
-        Some(source) => Some((ObjectKey::new(&key.namespace, &source.claim_name), false)),
-        None => {
-            volume.ephemeral.map(|_| (ObjectKey::new(&key.namespace, &ephemeral_claim(&key.name, &volume.name)), true))
-        }
-    });
+    let claims =
+        pod.spec
+            .volumes
+            .iter()
+            .filter_map(|volume| match &volume.persistent_volume_claim {
+                Some(source) => Some((ObjectKey::new(&key.namespace, &source.claim_name), false)),
+                None => volume.ephemeral.map(|_| {
+                    (
+                        ObjectKey::new(&key.namespace, &ephemeral_claim(&key.name, &volume.name)),
+                        true,
+                    )
+                }),
+            });
     claims.collect()
 }
 
@@ -248,7 +318,10 @@ fn spread(pod: &Pod, spec: &PodSpec) -> Vec<SpreadConstraint> {
         for key in constraint.match_label_keys.iter().flatten() {
             let value = pod.labels().get(key);
             if let (Some(selector), Some(value)) = (&mut of, value) {
-                selector.match_labels.get_or_insert_default().insert(key.clone(), value.clone());
+                selector
+                    .match_labels
+                    .get_or_insert_default()
+                    .insert(key.clone(), value.clone());
             }
         }
         SpreadConstraint {

@@ -13,7 +13,8 @@ use super::{Container, PodSpec};
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
-/// Amounts in the units of upstream's scheduler: thousandths of a CPU, bytes, and whole units of all else.
+/// Amounts in the units of upstream's scheduler: thousandths of a CPU, bytes, and whole units of
+/// all else.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resources {
     pub milli_cpu: i64,
@@ -109,14 +110,21 @@ fn container(resources: Option<&ResourceRequirements>, floor: bool) -> Resources
     asked
 }
 
-/// What the pod needs at its greediest moment: all containers and sidecars together, or one init container beside the
-/// sidecars before it; and the runtime's overhead (KEP-753, KEP-688). Requests of the pod as a whole count instead of
-/// its containers' (KEP-2837).
+/// What the pod needs at its greediest moment: all containers and sidecars together, or one init
+/// container beside the sidecars before it; and the runtime's overhead (KEP-753, KEP-688). Requests
+/// of the pod as a whole count instead of its containers' (KEP-2837).
 pub fn pod_requests(spec: &PodSpec, floor: bool) -> Resources {
     let of = |item: &Container| container(item.resources.as_ref(), floor);
-    let init = spec.init_containers.iter().flatten().map(|item| (of(item), item.restart_policy.as_deref()));
+    let init = spec
+        .init_containers
+        .iter()
+        .flatten()
+        .map(|item| (of(item), item.restart_policy.as_deref()));
     let peak = pod::peak(init, spec.containers.iter().map(of));
-    let whole = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let whole = spec
+        .resources
+        .as_ref()
+        .and_then(|resources| resources.requests.as_ref());
     if whole.is_none() && spec.overhead.is_none() {
         return peak;
     }
@@ -124,14 +132,25 @@ pub fn pod_requests(spec: &PodSpec, floor: bool) -> Resources {
     stated.retain(|name, _| whole.is_some_and(|whole| whole.contains_key(name)));
     let overhead = Resources::of(spec.overhead.as_ref()).by_name();
     let mut scalars = pod::effective_requests(peak.by_name(), stated, &overhead);
-    let [milli_cpu, memory, ephemeral_storage] = FIELDS.map(|name| scalars.remove(name).unwrap_or(0));
-    Resources { milli_cpu, memory, ephemeral_storage, pods: 0, scalars }
+    let [milli_cpu, memory, ephemeral_storage] =
+        FIELDS.map(|name| scalars.remove(name).unwrap_or(0));
+    Resources {
+        milli_cpu,
+        memory,
+        ephemeral_storage,
+        pods: 0,
+        scalars,
+    }
 }
 
 impl Resources {
     fn by_name(self) -> BTreeMap<String, i64> {
         let mut all = self.scalars;
-        all.extend(FIELDS.map(str::to_owned).into_iter().zip([self.milli_cpu, self.memory, self.ephemeral_storage]));
+        all.extend(FIELDS.map(str::to_owned).into_iter().zip([
+            self.milli_cpu,
+            self.memory,
+            self.ephemeral_storage,
+        ]));
         all
     }
 }
@@ -165,8 +184,14 @@ mod tests {
                     {"name": "s", "restartPolicy": "Always", "resources": asks("1")}, {"name": "i", "resources": asks("2")}]}),
                 3000,
             ),
-            (json!({"containers": [{"name": "a", "resources": asks("1")}], "overhead": {"cpu": "250m"}}), 1250),
-            (json!({"containers": [{"name": "a", "resources": asks("1")}], "resources": asks("4")}), 4000),
+            (
+                json!({"containers": [{"name": "a", "resources": asks("1")}], "overhead": {"cpu": "250m"}}),
+                1250,
+            ),
+            (
+                json!({"containers": [{"name": "a", "resources": asks("1")}], "resources": asks("4")}),
+                4000,
+            ),
         ];
         for (spec, milli_cpu) in table {
             assert_eq!(requests(spec.clone()).0, milli_cpu, "{spec}");
@@ -175,8 +200,12 @@ mod tests {
 
     #[test]
     fn what_is_not_asked_for_counts_in_scores() {
-        let spec: PodSpec = serde_json::from_value(json!({"containers": [{"name": "a"}, {"name": "b"}]})).unwrap();
+        let spec: PodSpec =
+            serde_json::from_value(json!({"containers": [{"name": "a"}, {"name": "b"}]})).unwrap();
         let requests = pod_requests(&spec, true);
-        assert_eq!((requests.milli_cpu, requests.memory), (200, 2 * DEFAULT_MEMORY));
+        assert_eq!(
+            (requests.milli_cpu, requests.memory),
+            (200, 2 * DEFAULT_MEMORY)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Which volumes of the class `sized`, and which claims, take a node's [room](keelson_volumes::storage::sized::Room).
+//! Which volumes of the class `sized`, and which claims, take a node's
+//! [room](keelson_volumes::storage::sized::Room).
 
 use std::collections::{HashMap, HashSet};
 
@@ -33,7 +34,8 @@ impl Bookings {
         before: Option<&PersistentVolume>,
         after: Option<&PersistentVolume>,
     ) -> bool {
-        let [before, after] = [before, after].map(|volume| volume.map(bytes_by_node).unwrap_or_default());
+        let [before, after] =
+            [before, after].map(|volume| volume.map(bytes_by_node).unwrap_or_default());
         let has_freed = before.iter().any(|booking| !after.contains(booking));
         for (node, _) in before {
             if let Some(images) = self.images.get_mut(&node)
@@ -44,7 +46,10 @@ impl Bookings {
             }
         }
         for (node, bytes) in after {
-            self.images.entry(node).or_default().insert(name.to_owned(), bytes);
+            self.images
+                .entry(node)
+                .or_default()
+                .insert(name.to_owned(), bytes);
         }
         has_freed
     }
@@ -63,12 +68,22 @@ impl Bookings {
     }
 }
 
-/// Returns the length that the volume's image has after a pending growth or conversion, or `None` if it has no image.
+/// Returns the length that the volume's image has after a pending growth or conversion, or `None`
+/// if it has no image.
 pub(crate) fn image_bytes(volume: &PersistentVolume) -> Option<u64> {
     let state = state_of(volume).image;
-    match (shape(volume), state.operation.map(|operation| operation.action)) {
-        (Some(shape), _) => Some(shape.mode.image_bytes(shape.capacity.max(state.grow_to.unwrap_or_default()))),
-        (None, Some(Action::Convert { capacity, .. })) => Some(Mode::Filesystem.image_bytes(capacity)),
+    match (
+        shape(volume),
+        state.operation.map(|operation| operation.action),
+    ) {
+        (Some(shape), _) => Some(
+            shape
+                .mode
+                .image_bytes(shape.capacity.max(state.grow_to.unwrap_or_default())),
+        ),
+        (None, Some(Action::Convert { capacity, .. })) => {
+            Some(Mode::Filesystem.image_bytes(capacity))
+        }
         (None, _) => None,
     }
 }
@@ -76,11 +91,28 @@ pub(crate) fn image_bytes(volume: &PersistentVolume) -> Option<u64> {
 /// A volume also takes room on its standby and on the target of its move.
 /// One that is only kept takes none, because it gives way to new ones.
 fn bytes_by_node(volume: &PersistentVolume) -> Vec<(String, u64)> {
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    let phase = volume
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    let policy = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     let is_only_kept = phase == Some("Released") && policy == Some("Delete");
-    let Some(bytes) = image_bytes(volume).filter(|_| !is_only_kept) else { return Vec::new() };
+    let Some(bytes) = image_bytes(volume).filter(|_| !is_only_kept) else {
+        return Vec::new();
+    };
     let state = state_of(volume);
-    let target = state.moves.left_for().or(state.moves.current.as_ref().map(|current| current.to.as_str()));
-    node_of(volume).into_iter().chain(target).chain(state.standby()).map(|node| (node.to_owned(), bytes)).collect()
+    let target = state.moves.left_for().or(state
+        .moves
+        .current
+        .as_ref()
+        .map(|current| current.to.as_str()));
+    node_of(volume)
+        .into_iter()
+        .chain(target)
+        .chain(state.standby())
+        .map(|node| (node.to_owned(), bytes))
+        .collect()
 }

@@ -61,12 +61,21 @@ impl ClusterState {
     pub fn nominate(&mut self, pod: Arc<PodInfo>, node: &str) {
         self.end_nomination(&pod.key);
         self.nominated.insert(pod.key.clone(), node.to_owned());
-        self.nodes.entry(node.to_owned()).or_default().nominees.push(pod);
+        self.nodes
+            .entry(node.to_owned())
+            .or_default()
+            .nominees
+            .push(pod);
     }
 
-    /// The node on which room is made for the pod. Its status says so only later, but also to the next leader.
+    /// The node on which room is made for the pod. Its status says so only later, but also to the
+    /// next leader.
     pub fn promised(&self, pod: &PodInfo) -> Option<&NodeInfo> {
-        self.node(self.nominated.get(&pod.key).or(pod.pod.status.nominated_node_name.as_ref())?)
+        self.node(
+            self.nominated
+                .get(&pod.key)
+                .or(pod.pod.status.nominated_node_name.as_ref())?,
+        )
     }
 
     pub fn set_budget(&mut self, key: &ObjectKey, budget: Option<Budget>) {
@@ -81,10 +90,18 @@ impl ClusterState {
         budget::protected_first(&self.budgets, pods)
     }
 
-    /// The less important pods for which room was to be kept on the node, too: who preempts there takes it from them.
+    /// The less important pods for which room was to be kept on the node, too: who preempts there
+    /// takes it from them.
     pub fn outdone(&self, node: &str, by: &PodInfo) -> Vec<Arc<PodInfo>> {
-        let nominees = self.nodes.get(node).into_iter().flat_map(|node| &node.nominees);
-        nominees.filter(|pod| pod.priority < by.priority).cloned().collect()
+        let nominees = self
+            .nodes
+            .get(node)
+            .into_iter()
+            .flat_map(|node| &node.nominees);
+        nominees
+            .filter(|pod| pod.priority < by.priority)
+            .cloned()
+            .collect()
     }
 
     /// Gives the node back on which room is no longer kept.
@@ -109,15 +126,23 @@ impl ClusterState {
 
     fn count(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<Arc<PodInfo>> {
         for (claim, _) in &pod.claims {
-            self.claim_users.entry(claim.clone()).or_default().insert(pod.key.clone());
+            self.claim_users
+                .entry(claim.clone())
+                .or_default()
+                .insert(pod.key.clone());
         }
         let node = self.nodes.entry(node.to_owned()).or_default();
         let before = node.add_pod(pod.clone());
         self.census.shift_pod(&pod, node, 1, &self.namespaces);
-        before.iter().for_each(|before| self.census.shift_pod(before, node, -1, &self.namespaces));
+        before
+            .iter()
+            .for_each(|before| self.census.shift_pod(before, node, -1, &self.namespaces));
         *self.priorities.entry(pod.priority).or_default() += 1;
-        before.iter().for_each(|before| uncount(&mut self.priorities, before.priority));
-        self.pod_changes.extend(PodChange::between(before.clone(), Some(pod)));
+        before
+            .iter()
+            .for_each(|before| uncount(&mut self.priorities, before.priority));
+        self.pod_changes
+            .extend(PodChange::between(before.clone(), Some(pod)));
         before
     }
 
@@ -128,26 +153,46 @@ impl ClusterState {
 
     /// The same, beginning with the one of this number (modulo theirs).
     pub fn nodes_from(&self, start: usize) -> impl Iterator<Item = &NodeInfo> {
-        let first = self.names.get(start % self.names.len().max(1)).cloned().unwrap_or_default();
-        let all = self.nodes.range(first.clone()..).chain(self.nodes.range(..first));
+        let first = self
+            .names
+            .get(start % self.names.len().max(1))
+            .cloned()
+            .unwrap_or_default();
+        let all = self
+            .nodes
+            .range(first.clone()..)
+            .chain(self.nodes.range(..first));
         all.map(|(_, node)| node).filter(|node| node.node.is_some())
     }
 
     /// How many of these pods there are at each value of a node label.
     pub fn tally(&self, subject: Subject, topology_key: &str) -> Arc<Tally> {
-        self.census.tally(subject, Topology::named(topology_key), &self.nodes, &self.namespaces)
+        self.census.tally(
+            subject,
+            Topology::named(topology_key),
+            &self.nodes,
+            &self.namespaces,
+        )
     }
 
     /// Where pods are that this one must not come near.
     pub fn avoiding(&self, pod: &PodInfo) -> impl Iterator<Item = Arc<Tally>> {
         let labels = self.namespace_labels(&pod.key.namespace);
-        self.census.avoiding.iter().filter(move |(term, _)| term.matches(pod, labels)).map(|(_, tally)| tally.clone())
+        self.census
+            .avoiding
+            .iter()
+            .filter(move |(term, _)| term.matches(pod, labels))
+            .map(|(_, tally)| tally.clone())
     }
 
     /// How much the pods in each domain like to have this one near.
     pub fn liking(&self, pod: &PodInfo) -> impl Iterator<Item = (Topology, &Counts)> {
         let labels = self.namespace_labels(&pod.key.namespace);
-        let meaning = self.census.liking.iter().filter(move |(term, _)| term.matches(pod, labels));
+        let meaning = self
+            .census
+            .liking
+            .iter()
+            .filter(move |(term, _)| term.matches(pod, labels));
         meaning.map(|(term, weights)| (term.topology(), weights))
     }
 
@@ -213,8 +258,15 @@ impl ClusterState {
 
     /// The node is gone; its pods are still counted on it until they are gone, too.
     pub fn remove_node(&mut self, name: &str) {
-        let Some(info) = self.nodes.get_mut(name) else { return };
-        let Ok(index) = self.names.binary_search_by(|other| other.as_str().cmp(name)) else { return };
+        let Some(info) = self.nodes.get_mut(name) else {
+            return;
+        };
+        let Ok(index) = self
+            .names
+            .binary_search_by(|other| other.as_str().cmp(name))
+        else {
+            return;
+        };
         self.names.remove(index);
         self.census.shift_node(info, -1, &self.namespaces);
         info.node = None;
@@ -227,15 +279,21 @@ impl ClusterState {
         }
     }
 
-    /// Counts a bound pod on its node, confirming it if it was assumed there. Gives the node back on which something
-    /// became free.
+    /// Counts a bound pod on its node, confirming it if it was assumed there. Gives the node back
+    /// on which something became free.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>) -> Option<String> {
         let node = pod.node_name()?.to_owned();
         let freed = match self.locations.get(&pod.key) {
-            Some(index) if index.node != node || index.pod.uid() != pod.uid() => self.remove_pod(&pod.key.clone()),
+            Some(index) if index.node != node || index.pod.uid() != pod.uid() => {
+                self.remove_pod(&pod.key.clone())
+            }
             _ => None,
         };
-        let index = Location { node: node.clone(), pod: pod.clone(), assumed: false };
+        let index = Location {
+            node: node.clone(),
+            pod: pod.clone(),
+            assumed: false,
+        };
         self.locations.insert(pod.key.clone(), index);
         // Somebody else may have bound it.
         let promised = self.end_nomination(&pod.key);
@@ -244,9 +302,14 @@ impl ClusterState {
         freed.or(promised).or_else(|| was_resized.then_some(node))
     }
 
-    /// Counts a pod on the node that it was just given. Gives the node back on which room is no longer kept for it.
+    /// Counts a pod on the node that it was just given. Gives the node back on which room is no
+    /// longer kept for it.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) -> Option<String> {
-        let index = Location { node: node.to_owned(), pod: pod.clone(), assumed: true };
+        let index = Location {
+            node: node.to_owned(),
+            pod: pod.clone(),
+            assumed: true,
+        };
         let promised = self.end_nomination(&pod.key);
         self.locations.insert(pod.key.clone(), index);
         self.count(pod, node);
@@ -255,27 +318,40 @@ impl ClusterState {
 
     /// Whether the pod (with this uid) was given a node and is not seen bound yet.
     pub fn is_assumed(&self, key: &ObjectKey, uid: &str) -> bool {
-        self.locations.get(key).is_some_and(|index| index.assumed && index.pod.uid() == uid)
+        self.locations
+            .get(key)
+            .is_some_and(|index| index.assumed && index.pod.uid() == uid)
     }
 
     /// The binding did not come about.
     pub fn forget(&mut self, key: &ObjectKey, uid: &str) -> Option<String> {
-        if self.is_assumed(key, uid) { self.remove_pod(key) } else { None }
+        if self.is_assumed(key, uid) {
+            self.remove_pod(key)
+        } else {
+            None
+        }
     }
 
     /// Forgets an earlier pod of the same name; the node that it was counted on.
     pub fn remove_predecessor(&mut self, key: &ObjectKey, uid: &str) -> Option<String> {
-        let is_other = self.locations.get(key).is_some_and(|index| index.pod.uid() != uid);
+        let is_other = self
+            .locations
+            .get(key)
+            .is_some_and(|index| index.pod.uid() != uid);
         if is_other { self.remove_pod(key) } else { None }
     }
 
-    /// The pod is gone or finished; the node that it was counted on, or that room was kept on for it.
+    /// The pod is gone or finished; the node that it was counted on, or that room was kept on for
+    /// it.
     pub fn remove_pod(&mut self, key: &ObjectKey) -> Option<String> {
         let promised = self.end_nomination(key);
-        let Some(index) = self.locations.remove(key) else { return promised };
+        let Some(index) = self.locations.remove(key) else {
+            return promised;
+        };
         if let Some(info) = self.nodes.get_mut(&index.node) {
             let pod = info.remove_pod(key);
-            pod.iter().for_each(|pod| self.census.shift_pod(pod, info, -1, &self.namespaces));
+            pod.iter()
+                .for_each(|pod| self.census.shift_pod(pod, info, -1, &self.namespaces));
             for (claim, _) in pod.iter().flat_map(|pod| &pod.claims) {
                 if let Some(users) = self.claim_users.get_mut(claim)
                     && users.remove(key)
@@ -284,7 +360,8 @@ impl ClusterState {
                     self.claim_users.remove(claim);
                 }
             }
-            pod.iter().for_each(|pod| uncount(&mut self.priorities, pod.priority));
+            pod.iter()
+                .for_each(|pod| uncount(&mut self.priorities, pod.priority));
             self.pod_changes.extend(PodChange::between(pod, None));
             if info.is_void() {
                 self.nodes.remove(&index.node);
@@ -305,10 +382,20 @@ fn decrement(counts: &mut HashMap<String, usize>, key: &str) {
 
 /// Whether filters may see the new node otherwise than the old.
 fn decides_otherwise(old: &Node, new: &Node) -> bool {
-    let allocatable = |node: &Node| node.status.as_ref().and_then(|status| status.allocatable.clone());
+    let allocatable = |node: &Node| {
+        node.status
+            .as_ref()
+            .and_then(|status| status.allocatable.clone())
+    };
     old.uid() != new.uid()
-        || old.spec.as_ref().map(|spec| (&spec.taints, spec.unschedulable))
-            != new.spec.as_ref().map(|spec| (&spec.taints, spec.unschedulable))
+        || old
+            .spec
+            .as_ref()
+            .map(|spec| (&spec.taints, spec.unschedulable))
+            != new
+                .spec
+                .as_ref()
+                .map(|spec| (&spec.taints, spec.unschedulable))
         || old.metadata.labels != new.metadata.labels
         || allocatable(old) != allocatable(new)
 }

@@ -31,7 +31,11 @@ pub struct Storage {
 }
 
 fn is_open(volume: &PersistentVolume) -> bool {
-    volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Available")
+    volume
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+        == Some("Available")
 }
 
 impl Storage {
@@ -57,7 +61,9 @@ impl Storage {
     /// True if pods may find now what they missed.
     pub fn set_volume(&mut self, name: &str, volume: Option<Arc<PersistentVolume>>) -> bool {
         let before = self.volumes.remove(name);
-        self.has_freed_room |= self.bookings.replace_volume(name, before.as_deref(), volume.as_deref());
+        self.has_freed_room |=
+            self.bookings
+                .replace_volume(name, before.as_deref(), volume.as_deref());
         let was_open = before.as_deref().is_some_and(is_open);
         if let Some(before) = &before {
             let class = class_of_volume(before);
@@ -71,7 +77,10 @@ impl Storage {
         let Some(volume) = volume else { return false };
         let is_open = is_open(&volume);
         if is_open {
-            self.open.entry(class_of_volume(&volume).to_owned()).or_default().insert(name.to_owned());
+            self.open
+                .entry(class_of_volume(&volume).to_owned())
+                .or_default()
+                .insert(name.to_owned());
         }
         self.volumes.insert(name.to_owned(), volume);
         before.is_none() || (is_open && !was_open)
@@ -85,14 +94,23 @@ impl Storage {
     }
 
     /// The volumes of a class that this claim can still have.
-    pub fn open_volumes(&self, class: &str, claim: &ObjectKey) -> impl Iterator<Item = &Arc<PersistentVolume>> {
+    pub fn open_volumes(
+        &self,
+        class: &str,
+        claim: &ObjectKey,
+    ) -> impl Iterator<Item = &Arc<PersistentVolume>> {
         let names = self.open.get(class).into_iter().flatten();
-        let others = names.filter(move |name| self.promised.get(*name).is_none_or(|owner| owner == claim));
+        let others =
+            names.filter(move |name| self.promised.get(*name).is_none_or(|owner| owner == claim));
         others.filter_map(|name| self.volumes.get(name))
     }
 
     /// The node on which the claim's volume is being made.
-    pub fn node_of<'s>(&'s self, key: &ObjectKey, claim: &'s PersistentVolumeClaim) -> Option<&'s str> {
+    pub fn node_of<'s>(
+        &'s self,
+        key: &ObjectKey,
+        claim: &'s PersistentVolumeClaim,
+    ) -> Option<&'s str> {
         let written = annotation(&claim.metadata, SELECTED_NODE);
         self.placed.get(key).map(String::as_str).or(written)
     }
@@ -102,7 +120,9 @@ impl Storage {
     }
 
     pub fn place(&mut self, claim: &ObjectKey, node: &str) {
-        self.change_claim(claim, |storage| drop(storage.placed.insert(claim.clone(), node.to_owned())));
+        self.change_claim(claim, |storage| {
+            drop(storage.placed.insert(claim.clone(), node.to_owned()))
+        });
     }
 
     /// What was decided about the claim is written, or will not be.
@@ -113,7 +133,10 @@ impl Storage {
 
     /// Makes a change that may give the claim another node, and keeps the bookings in step with it.
     fn change_claim(&mut self, key: &ObjectKey, change: impl FnOnce(&mut Storage)) {
-        let was_sized = self.claims.get(key).is_some_and(|claim| self.requested_image_bytes(claim).is_some());
+        let was_sized = self
+            .claims
+            .get(key)
+            .is_some_and(|claim| self.requested_image_bytes(claim).is_some());
         let before = self.booked_node(key);
         change(self);
         let after = self.booked_node(key);
@@ -125,11 +148,17 @@ impl Storage {
 
     fn booked_node(&self, key: &ObjectKey) -> Option<String> {
         let claim = self.claims.get(key)?;
-        let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
-        self.node_of(key, claim).filter(|_| !is_lost).map(str::to_owned)
+        let is_lost = claim
+            .status
+            .as_ref()
+            .is_some_and(|status| status.phase.as_deref() == Some("Lost"));
+        self.node_of(key, claim)
+            .filter(|_| !is_lost)
+            .map(str::to_owned)
     }
 
-    /// Returns the length of the image that the claim would get, or `None` if its class gives no images.
+    /// Returns the length of the image that the claim would get, or `None` if its class gives no
+    /// images.
     pub(crate) fn requested_image_bytes(&self, claim: &PersistentVolumeClaim) -> Option<u64> {
         let is_sized = self.class(class_of_claim(claim)?)?.provisioner == sized::PROVISIONER;
         let mode = Mode::parse(claim.spec.as_ref()?.volume_mode.as_deref());
@@ -138,18 +167,31 @@ impl Storage {
 
     /// Returns the bytes of all images that the node has or will get.
     ///
-    /// Claims and volumes come by separate watches. So a claim counts exactly until its volume is known, whether it is bound or not.
+    /// Claims and volumes come by separate watches. So a claim counts exactly until its volume is
+    /// known, whether it is bound or not.
     pub(crate) fn booked_bytes(&self, node: &str) -> u64 {
         let (mut booked, mut provisioned) = (0u64, HashSet::new());
         for (name, bytes) in self.bookings.images_on(node) {
             booked = booked.saturating_add(*bytes);
-            provisioned.extend(self.volume(name).and_then(|volume| claim_of(volume)?.uid.as_deref()));
+            provisioned.extend(
+                self.volume(name)
+                    .and_then(|volume| claim_of(volume)?.uid.as_deref()),
+            );
         }
-        for claim in self.bookings.claims_on(node).filter_map(|key| self.claim(key)) {
+        for claim in self
+            .bookings
+            .claims_on(node)
+            .filter_map(|key| self.claim(key))
+        {
             let has_volume = volume_name(claim).is_some_and(|name| self.volumes.contains_key(name))
-                || claim.metadata.uid.as_deref().is_some_and(|uid| provisioned.contains(uid));
+                || claim
+                    .metadata
+                    .uid
+                    .as_deref()
+                    .is_some_and(|uid| provisioned.contains(uid));
             if !has_volume {
-                booked = booked.saturating_add(self.requested_image_bytes(claim).unwrap_or_default());
+                booked =
+                    booked.saturating_add(self.requested_image_bytes(claim).unwrap_or_default());
             }
         }
         booked

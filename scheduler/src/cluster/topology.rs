@@ -12,7 +12,8 @@ pub struct Topology(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Domain(u64);
 
-/// Keyed anew in each process, so nobody can choose two texts with one number; by chance, two of 5,000 have it once in 10¹².
+/// Keyed anew in each process, so nobody can choose two texts with one number; by chance, two of
+/// 5,000 have it once in 10¹².
 fn number(text: &str) -> u64 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(text)
@@ -25,7 +26,11 @@ impl Topology {
 }
 
 pub(super) fn domains(labels: Option<&BTreeMap<String, String>>) -> Vec<(Topology, Domain)> {
-    labels.into_iter().flatten().map(|(key, value)| (Topology::named(key), Domain(number(value)))).collect()
+    labels
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| (Topology::named(key), Domain(number(value))))
+        .collect()
 }
 
 /// How many of something each domain has. One that has none is not there.
@@ -60,7 +65,9 @@ struct Hashed(u64);
 
 impl Hasher for Hashed {
     fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.iter().fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
+        self.0 = bytes
+            .iter()
+            .fold(self.0, |hash, byte| hash.rotate_left(8) ^ u64::from(*byte));
     }
 
     fn write_u64(&mut self, hash: u64) {

@@ -11,20 +11,35 @@ fn parts(name: &str) -> Option<(Option<Plugin>, Option<Weight>)> {
     Some(match name {
         "NodeUnschedulable" => (Some(Plugin::NodeUnschedulable), None),
         "NodeName" => (Some(Plugin::NodeName), None),
-        "TaintToleration" => (Some(Plugin::TaintToleration), Some(|weights| &mut weights.taints)),
-        "NodeAffinity" => (Some(Plugin::NodeAffinity), Some(|weights| &mut weights.node_affinity)),
+        "TaintToleration" => (
+            Some(Plugin::TaintToleration),
+            Some(|weights| &mut weights.taints),
+        ),
+        "NodeAffinity" => (
+            Some(Plugin::NodeAffinity),
+            Some(|weights| &mut weights.node_affinity),
+        ),
         "NodePorts" => (Some(Plugin::NodePorts), None),
-        "NodeResourcesFit" => (Some(Plugin::NodeResourcesFit), Some(|weights| &mut weights.resources)),
+        "NodeResourcesFit" => (
+            Some(Plugin::NodeResourcesFit),
+            Some(|weights| &mut weights.resources),
+        ),
         "NodeResourcesBalancedAllocation" => (None, Some(|weights| &mut weights.balance)),
         "ImageLocality" => (None, Some(|weights| &mut weights.images)),
         "VolumeRestrictions" => (Some(Plugin::VolumeRestrictions), None),
         "NodeVolumeLimits" => (Some(Plugin::NodeVolumeLimits), None),
         "VolumeBinding" => (Some(Plugin::VolumeBinding), None),
-        "PodTopologySpread" => (Some(Plugin::PodTopologySpread), Some(|weights| &mut weights.spread)),
-        "InterPodAffinity" => (Some(Plugin::InterPodAffinity), Some(|weights| &mut weights.pod_affinity)),
+        "PodTopologySpread" => (
+            Some(Plugin::PodTopologySpread),
+            Some(|weights| &mut weights.spread),
+        ),
+        "InterPodAffinity" => (
+            Some(Plugin::InterPodAffinity),
+            Some(|weights| &mut weights.pod_affinity),
+        ),
         // They are as they are.
-        "PrioritySort" | "SchedulingGates" | "DefaultBinder" | "DefaultPreemption" | "VolumeZone"
-        | "DynamicResources" => (None, None),
+        "PrioritySort" | "SchedulingGates" | "DefaultBinder" | "DefaultPreemption"
+        | "VolumeZone" | "DynamicResources" => (None, None),
         _ => return None,
     })
 }
@@ -46,14 +61,28 @@ const ALL: [&str; 14] = [
     "InterPodAffinity",
 ];
 
-pub(super) fn switch(profile: &mut Profile, point: &str, plugin: &Named, is_on: bool) -> Result<(), String> {
+pub(super) fn switch(
+    profile: &mut Profile,
+    point: &str,
+    plugin: &Named,
+    is_on: bool,
+) -> Result<(), String> {
     if plugin.name == "*" {
         for name in ALL {
-            switch(profile, point, &Named { name: name.to_owned(), weight: 0 }, is_on)?;
+            switch(
+                profile,
+                point,
+                &Named {
+                    name: name.to_owned(),
+                    weight: 0,
+                },
+                is_on,
+            )?;
         }
         return Ok(());
     }
-    let (filter, score) = parts(&plugin.name).ok_or_else(|| format!("plugin {:?} does not exist", plugin.name))?;
+    let (filter, score) =
+        parts(&plugin.name).ok_or_else(|| format!("plugin {:?} does not exist", plugin.name))?;
     if plugin.name == "DefaultPreemption" && ["multiPoint", "postFilter"].contains(&point) {
         profile.preempts = is_on;
     }

@@ -16,8 +16,18 @@ fn a_pod_that_fits_nowhere_learns_why_from_each_node() {
         json!({}),
         json!({"taints": [{"key": "k", "value": "v", "effect": "NoSchedule"}]}),
     ));
-    cluster.set_node(node("t2", "4", json!({}), json!({"taints": [{"key": "x", "effect": "NoExecute"}]})));
-    cluster.set_node(node("cordoned", "4", json!({}), json!({"unschedulable": true})));
+    cluster.set_node(node(
+        "t2",
+        "4",
+        json!({}),
+        json!({"taints": [{"key": "x", "effect": "NoExecute"}]}),
+    ));
+    cluster.set_node(node(
+        "cordoned",
+        "4",
+        json!({}),
+        json!({"unschedulable": true}),
+    ));
     place(&mut cluster, &asking("big", "3"), "full");
     assert_eq!(
         decided(&cluster, &asking("p", "2")).unwrap_err(),
@@ -63,7 +73,10 @@ fn an_assumed_pod_counts_until_it_is_forgotten() {
     let node = decided(&cluster, &first).unwrap();
     cluster.assume(first.clone(), &node);
     assert!(decided(&cluster, &asking("second", "3")).is_err());
-    assert_eq!(cluster.forget(&first.key, first.uid()).as_deref(), Some("a"));
+    assert_eq!(
+        cluster.forget(&first.key, first.uid()).as_deref(),
+        Some("a")
+    );
     assert!(decided(&cluster, &asking("second", "3")).is_ok());
 }
 
@@ -78,17 +91,25 @@ fn a_preferred_label_and_an_image_draw() {
     );
     assert_eq!(decided(&cluster, &preferring).unwrap(), "c");
     let mut with_image = (*node("b", "4", json!({}), json!({}))).clone();
-    with_image.status.get_or_insert_default().images =
-        Some(vec![serde_json::from_value(json!({"names": ["web:1"], "sizeBytes": 900_000_000})).unwrap()]);
+    with_image.status.get_or_insert_default().images = Some(vec![
+        serde_json::from_value(json!({"names": ["web:1"], "sizeBytes": 900_000_000})).unwrap(),
+    ]);
     cluster.set_node(std::sync::Arc::new(with_image));
-    let imaged = pod("p", json!({"containers": [{"name": "c", "image": "web:1"}]}));
+    let imaged = pod(
+        "p",
+        json!({"containers": [{"name": "c", "image": "web:1"}]}),
+    );
     assert_eq!(decided(&cluster, &imaged).unwrap(), "b");
 }
 
 #[test]
 fn pods_that_like_each_other_meet() {
     let mut cluster = cluster(&["a", "b"]);
-    place(&mut cluster, &labelled_pod("db", json!({"app": "db"}), json!({})), "b");
+    place(
+        &mut cluster,
+        &labelled_pod("db", json!({"app": "db"}), json!({})),
+        "b",
+    );
     let near = pod(
         "p",
         json!({"affinity": {"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
@@ -99,6 +120,12 @@ fn pods_that_like_each_other_meet() {
 
 #[test]
 fn of_big_clusters_a_share_is_enough() {
-    assert_eq!([50, 99, 100, 1000, 5000, 20000].map(enough), [50, 99, 100, 420, 500, 1000]);
-    assert_eq!([50, 1000, 5000].map(|nodes| feasible_nodes_to_find(nodes, 30)), [50, 300, 1500]);
+    assert_eq!(
+        [50, 99, 100, 1000, 5000, 20000].map(enough),
+        [50, 99, 100, 420, 500, 1000]
+    );
+    assert_eq!(
+        [50, 1000, 5000].map(|nodes| feasible_nodes_to_find(nodes, 30)),
+        [50, 300, 1500]
+    );
 }

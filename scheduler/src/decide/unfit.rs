@@ -16,13 +16,23 @@ pub struct Unfit {
 
 impl Unfit {
     pub fn plugins(&self) -> BTreeSet<Plugin> {
-        self.rejections.iter().map(|(_, rejection)| rejection.plugin).collect()
+        self.rejections
+            .iter()
+            .map(|(_, rejection)| rejection.plugin)
+            .collect()
     }
 
     /// Upstream's text, without the part on preemption.
     pub fn message(&self) -> String {
-        let reasons = self.rejections.iter().flat_map(|(_, rejection)| &rejection.reasons);
-        if self.nodes == 0 { NO_NODES.to_owned() } else { histogram(self.nodes, reasons.map(String::as_str)) }
+        let reasons = self
+            .rejections
+            .iter()
+            .flat_map(|(_, rejection)| &rejection.reasons);
+        if self.nodes == 0 {
+            NO_NODES.to_owned()
+        } else {
+            histogram(self.nodes, reasons.map(String::as_str))
+        }
     }
 }
 
@@ -38,24 +48,43 @@ pub(crate) enum Rejections<'a> {
 
 impl<'a> Rejections<'a> {
     /// Nodes that have gone meanwhile are left out.
-    pub fn of(cluster: &'a ClusterState, rejections: impl Iterator<Item = (String, Rejection)>) -> Rejections<'a> {
-        let known = rejections.filter_map(|(name, rejection)| Some((cluster.node(&name)?, Cow::Owned(rejection))));
+    pub fn of(
+        cluster: &'a ClusterState,
+        rejections: impl Iterator<Item = (String, Rejection)>,
+    ) -> Rejections<'a> {
+        let known = rejections
+            .filter_map(|(name, rejection)| Some((cluster.node(&name)?, Cow::Owned(rejection))));
         Rejections::ByNodes(known.collect())
     }
 
     pub fn unfit(&self, cluster: &ClusterState) -> Unfit {
-        let named = |node: &NodeInfo, rejection: &Rejection| (node.name().to_owned(), rejection.clone());
+        let named =
+            |node: &NodeInfo, rejection: &Rejection| (node.name().to_owned(), rejection.clone());
         let rejections = match self {
-            Rejections::Everywhere(rejection) => cluster.nodes().map(|node| named(node, rejection)).collect(),
-            Rejections::ByNodes(all) => all.iter().map(|(node, refused)| named(node, refused)).collect(),
+            Rejections::Everywhere(rejection) => {
+                cluster.nodes().map(|node| named(node, rejection)).collect()
+            }
+            Rejections::ByNodes(all) => all
+                .iter()
+                .map(|(node, refused)| named(node, refused))
+                .collect(),
         };
-        Unfit { rejections, nodes: cluster.node_count() }
+        Unfit {
+            rejections,
+            nodes: cluster.node_count(),
+        }
     }
 
     /// The nodes that may do without some of their pods.
     pub fn resolvable(&self) -> impl Iterator<Item = &'a NodeInfo> {
-        let all = if let Rejections::ByNodes(all) = self { &all[..] } else { &[] };
-        all.iter().filter(|(_, rejection)| rejection.resolvable).map(|(node, _)| *node)
+        let all = if let Rejections::ByNodes(all) = self {
+            &all[..]
+        } else {
+            &[]
+        };
+        all.iter()
+            .filter(|(_, rejection)| rejection.resolvable)
+            .map(|(node, _)| *node)
     }
 
     /// The plugins that refused, and upstream's text without the part on preemption.
@@ -64,19 +93,32 @@ impl<'a> Rejections<'a> {
         let message = match self {
             Rejections::Everywhere(rejection) => {
                 plugins.insert(rejection.plugin);
-                format!("0/{nodes} nodes are available: {}.", rejection.reasons.join(", "))
+                format!(
+                    "0/{nodes} nodes are available: {}.",
+                    rejection.reasons.join(", ")
+                )
             }
             Rejections::ByNodes(all) => {
                 let mut reasons = Reasons::default();
                 for same in all.chunk_by(|(_, one), (_, next)| std::ptr::eq(&**one, &**next)) {
                     let (_, refused) = &same[0];
                     plugins.insert(refused.plugin);
-                    refused.reasons.iter().for_each(|reason| reasons.add(reason, same.len()));
+                    refused
+                        .reasons
+                        .iter()
+                        .for_each(|reason| reasons.add(reason, same.len()));
                 }
                 reasons.histogram(nodes)
             }
         };
-        (plugins, if nodes == 0 { NO_NODES.to_owned() } else { message })
+        (
+            plugins,
+            if nodes == 0 {
+                NO_NODES.to_owned()
+            } else {
+                message
+            },
+        )
     }
 }
 
@@ -94,7 +136,11 @@ impl Reasons {
     }
 
     pub fn histogram(&self, nodes: usize) -> String {
-        let mut texts: Vec<String> = self.0.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+        let mut texts: Vec<String> = self
+            .0
+            .iter()
+            .map(|(reason, count)| format!("{count} {reason}"))
+            .collect();
         texts.sort();
         match texts.is_empty() {
             true => format!("0/{nodes} nodes are available:"),
@@ -103,7 +149,8 @@ impl Reasons {
     }
 }
 
-/// `0/3 nodes are available: 1 Insufficient cpu, 2 Too many pods.`: reasons counted, and sorted as texts.
+/// `0/3 nodes are available: 1 Insufficient cpu, 2 Too many
+/// pods.`: reasons counted, and sorted as texts.
 pub fn histogram<'a>(nodes: usize, reasons: impl Iterator<Item = &'a str>) -> String {
     let mut counted = Reasons::default();
     reasons.for_each(|reason| counted.add(reason, 1));

@@ -1,5 +1,6 @@
-//! Extended resources that a DeviceClass provides (KEP-5004). On a node where no device plugin offers such a resource, the pod gets
-//! it through a ResourceClaim that the scheduler creates. The names of requests are upstream's.
+//! Extended resources that a DeviceClass provides (KEP-5004). On a node where no device plugin
+//! offers such a resource, the pod gets it through a ResourceClaim that the scheduler creates. The
+//! names of requests are upstream's.
 
 use k8s_openapi::api::core::v1::ContainerExtendedResourceRequest as Mapping;
 use k8s_openapi::api::resource::v1::{
@@ -11,7 +12,8 @@ use crate::cluster::{Container, NodeInfo, PodInfo, amount};
 
 const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// The claim that a pod needs on a node without device plugins. On other nodes it needs a part of it.
+/// The claim that a pod needs on a node without device plugins. On other nodes it needs a part of
+/// it.
 pub struct Extended {
     pub claim: ResourceClaim,
     /// Which requests serve which container.
@@ -24,7 +26,12 @@ impl Extended {
         let key = pod.extended_claim()?;
         let (mut requests, mut mappings) = (Vec::new(), Vec::new());
         for (resource, class) in pod.device_classes() {
-            for Share { name, count, containers } in shares(pod, resource) {
+            for Share {
+                name,
+                count,
+                containers,
+            } in shares(pod, resource)
+            {
                 mappings.extend(containers.into_iter().map(|container| Mapping {
                     container_name: container.name.clone().unwrap_or_default(),
                     request_name: name.clone(),
@@ -36,7 +43,11 @@ impl Extended {
                     count: Some(count),
                     ..ExactDeviceRequest::default()
                 };
-                requests.push(DeviceRequest { name, exactly: Some(exactly), first_available: None });
+                requests.push(DeviceRequest {
+                    name,
+                    exactly: Some(exactly),
+                    first_available: None,
+                });
             }
         }
         requests.sort_by(|one, other| one.name.cmp(&other.name));
@@ -55,28 +66,53 @@ impl Extended {
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         };
-        Some(Extended { claim: ResourceClaim { metadata, spec: Some(spec(requests)), status: None }, mappings })
+        Some(Extended {
+            claim: ResourceClaim {
+                metadata,
+                spec: Some(spec(requests)),
+                status: None,
+            },
+            mappings,
+        })
     }
 
     pub fn mappings_on(&self, node: &NodeInfo) -> impl Iterator<Item = &Mapping> {
-        self.mappings.iter().filter(|mapping| node.allocatable.amount(&mapping.resource_name) == 0)
+        self.mappings
+            .iter()
+            .filter(|mapping| node.allocatable.amount(&mapping.resource_name) == 0)
     }
 
     pub fn needs_on(&self, node: &NodeInfo, request: &str) -> bool {
-        self.mappings_on(node).any(|mapping| mapping.request_name == request)
+        self.mappings_on(node)
+            .any(|mapping| mapping.request_name == request)
     }
 
     /// Returns `None` if device plugins provide all that the pod needs on this node.
     pub fn claim_on(&self, node: &NodeInfo) -> Option<ResourceClaim> {
-        let all =
-            self.claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten());
-        let needed: Vec<_> = all.filter(|request| self.needs_on(node, &request.name)).cloned().collect();
-        (!needed.is_empty()).then(|| ResourceClaim { spec: Some(spec(needed)), ..self.claim.clone() })
+        let all = self
+            .claim
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.devices)
+            .flat_map(|devices| devices.requests.iter().flatten());
+        let needed: Vec<_> = all
+            .filter(|request| self.needs_on(node, &request.name))
+            .cloned()
+            .collect();
+        (!needed.is_empty()).then(|| ResourceClaim {
+            spec: Some(spec(needed)),
+            ..self.claim.clone()
+        })
     }
 }
 
 fn spec(requests: Vec<DeviceRequest>) -> ResourceClaimSpec {
-    ResourceClaimSpec { devices: Some(DeviceClaim { requests: Some(requests), ..DeviceClaim::default() }) }
+    ResourceClaimSpec {
+        devices: Some(DeviceClaim {
+            requests: Some(requests),
+            ..DeviceClaim::default()
+        }),
+    }
 }
 
 /// One request, and the containers that use its devices one after another.
@@ -86,20 +122,53 @@ struct Share<'a> {
     containers: Vec<&'a Container>,
 }
 
-/// Each sidecar and regular container gets a request of its own. An init container borrows those of the containers that start after it,
-/// and all init containers share one more request for what these lack.
+/// Each sidecar and regular container gets a request of its own. An init container borrows those of
+/// the containers that start after it, and all init containers share one more request for what
+/// these lack.
 fn shares<'a>(pod: &'a PodInfo, resource: &str) -> Vec<Share<'a>> {
     let init = pod.spec().init_containers.as_deref().unwrap_or_default();
-    let asking = init.iter().chain(&pod.spec().containers).enumerate().filter_map(|(index, container)| {
-        let requests = container.resources.as_ref()?.requests.as_ref()?;
-        let position = requests.keys().position(|name| name == resource)?;
-        let (name, count) = (format!("container-{index}-request-{position}"), amount(&requests[resource]).value());
-        (count > 0).then(|| (index, Share { name, count, containers: vec![container] }))
-    });
-    let is_lasting = |index: usize| init.get(index).is_none_or(|one| one.restart_policy.as_deref() == Some("Always"));
-    let (mut lasting, passing): (Vec<_>, Vec<_>) = asking.partition(|(index, _)| is_lasting(*index));
-    let mut extra = Share { name: String::new(), count: 0, containers: Vec::new() };
-    for (index, Share { name, count: mut lacking, containers }) in passing {
+    let asking = init
+        .iter()
+        .chain(&pod.spec().containers)
+        .enumerate()
+        .filter_map(|(index, container)| {
+            let requests = container.resources.as_ref()?.requests.as_ref()?;
+            let position = requests.keys().position(|name| name == resource)?;
+            let (name, count) = (
+                format!("container-{index}-request-{position}"),
+                amount(&requests[resource]).value(),
+            );
+            (count > 0).then(|| {
+                (
+                    index,
+                    Share {
+                        name,
+                        count,
+                        containers: vec![container],
+                    },
+                )
+            })
+        });
+    let is_lasting = |index: usize| {
+        init.get(index)
+            .is_none_or(|one| one.restart_policy.as_deref() == Some("Always"))
+    };
+    let (mut lasting, passing): (Vec<_>, Vec<_>) =
+        asking.partition(|(index, _)| is_lasting(*index));
+    let mut extra = Share {
+        name: String::new(),
+        count: 0,
+        containers: Vec::new(),
+    };
+    for (
+        index,
+        Share {
+            name,
+            count: mut lacking,
+            containers,
+        },
+    ) in passing
+    {
         for (_, later) in lasting.iter_mut().filter(|(other, _)| *other > index) {
             if lacking > 0 {
                 lacking -= later.count;
@@ -113,5 +182,9 @@ fn shares<'a>(pod: &'a PodInfo, resource: &str) -> Vec<Share<'a>> {
             (extra.name, extra.count) = (name, lacking);
         }
     }
-    lasting.into_iter().map(|(_, share)| share).chain((extra.count > 0).then_some(extra)).collect()
+    lasting
+        .into_iter()
+        .map(|(_, share)| share)
+        .chain((extra.count > 0).then_some(extra))
+        .collect()
 }

@@ -10,12 +10,14 @@ use keelson_formats::quantity::Quantity;
 
 use crate::cluster::{Devices, NodeInfo, Pool, PoolState, Slice, Usage, amount};
 
-/// A counter that the partitions of a device share (KEP-4815): the ID of its pool, its set and its name.
+/// A counter that the partitions of a device share (KEP-4815): the ID of its pool, its set and its
+/// name.
 pub type CounterId<'a> = (&'a str, &'a str, &'a str);
 
 #[derive(Default)]
 pub struct Offers<'a> {
-    /// The devices, sorted by pool, slice and position in the slice, which is the order of preference.
+    /// The devices, sorted by pool, slice and position in the slice, which is the order of
+    /// preference.
     pub devices: Vec<Offer<'a>>,
     /// What the devices in use have left.
     pub counters: HashMap<CounterId<'a>, Quantity>,
@@ -44,7 +46,9 @@ impl<'a> Offers<'a> {
     pub fn on(node: &NodeInfo, devices: &'a Devices) -> Offers<'a> {
         let mut offers = Offers::default();
         for (id, pool) in devices.pools.near(node.name()) {
-            let mut reached = all_in(id, pool, devices).filter(|offer| offer.is_reached_from(node)).peekable();
+            let mut reached = all_in(id, pool, devices)
+                .filter(|offer| offer.is_reached_from(node))
+                .peekable();
             match pool.state() {
                 _ if reached.peek().is_none() => {}
                 PoolState::Usable => {
@@ -55,29 +59,43 @@ impl<'a> Offers<'a> {
             }
         }
         // A device that is ready at once is better than one that its pod has to wait for.
-        offers.devices.sort_by_key(|offer| offer.device().binding_conditions.is_some());
+        offers
+            .devices
+            .sort_by_key(|offer| offer.device().binding_conditions.is_some());
         offers
     }
 
     fn add_counters(&mut self, id: &'a str, pool: &'a Pool, devices: &'a Devices) {
         let before = self.counters.len();
-        for set in pool.slices().flat_map(|slice| slice.spec().shared_counters.iter().flatten()) {
+        for set in pool
+            .slices()
+            .flat_map(|slice| slice.spec().shared_counters.iter().flatten())
+        {
             let counters = set.counters.iter();
-            self.counters
-                .extend(counters.map(|(name, one)| ((id, set.name.as_str(), name.as_str()), amount(&one.value))));
+            self.counters.extend(
+                counters.map(|(name, one)| {
+                    ((id, set.name.as_str(), name.as_str()), amount(&one.value))
+                }),
+            );
         }
         if self.counters.len() == before {
             return;
         }
         // Devices that other nodes use count too.
-        for (counter, consumed) in all_in(id, pool, devices).filter(|one| one.usage.is_some()).flat_map(Offer::counters)
+        for (counter, consumed) in all_in(id, pool, devices)
+            .filter(|one| one.usage.is_some())
+            .flat_map(Offer::counters)
         {
             *self.counters.entry(counter).or_default() -= consumed;
         }
     }
 }
 
-fn all_in<'a>(id: &'a str, pool: &'a Pool, devices: &'a Devices) -> impl Iterator<Item = Offer<'a>> {
+fn all_in<'a>(
+    id: &'a str,
+    pool: &'a Pool,
+    devices: &'a Devices,
+) -> impl Iterator<Item = Offer<'a>> {
     pool.slices().flat_map(move |slice| {
         let all = slice.devices().iter().enumerate();
         all.map(move |(index, device)| Offer {
@@ -98,8 +116,15 @@ impl<'a> Offer<'a> {
     /// Returns the taints that its driver has published, and those of DeviceTaintRules.
     pub fn taints(self) -> impl Iterator<Item = &'a DeviceTaint> {
         let (slice, device) = (self.slice.spec(), self.device());
-        let rules = self.rules.iter().filter(|rule| selects(rule, &slice.driver, &slice.pool.name, &device.name));
-        device.taints.iter().flatten().chain(rules.map(|rule| &rule.spec.taint))
+        let rules = self
+            .rules
+            .iter()
+            .filter(|rule| selects(rule, &slice.driver, &slice.pool.name, &device.name));
+        device
+            .taints
+            .iter()
+            .flatten()
+            .chain(rules.map(|rule| &rule.spec.taint))
     }
 
     pub fn is_same(self, other: Offer<'_>) -> bool {
@@ -112,7 +137,8 @@ impl<'a> Offer<'a> {
 
     /// Whether claims that have it keep others from it, whatever those ask for.
     pub fn is_taken(self) -> bool {
-        self.usage.is_some_and(|usage| usage.exclusive > 0 || !self.is_shareable())
+        self.usage
+            .is_some_and(|usage| usage.exclusive > 0 || !self.is_shareable())
     }
 
     /// None if neither the slice nor the device names any node.
@@ -123,7 +149,10 @@ impl<'a> Offer<'a> {
             _ => (&slice.node_name, &slice.node_selector, slice.all_nodes),
         };
         let everywhere = (all == Some(true)).then_some(Reach::Everywhere);
-        name.as_deref().map(Reach::Node).or(selector.as_ref().map(Reach::Selected)).or(everywhere)
+        name.as_deref()
+            .map(Reach::Node)
+            .or(selector.as_ref().map(Reach::Selected))
+            .or(everywhere)
     }
 
     fn is_reached_from(self, node: &NodeInfo) -> bool {
@@ -137,15 +166,29 @@ impl<'a> Offer<'a> {
     /// `name` has a domain, which the device may leave out if it is the driver's.
     pub fn attribute(self, name: &str) -> Option<&'a DeviceAttribute> {
         let attributes = self.device().attributes.as_ref()?;
-        let own = || attributes.get(name.strip_prefix(&self.slice.spec().driver)?.strip_prefix('/')?);
+        let own = || {
+            attributes.get(
+                name.strip_prefix(&self.slice.spec().driver)?
+                    .strip_prefix('/')?,
+            )
+        };
         attributes.get(name).or_else(own)
     }
 
     /// What it consumes as soon as any claim has it.
     pub fn counters(self) -> impl Iterator<Item = (CounterId<'a>, Quantity)> {
-        self.device().consumes_counters.iter().flatten().flat_map(move |set| {
-            let counters = set.counters.iter();
-            counters.map(move |(name, one)| ((self.pool, set.counter_set.as_str(), name.as_str()), amount(&one.value)))
-        })
+        self.device()
+            .consumes_counters
+            .iter()
+            .flatten()
+            .flat_map(move |set| {
+                let counters = set.counters.iter();
+                counters.map(move |(name, one)| {
+                    (
+                        (self.pool, set.counter_set.as_str(), name.as_str()),
+                        amount(&one.value),
+                    )
+                })
+            })
     }
 }

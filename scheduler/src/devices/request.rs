@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::resource::v1::{
-    DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceTaint, DeviceToleration,
-    ResourceClaim,
+    DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceSubRequest, DeviceTaint,
+    DeviceToleration, ResourceClaim,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use keelson_cel::device::Selector;
@@ -45,20 +45,41 @@ pub struct Constraint {
 }
 
 impl Request {
-    pub fn all_of(claim: &ResourceClaim, index: usize, devices: &Devices) -> Result<Vec<Request>, String> {
-        let requests =
-            claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.requests.iter().flatten());
+    pub fn all_of(
+        claim: &ResourceClaim,
+        index: usize,
+        devices: &Devices,
+    ) -> Result<Vec<Request>, String> {
+        let requests = claim
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.devices)
+            .flat_map(|devices| devices.requests.iter().flatten());
         let of = |request| {
-            Ok(Request { claim: index, claim_key: claim.key(), alternatives: alternatives(claim, request, devices)? })
+            Ok(Request {
+                claim: index,
+                claim_key: claim.key(),
+                alternatives: alternatives(claim, request, devices)?,
+            })
         };
         requests.map(of).collect()
     }
 }
 
-fn alternatives(claim: &ResourceClaim, request: &DeviceRequest, devices: &Devices) -> Result<Vec<Alternative>, String> {
+fn alternatives(
+    claim: &ResourceClaim,
+    request: &DeviceRequest,
+    devices: &Devices,
+) -> Result<Vec<Alternative>, String> {
     let Some(exactly) = request.exactly.clone() else {
-        let of =
-            |one: &DeviceSubRequest| Alternative::of(claim, format!("{}/{}", request.name, one.name), one, devices);
+        let of = |one: &DeviceSubRequest| {
+            Alternative::of(
+                claim,
+                format!("{}/{}", request.name, one.name),
+                one,
+                devices,
+            )
+        };
         return request.first_available.iter().flatten().map(of).collect();
     };
     let spec = DeviceSubRequest {
@@ -72,20 +93,36 @@ fn alternatives(claim: &ResourceClaim, request: &DeviceRequest, devices: &Device
         tolerations: exactly.tolerations,
     };
     let only = Alternative::of(claim, request.name.clone(), &spec, devices)?;
-    Ok(vec![Alternative { has_admin_access: exactly.admin_access == Some(true), ..only }])
+    Ok(vec![Alternative {
+        has_admin_access: exactly.admin_access == Some(true),
+        ..only
+    }])
 }
 
 impl Alternative {
-    fn of(claim: &ResourceClaim, name: String, spec: &DeviceSubRequest, devices: &Devices) -> Result<Self, String> {
+    fn of(
+        claim: &ResourceClaim,
+        name: String,
+        spec: &DeviceSubRequest,
+        devices: &Devices,
+    ) -> Result<Self, String> {
         let class_name = &spec.device_class_name;
         let class = devices.classes.get(class_name);
-        let class = class.ok_or_else(|| format!("request {name}: device class {class_name} does not exist"))?;
-        let mut selectors =
-            compile(&format!("class {class_name}"), &class.spec.as_ref().and_then(|spec| spec.selectors.clone()))?;
+        let class = class
+            .ok_or_else(|| format!("request {name}: device class {class_name} does not exist"))?;
+        let mut selectors = compile(
+            &format!("class {class_name}"),
+            &class.spec.as_ref().and_then(|spec| spec.selectors.clone()),
+        )?;
         selectors.extend(compile(&format!("claim {}", claim.key()), &spec.selectors)?);
-        let constraints =
-            claim.spec.iter().flat_map(|spec| &spec.devices).flat_map(|devices| devices.constraints.iter().flatten());
-        let constraints = constraints.enumerate().filter(|(_, constraint)| is_among(&name, &constraint.requests));
+        let constraints = claim
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.devices)
+            .flat_map(|devices| devices.constraints.iter().flatten());
+        let constraints = constraints
+            .enumerate()
+            .filter(|(_, constraint)| is_among(&name, &constraint.requests));
         let is_all = spec.allocation_mode.as_deref() == Some("All");
         Ok(Alternative {
             class: class.clone(),
@@ -93,23 +130,38 @@ impl Alternative {
             count: (!is_all).then(|| usize::try_from(spec.count.unwrap_or(1)).unwrap_or(1).max(1)),
             has_admin_access: false,
             tolerations: spec.tolerations.clone(),
-            capacity: spec.capacity.clone().and_then(|capacity| capacity.requests).unwrap_or_default(),
-            constraints: constraints.map(|(index, constraint)| (index, Constraint::of(constraint))).collect(),
+            capacity: spec
+                .capacity
+                .clone()
+                .and_then(|capacity| capacity.requests)
+                .unwrap_or_default(),
+            constraints: constraints
+                .map(|(index, constraint)| (index, Constraint::of(constraint)))
+                .collect(),
             name,
         })
     }
 
     /// Whether it tolerates all taints of the device that keep claims away (KEP-5055).
     pub fn tolerates(&self, offer: Offer<'_>) -> bool {
-        let repelling = |taint: &&DeviceTaint| taint.effect == "NoSchedule" || taint.effect == "NoExecute";
+        let repelling =
+            |taint: &&DeviceTaint| taint.effect == "NoSchedule" || taint.effect == "NoExecute";
         let mut taints = offer.taints().filter(repelling);
-        taints.all(|taint| self.tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint)))
+        taints.all(|taint| {
+            self.tolerations
+                .iter()
+                .flatten()
+                .any(|toleration| tolerates(toleration, taint))
+        })
     }
 }
 
 impl Constraint {
     fn of(constraint: &DeviceConstraint) -> Constraint {
-        let attribute = constraint.distinct_attribute.as_ref().or(constraint.match_attribute.as_ref());
+        let attribute = constraint
+            .distinct_attribute
+            .as_ref()
+            .or(constraint.match_attribute.as_ref());
         Constraint {
             attribute: attribute.cloned().unwrap_or_default(),
             is_distinct: constraint.distinct_attribute.is_some(),
@@ -117,14 +169,20 @@ impl Constraint {
     }
 }
 
-/// Whether a constraint or a configuration with this list of requests applies to an alternative. An empty list means all.
+/// Whether a constraint or a configuration with this list of requests applies to an alternative. An
+/// empty list means all.
 pub fn is_among(alternative: &str, requests: &Option<Vec<String>>) -> bool {
     let requests = requests.as_deref().unwrap_or_default();
     requests.is_empty()
-        || requests.iter().any(|name| name == alternative || alternative.split('/').next() == Some(name.as_str()))
+        || requests
+            .iter()
+            .any(|name| name == alternative || alternative.split('/').next() == Some(name.as_str()))
 }
 
-fn compile(owner: &str, selectors: &Option<Vec<DeviceSelector>>) -> Result<Vec<(String, Selector)>, String> {
+fn compile(
+    owner: &str,
+    selectors: &Option<Vec<DeviceSelector>>,
+) -> Result<Vec<(String, Selector)>, String> {
     let one = |(index, selector): (usize, &DeviceSelector)| {
         let name = format!("{owner}: selector #{index}");
         let compiled = Selector::compile(selector.cel.as_ref().map_or("", |cel| &cel.expression));

@@ -1,5 +1,5 @@
-//! The search for devices that satisfy all requests of a pod at once: depth first, in the order of requests, alternatives and
-//! offers, so that it finds the allocation that upstream finds.
+//! The search for devices that satisfy all requests of a pod at once: depth first, in the order of
+//! requests, alternatives and offers, so that it finds the allocation that upstream finds.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -18,7 +18,8 @@ const MAX_DEVICES_OF_CLAIM: usize = 32;
 const MAX_DEVICES_OF_POD: usize = 256;
 /// The most entries in a request's `firstAvailable`.
 const MAX_ALTERNATIVES: usize = 8;
-/// The part of an attempt's budget that one node may take, so that a hopeless node does not keep the pod from the next.
+/// The part of an attempt's budget that one node may take, so that a hopeless node does not keep
+/// the pod from the next.
 const NODE_BUDGET: u64 = 1_000_000;
 
 /// A device that an alternative selects.
@@ -32,7 +33,8 @@ pub struct Candidate<'a> {
 #[derive(Default)]
 struct Candidates<'a> {
     devices: Vec<Rc<Candidate<'a>>>,
-    /// A selector has failed on the device after these. As upstream, only a search that gets that far fails for it.
+    /// A selector has failed on the device after these. As upstream, only a search that gets that
+    /// far fails for it.
     error: Option<String>,
 }
 
@@ -61,45 +63,79 @@ impl<'a> Search<'a> {
         node: &NodeInfo,
         budget: &'a AtomicU64,
     ) -> Result<Self, String> {
-        let offers = if requests.is_empty() { Offers::default() } else { Offers::on(node, devices) };
+        let offers = if requests.is_empty() {
+            Offers::default()
+        } else {
+            Offers::on(node, devices)
+        };
         let floor = budget.load(Ordering::Relaxed).saturating_sub(NODE_BUDGET);
-        let mut search = Search { requests, offers, candidates: HashMap::new(), picks: Vec::new(), budget, floor };
+        let mut search = Search {
+            requests,
+            offers,
+            candidates: HashMap::new(),
+            picks: Vec::new(),
+            budget,
+            floor,
+        };
         if search.satisfy(0)? {
             return Ok(search);
         }
-        match search.offers.unusable_pools.iter().any(|(_, state)| *state == PoolState::Invalid) {
+        match search
+            .offers
+            .unusable_pools
+            .iter()
+            .any(|(_, state)| *state == PoolState::Invalid)
+        {
             true => Err("invalid resource pools were encountered".to_owned()),
             false => Err("cannot allocate all claims".to_owned()),
         }
     }
 
     pub fn picks_of(&self, claim: usize) -> Vec<&Pick<'a>> {
-        self.picks.iter().filter(|pick| pick.claim == claim).collect()
+        self.picks
+            .iter()
+            .filter(|pick| pick.claim == claim)
+            .collect()
     }
 
     pub fn score(&self) -> i64 {
-        let is_picked =
-            |alternative: &Alternative| self.picks.iter().any(|pick| std::ptr::eq(pick.alternative, alternative));
-        let choices = self.requests.iter().filter(|request| request.alternatives.len() > 1);
+        let is_picked = |alternative: &Alternative| {
+            self.picks
+                .iter()
+                .any(|pick| std::ptr::eq(pick.alternative, alternative))
+        };
+        let choices = self
+            .requests
+            .iter()
+            .filter(|request| request.alternatives.len() > 1);
         let ranks = choices.filter_map(|request| request.alternatives.iter().position(is_picked));
-        ranks.map(|rank| MAX_ALTERNATIVES.saturating_sub(rank) as i64).sum()
+        ranks
+            .map(|rank| MAX_ALTERNATIVES.saturating_sub(rank) as i64)
+            .sum()
     }
 
-    /// Picks devices for the requests from `index` on. If there are none, the picks are as they were.
+    /// Picks devices for the requests from `index` on. If there are none, the picks are as they
+    /// were.
     fn satisfy(&mut self, index: usize) -> Result<bool, String> {
-        let Some(&request) = self.requests.get(index) else { return Ok(true) };
+        let Some(&request) = self.requests.get(index) else {
+            return Ok(true);
+        };
         for (rank, alternative) in request.alternatives.iter().enumerate() {
             let candidates = self.candidates(index, rank)?;
             let count = alternative.count.unwrap_or(candidates.devices.len());
             let of_claim = self.picks_of(request.claim).len().saturating_add(count);
-            if of_claim > MAX_DEVICES_OF_CLAIM && request.alternatives.len() == 1 && of_claim == count {
+            if of_claim > MAX_DEVICES_OF_CLAIM
+                && request.alternatives.len() == 1
+                && of_claim == count
+            {
                 return Err(format!(
                     "claim {}: number of requested devices {count} exceeds the claim limit of {MAX_DEVICES_OF_CLAIM}",
                     request.claim_key
                 ));
             }
-            let is_possible =
-                count > 0 && of_claim <= MAX_DEVICES_OF_CLAIM && self.picks.len() + count <= MAX_DEVICES_OF_POD;
+            let is_possible = count > 0
+                && of_claim <= MAX_DEVICES_OF_CLAIM
+                && self.picks.len() + count <= MAX_DEVICES_OF_POD;
             if is_possible && self.pick(index, alternative, &candidates, 0, count)? {
                 return Ok(true);
             }
@@ -122,7 +158,11 @@ impl<'a> Search<'a> {
         let claim = self.requests[index].claim;
         for position in first..(candidates.devices.len() + 1).saturating_sub(count) {
             self.spend(1 + self.picks.len() as u64)?;
-            let pick = Pick { claim, alternative, candidate: candidates.devices[position].clone() };
+            let pick = Pick {
+                claim,
+                alternative,
+                candidate: candidates.devices[position].clone(),
+            };
             if self.is_free(&pick)
                 && self.meets_constraints(&pick)
                 && self.has_capacity(&pick)
@@ -146,7 +186,11 @@ impl<'a> Search<'a> {
         let alternative = &request.alternatives[rank];
         let wants_all = alternative.count.is_none();
         if let Some((pool, state)) = self.offers.unusable_pools.first().filter(|_| wants_all) {
-            let state = if *state == PoolState::Invalid { "invalid" } else { "being updated" };
+            let state = if *state == PoolState::Invalid {
+                "invalid"
+            } else {
+                "being updated"
+            };
             let (claim, name) = (&request.claim_key, &alternative.name);
             return Err(format!(
                 "claim {claim}, request {name}: asks for all devices, but resource pool {pool} is currently {state}"
@@ -154,7 +198,12 @@ impl<'a> Search<'a> {
         }
         let mut found = Candidates::default();
         // A request for all devices must also see those that it cannot have.
-        for offer in self.offers.devices.iter().filter(|offer| wants_all || is_open(**offer, alternative)) {
+        for offer in self
+            .offers
+            .devices
+            .iter()
+            .filter(|offer| wants_all || is_open(**offer, alternative))
+        {
             self.spend(1)?;
             match self.select(*offer, alternative) {
                 Ok(candidate) => found.devices.extend(candidate.map(Rc::new)),
@@ -165,34 +214,56 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        Ok(self.candidates.entry((index, rank)).or_insert(Rc::new(found)).clone())
+        Ok(self
+            .candidates
+            .entry((index, rank))
+            .or_insert(Rc::new(found))
+            .clone())
     }
 
-    fn select(&self, offer: Offer<'a>, alternative: &Alternative) -> Result<Option<Candidate<'a>>, String> {
+    fn select(
+        &self,
+        offer: Offer<'a>,
+        alternative: &Alternative,
+    ) -> Result<Option<Candidate<'a>>, String> {
         for (name, selector) in &alternative.selectors {
-            let failed = |error: &dyn std::fmt::Display| format!("{name}: CEL runtime error: {error}");
-            let (selected, cost) =
-                selector.matches(offer.slice.for_selectors(offer.index).as_ref().map_err(|error| failed(error))?);
+            let failed =
+                |error: &dyn std::fmt::Display| format!("{name}: CEL runtime error: {error}");
+            let (selected, cost) = selector.matches(
+                offer
+                    .slice
+                    .for_selectors(offer.index)
+                    .as_ref()
+                    .map_err(|error| failed(error))?,
+            );
             self.spend(cost)?;
             if !selected.map_err(|error| failed(&error))? {
                 return Ok(None);
             }
         }
-        Ok(capacity::consumed(offer.device(), &alternative.capacity).map(|consumed| Candidate {
-            offer,
-            share: (offer.is_shareable() && !alternative.has_admin_access).then_some(consumed),
-            counters: offer.counters().collect(),
-        }))
+        Ok(
+            capacity::consumed(offer.device(), &alternative.capacity).map(|consumed| Candidate {
+                offer,
+                share: (offer.is_shareable() && !alternative.has_admin_access).then_some(consumed),
+                counters: offer.counters().collect(),
+            }),
+        )
     }
 
     fn spend(&self, steps: u64) -> Result<(), String> {
         let left = self.budget.load(Ordering::Relaxed).saturating_sub(steps);
         self.budget.store(left, Ordering::Relaxed);
-        if left > self.floor { Ok(()) } else { Err("timed out trying to allocate devices".to_owned()) }
+        if left > self.floor {
+            Ok(())
+        } else {
+            Err("timed out trying to allocate devices".to_owned())
+        }
     }
 
     fn picks_of_device(&self, offer: Offer<'a>) -> impl Iterator<Item = &Pick<'a>> {
-        self.picks.iter().filter(move |other| other.candidate.offer.is_same(offer))
+        self.picks
+            .iter()
+            .filter(move |other| other.candidate.offer.is_same(offer))
     }
 
     fn is_free(&self, pick: &Pick<'a>) -> bool {
@@ -205,24 +276,49 @@ impl<'a> Search<'a> {
     }
 
     fn meets_constraints(&self, pick: &Pick<'a>) -> bool {
-        pick.alternative.constraints.iter().all(|(index, constraint)| {
-            let Some(value) = pick.candidate.offer.attribute(&constraint.attribute) else { return false };
-            let is_bound =
-                |other: &&Pick<'_>| other.claim == pick.claim && other.alternative.constraints.contains_key(index);
-            let mut values =
-                self.picks.iter().filter(is_bound).map(|other| other.candidate.offer.attribute(&constraint.attribute));
-            values.all(|other| (other == Some(value)) != constraint.is_distinct)
-        })
+        pick.alternative
+            .constraints
+            .iter()
+            .all(|(index, constraint)| {
+                let Some(value) = pick.candidate.offer.attribute(&constraint.attribute) else {
+                    return false;
+                };
+                let is_bound = |other: &&Pick<'_>| {
+                    other.claim == pick.claim && other.alternative.constraints.contains_key(index)
+                };
+                let mut values = self
+                    .picks
+                    .iter()
+                    .filter(is_bound)
+                    .map(|other| other.candidate.offer.attribute(&constraint.attribute));
+                values.all(|other| (other == Some(value)) != constraint.is_distinct)
+            })
     }
 
     fn has_capacity(&self, pick: &Pick<'a>) -> bool {
-        let (offer, Some(share)) = (pick.candidate.offer, &pick.candidate.share) else { return true };
-        offer.device().capacity.iter().flatten().all(|(name, capacity)| {
-            let shares = self.picks_of_device(offer).filter_map(|other| other.candidate.share.as_ref()).chain([share]);
-            let used = offer.usage.and_then(|usage| usage.consumed.get(name)).copied().unwrap_or_default();
-            shares.filter_map(|share| share.get(name.as_str())).fold(used, |sum, one| sum + *one)
-                <= amount(&capacity.value)
-        })
+        let (offer, Some(share)) = (pick.candidate.offer, &pick.candidate.share) else {
+            return true;
+        };
+        offer
+            .device()
+            .capacity
+            .iter()
+            .flatten()
+            .all(|(name, capacity)| {
+                let shares = self
+                    .picks_of_device(offer)
+                    .filter_map(|other| other.candidate.share.as_ref())
+                    .chain([share]);
+                let used = offer
+                    .usage
+                    .and_then(|usage| usage.consumed.get(name))
+                    .copied()
+                    .unwrap_or_default();
+                shares
+                    .filter_map(|share| share.get(name.as_str()))
+                    .fold(used, |sum, one| sum + *one)
+                    <= amount(&capacity.value)
+            })
     }
 
     fn has_counters(&self, pick: &Pick<'a>) -> bool {
@@ -231,16 +327,29 @@ impl<'a> Search<'a> {
         }
         // A device consumes its counters once, however many claims share it.
         let mut opened: Vec<&Candidate<'_>> = Vec::new();
-        for one in self.picks.iter().chain([pick]).filter(|one| !one.alternative.has_admin_access) {
+        for one in self
+            .picks
+            .iter()
+            .chain([pick])
+            .filter(|one| !one.alternative.has_admin_access)
+        {
             let offer = one.candidate.offer;
             if offer.usage.is_none() && !opened.iter().any(|known| known.offer.is_same(offer)) {
                 opened.push(&one.candidate);
             }
         }
         pick.candidate.counters.iter().all(|(id, _)| {
-            let consumed = opened.iter().flat_map(|one| &one.counters).filter(|(other, _)| other == id);
+            let consumed = opened
+                .iter()
+                .flat_map(|one| &one.counters)
+                .filter(|(other, _)| other == id);
             let consumed = consumed.fold(Quantity::ZERO, |sum, (_, amount)| sum + *amount);
-            consumed.is_zero() || self.offers.counters.get(id).is_some_and(|left| consumed <= *left)
+            consumed.is_zero()
+                || self
+                    .offers
+                    .counters
+                    .get(id)
+                    .is_some_and(|left| consumed <= *left)
         })
     }
 }

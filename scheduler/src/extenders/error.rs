@@ -10,14 +10,22 @@ pub enum Error {
     #[error("Post {url:?}: {cause}")]
     Post { url: String, cause: BoxError },
     #[error("failed {verb} with extender at URL {url}, code {code}")]
-    Status { verb: String, url: String, code: u16 },
+    Status {
+        verb: String,
+        url: String,
+        code: u16,
+    },
     /// The response has this in its field `Error`.
     #[error("{0}")]
     Reported(String),
     #[error(
         "extender: {extender} claims to preempt pod (UID: {uid}) on node: {node}, but the pod is not found on that node"
     )]
-    UnknownVictim { extender: String, uid: String, node: String },
+    UnknownVictim {
+        extender: String,
+        uid: String,
+        node: String,
+    },
     #[error("expected at least one victim pod on node {node:?}")]
     NoVictims { node: String },
 }

@@ -1,7 +1,8 @@
-//! Extenders: servers beside the scheduler that have a say in where pods go, asked by HTTP as upstream asks them
-//! (`k8s.io/kube-scheduler/extender/v1`).
+//! Extenders: servers beside the scheduler that have a say in where pods go, asked by HTTP as
+//! upstream asks them (`k8s.io/kube-scheduler/extender/v1`).
 //!
-//! They are asked about the nodes that do and their responses come as messages, so that no decision waits for them.
+//! They are asked about the nodes that do and their responses come as messages, so that no decision
+//! waits for them.
 
 mod error;
 mod preemption;
@@ -64,12 +65,19 @@ pub struct Advice {
 
 impl Extender {
     pub fn ignored_resources(&self) -> impl Iterator<Item = String> {
-        self.managed_resources.iter().filter(|managed| managed.ignored_by_scheduler).map(|managed| managed.name.clone())
+        self.managed_resources
+            .iter()
+            .filter(|managed| managed.ignored_by_scheduler)
+            .map(|managed| managed.name.clone())
     }
 
     /// Without resources of its own it has a say in all pods.
     pub fn is_concerned(&self, pod: &PodInfo) -> bool {
-        self.managed_resources.is_empty() || self.managed_resources.iter().any(|managed| asks_for(pod, &managed.name))
+        self.managed_resources.is_empty()
+            || self
+                .managed_resources
+                .iter()
+                .any(|managed| asks_for(pod, &managed.name))
     }
 
     pub fn binds(&self) -> bool {
@@ -103,10 +111,18 @@ impl Extender {
     }
 
     async fn prioritize(&self, pod: &Value, choices: &mut [Choice]) -> Result<(), Error> {
-        let response = self.ask(&self.prioritize_verb, &self.arguments(pod, choices)).await?;
+        let response = self
+            .ask(&self.prioritize_verb, &self.arguments(pod, choices))
+            .await?;
         for one in response.as_array().into_iter().flatten() {
-            let (host, score) = (member(one, "Host").as_str(), member(one, "Score").as_i64().unwrap_or_default());
-            if let Some((_, sum)) = choices.iter_mut().find(|(node, _)| Some(name(node)) == host) {
+            let (host, score) = (
+                member(one, "Host").as_str(),
+                member(one, "Score").as_i64().unwrap_or_default(),
+            );
+            if let Some((_, sum)) = choices
+                .iter_mut()
+                .find(|(node, _)| Some(name(node)) == host)
+            {
                 *sum = sum.saturating_add(score.saturating_mul(self.weight).saturating_mul(SCALE));
             }
         }
@@ -124,21 +140,34 @@ impl Extender {
 
     async fn ask(&self, verb: &str, arguments: &Value) -> Result<Value, Error> {
         let url = format!("{}/{verb}", self.url_prefix.trim_end_matches('/'));
-        let timeout = durations::parse(&self.http_timeout).ok().filter(|it| !it.is_zero()).unwrap_or(TIMEOUT);
+        let timeout = durations::parse(&self.http_timeout)
+            .ok()
+            .filter(|it| !it.is_zero())
+            .unwrap_or(TIMEOUT);
         let asking = wire::post(&url, &self.tls_config, self.enable_https, arguments);
-        let response =
-            tokio::time::timeout(timeout, asking).await.unwrap_or_else(|_| Err("the request timed out".into()));
-        let failed = |cause| Error::Post { url: url.clone(), cause };
+        let response = tokio::time::timeout(timeout, asking)
+            .await
+            .unwrap_or_else(|_| Err("the request timed out".into()));
+        let failed = |cause| Error::Post {
+            url: url.clone(),
+            cause,
+        };
         match response.map_err(failed)? {
             (200, body) => serde_json::from_slice(&body).map_err(|error| failed(error.into())),
-            (code, _) => Err(Error::Status { verb: verb.to_owned(), url, code }),
+            (code, _) => Err(Error::Status {
+                verb: verb.to_owned(),
+                url,
+                code,
+            }),
         }
     }
 }
 
-/// Validates the configured extenders, and returns them in the order in which they are called: ignorable ones come last.
+/// Validates the configured extenders, and returns them in the order in which they are called:
+/// ignorable ones come last.
 pub(crate) fn checked(mut extenders: Vec<Extender>) -> Result<Vec<Extender>, String> {
-    let is_weightless = |extender: &Extender| !extender.prioritize_verb.is_empty() && extender.weight <= 0;
+    let is_weightless =
+        |extender: &Extender| !extender.prioritize_verb.is_empty() && extender.weight <= 0;
     if let Some(index) = extenders.iter().position(is_weightless) {
         let weight = extenders[index].weight;
         return Err(format!(
@@ -154,7 +183,8 @@ pub(crate) fn checked(mut extenders: Vec<Extender>) -> Result<Vec<Extender>, Str
     Ok(extenders)
 }
 
-/// Asks all that are concerned, one after the other, as each sees what those before it left. Then they score what is left.
+/// Asks all that are concerned, one after the other, as each sees what those before it left. Then
+/// they score what is left.
 pub async fn advise(
     extenders: &[Extender],
     pod: &PodInfo,
@@ -162,13 +192,21 @@ pub async fn advise(
     mut choices: Vec<Choice>,
 ) -> Result<Advice, Error> {
     let mut advice = Advice::default();
-    let concerned = || extenders.iter().filter(|extender| extender.is_concerned(pod));
+    let concerned = || {
+        extenders
+            .iter()
+            .filter(|extender| extender.is_concerned(pod))
+    };
     for extender in concerned().filter(|extender| !extender.filter_verb.is_empty()) {
         if choices.is_empty() {
             break;
         }
-        let response = extender.ask(&extender.filter_verb, &extender.arguments(object, &choices)).await;
-        if let Err(error) = response.and_then(|response| filter(&response, &mut choices, &mut advice)) {
+        let response = extender
+            .ask(&extender.filter_verb, &extender.arguments(object, &choices))
+            .await;
+        if let Err(error) =
+            response.and_then(|response| filter(&response, &mut choices, &mut advice))
+        {
             extender.excuse(pod, error)?;
         }
     }
@@ -179,21 +217,32 @@ pub async fn advise(
             tracing::warn!(pod = %pod.key, %error, "an extender returned no scores");
         }
     }
-    advice.choices = choices.into_iter().map(|(node, score)| (name(&node).to_owned(), score)).collect();
+    advice.choices = choices
+        .into_iter()
+        .map(|(node, score)| (name(&node).to_owned(), score))
+        .collect();
     Ok(advice)
 }
 
 /// The pod as the API has it: extenders may want to see what this scheduler does not keep.
 pub(crate) async fn whole(client: &Client, pod: &PodInfo) -> Result<Value, Error> {
-    client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await.map_err(Error::Api)
+    client
+        .dynamic(&Pod::resource(), &pod.key.namespace)
+        .get(&pod.key.name)
+        .await
+        .map_err(Error::Api)
 }
 
 /// Also for what this scheduler does not count.
 fn asks_for(pod: &PodInfo, name: &str) -> bool {
     let spec = pod.spec();
-    let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let lists =
-        all.filter_map(|container| container.resources.as_ref()).flat_map(|asked| [&asked.requests, &asked.limits]);
+    let all = spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten());
+    let lists = all
+        .filter_map(|container| container.resources.as_ref())
+        .flat_map(|asked| [&asked.requests, &asked.limits]);
     lists.flatten().any(|amounts| amounts.contains_key(name))
 }
 
@@ -202,24 +251,37 @@ fn name(node: &Node) -> &str {
 }
 
 fn filter(response: &Value, choices: &mut Vec<Choice>, advice: &mut Advice) -> Result<(), Error> {
-    if let Some(why) = member(response, "Error").as_str().filter(|why| !why.is_empty()) {
+    if let Some(why) = member(response, "Error")
+        .as_str()
+        .filter(|why| !why.is_empty())
+    {
         return Err(Error::Reported(why.to_owned()));
     }
     let names = member(response, "NodeNames").as_array();
     let nodes = member(member(response, "Nodes"), "items").as_array();
     let is_left = |node: &Node| match (names, nodes) {
         (Some(names), _) => names.iter().any(|left| left.as_str() == Some(name(node))),
-        (None, Some(nodes)) => {
-            nodes.iter().any(|left| left.pointer("/metadata/name").and_then(Value::as_str) == Some(name(node)))
-        }
+        (None, Some(nodes)) => nodes
+            .iter()
+            .any(|left| left.pointer("/metadata/name").and_then(Value::as_str) == Some(name(node))),
         (None, None) => false,
     };
     let failed = [("FailedAndUnresolvableNodes", false), ("FailedNodes", true)];
     for (node, _) in choices.extract_if(.., |(node, _)| !is_left(node)) {
-        let said = |(list, resolvable)| Some((member(response, list).get(name(&node))?.as_str()?, resolvable));
-        let (why, resolvable) =
-            failed.into_iter().find_map(said).unwrap_or(("node(s) were turned down by an extender", false));
-        advice.rejections.push((name(&node).to_owned(), Rejection::new(Plugin::Extender, why, resolvable)));
+        let said = |(list, resolvable)| {
+            Some((
+                member(response, list).get(name(&node))?.as_str()?,
+                resolvable,
+            ))
+        };
+        let (why, resolvable) = failed
+            .into_iter()
+            .find_map(said)
+            .unwrap_or(("node(s) were turned down by an extender", false));
+        advice.rejections.push((
+            name(&node).to_owned(),
+            Rejection::new(Plugin::Extender, why, resolvable),
+        ));
     }
     Ok(())
 }
@@ -233,7 +295,9 @@ mod tests {
 
     /// Responds to each request in turn, and says what was asked.
     async fn server(responses: Vec<Value>) -> (u16, tokio::task::JoinHandle<Vec<String>>) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a socket");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("a socket");
         let port = listener.local_addr().expect("an address").port();
         let serving = tokio::spawn(async move {
             let mut asked = Vec::new();
@@ -244,13 +308,26 @@ mod tests {
                 while !head.ends_with("\r\n\r\n") {
                     stream.read_line(&mut head).await.expect("a request");
                 }
-                let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-                let length: usize = length.and_then(|length| length.parse().ok()).expect("a length");
-                stream.read_exact(&mut vec![0; length]).await.expect("a body");
+                let length = head
+                    .lines()
+                    .find_map(|line| line.strip_prefix("content-length: "));
+                let length: usize = length
+                    .and_then(|length| length.parse().ok())
+                    .expect("a length");
+                stream
+                    .read_exact(&mut vec![0; length])
+                    .await
+                    .expect("a body");
                 asked.push(head.lines().next().unwrap_or_default().to_owned());
                 let body = response.to_string();
-                let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-                stream.write_all(response.as_bytes()).await.expect("written");
+                let response = format!(
+                    "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
+                    body.len()
+                );
+                stream
+                    .write_all(response.as_bytes())
+                    .await
+                    .expect("written");
             }
             asked
         });
@@ -269,12 +346,28 @@ mod tests {
             "weight": 2, "nodeCacheCapable": true,
         }))
         .expect("an extender");
-        let nodes = ["a", "b", "c"].map(|name| (node(name, "4", json!({}), json!({})), 50)).to_vec();
+        let nodes = ["a", "b", "c"]
+            .map(|name| (node(name, "4", json!({}), json!({})), 50))
+            .to_vec();
         let pod = pod("p", json!({}));
-        let advice = advise(&[extender], &pod, &json!({}), nodes).await.expect("advice");
-        assert_eq!(advice.choices, [("a".to_owned(), 70), ("b".to_owned(), 190)]);
-        assert_eq!(advice.rejections, [("c".to_owned(), Rejection::new(Plugin::Extender, "too far", true))]);
-        assert_eq!(serving.await.expect("served"), ["POST /x/filter HTTP/1.1", "POST /x/prioritize HTTP/1.1"]);
+        let advice = advise(&[extender], &pod, &json!({}), nodes)
+            .await
+            .expect("advice");
+        assert_eq!(
+            advice.choices,
+            [("a".to_owned(), 70), ("b".to_owned(), 190)]
+        );
+        assert_eq!(
+            advice.rejections,
+            [(
+                "c".to_owned(),
+                Rejection::new(Plugin::Extender, "too far", true)
+            )]
+        );
+        assert_eq!(
+            serving.await.expect("served"),
+            ["POST /x/filter HTTP/1.1", "POST /x/prioritize HTTP/1.1"]
+        );
     }
 
     #[tokio::test]

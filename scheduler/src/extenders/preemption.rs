@@ -1,4 +1,5 @@
-//! An extender's say in a preemption: it is shown the victims on each node, and may drop nodes or name other victims.
+//! An extender's say in a preemption: it is shown the victims on each node, and may drop nodes or
+//! name other victims.
 
 use keelson_client::Client;
 use serde_json::{Map, Value, json};
@@ -16,13 +17,20 @@ pub(crate) async fn vet(
     object: &Value,
     mut offers: Vec<Offer>,
 ) -> Result<Vec<Offer>, Error> {
-    for extender in extenders.iter().filter(|extender| extender.preempts() && extender.is_concerned(pod)) {
+    for extender in extenders
+        .iter()
+        .filter(|extender| extender.preempts() && extender.is_concerned(pod))
+    {
         if offers.is_empty() {
             break;
         }
         let asking = async {
             let arguments = arguments(extender, client, object, &offers).await?;
-            revised(extender, &extender.ask(&extender.preempt_verb, &arguments).await?, &offers)
+            revised(
+                extender,
+                &extender.ask(&extender.preempt_verb, &arguments).await?,
+                &offers,
+            )
         };
         match asking.await {
             Ok(left) => offers = left,
@@ -33,7 +41,12 @@ pub(crate) async fn vet(
 }
 
 /// One that has a cache of its own gets uids, and any other whole pods.
-async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[Offer]) -> Result<Value, Error> {
+async fn arguments(
+    extender: &Extender,
+    client: &Client,
+    pod: &Value,
+    offers: &[Offer],
+) -> Result<Value, Error> {
     let mut nodes = Map::new();
     for offer in offers {
         let mut pods = Vec::new();
@@ -44,9 +57,16 @@ async fn arguments(extender: &Extender, client: &Client, pod: &Value, offers: &[
                 pods.push(whole(client, victim).await?);
             }
         }
-        nodes.insert(offer.candidate.node.clone(), json!({"Pods": pods, "NumPDBViolations": offer.violations}));
+        nodes.insert(
+            offer.candidate.node.clone(),
+            json!({"Pods": pods, "NumPDBViolations": offer.violations}),
+        );
     }
-    let list = if extender.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
+    let list = if extender.node_cache_capable {
+        "NodeNameToMetaVictims"
+    } else {
+        "NodeNameToVictims"
+    };
     Ok(json!({"Pod": pod, list: nodes}))
 }
 
@@ -54,19 +74,32 @@ fn revised(extender: &Extender, response: &Value, offers: &[Offer]) -> Result<Ve
     let mut left = Vec::new();
     for offer in offers {
         let node = &offer.candidate.node;
-        let Some(said) = member(response, "NodeNameToMetaVictims").get(node) else { continue };
+        let Some(said) = member(response, "NodeNameToMetaVictims").get(node) else {
+            continue;
+        };
         let resident = |victim: &Value| {
             let uid = member(victim, "UID").as_str().unwrap_or_default();
-            offer.residents.iter().find(|pod| pod.uid() == uid).cloned().ok_or_else(|| Error::UnknownVictim {
-                extender: extender.url_prefix.clone(),
-                uid: uid.to_owned(),
-                node: node.clone(),
-            })
+            offer
+                .residents
+                .iter()
+                .find(|pod| pod.uid() == uid)
+                .cloned()
+                .ok_or_else(|| Error::UnknownVictim {
+                    extender: extender.url_prefix.clone(),
+                    uid: uid.to_owned(),
+                    node: node.clone(),
+                })
         };
         let mut offer = offer.clone();
-        offer.candidate.victims =
-            member(said, "Pods").as_array().into_iter().flatten().map(resident).collect::<Result<_, _>>()?;
-        offer.violations = member(said, "NumPDBViolations").as_u64().unwrap_or_default() as usize;
+        offer.candidate.victims = member(said, "Pods")
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(resident)
+            .collect::<Result<_, _>>()?;
+        offer.violations = member(said, "NumPDBViolations")
+            .as_u64()
+            .unwrap_or_default() as usize;
         if offer.candidate.victims.is_empty() {
             return Err(Error::NoVictims { node: node.clone() });
         }

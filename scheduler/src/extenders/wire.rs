@@ -58,34 +58,66 @@ impl Tls {
     }
 }
 
-/// The code and the body of the response. As upstream has it, `enable_https` without a CA takes whoever responds.
-pub(super) async fn post(url: &str, tls: &Tls, enable_https: bool, body: &Value) -> Result<(u16, Bytes), BoxError> {
+/// The code and the body of the response. As upstream has it, `enable_https` without a CA takes
+/// whoever responds.
+pub(super) async fn post(
+    url: &str,
+    tls: &Tls,
+    enable_https: bool,
+    body: &Value,
+) -> Result<(u16, Bytes), BoxError> {
     let uri: Uri = url.parse()?;
     let host = without_brackets(uri.host().ok_or("the URL has no host")?);
     let is_secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let request = Request::post(uri.path())
-        .header(header::HOST, uri.authority().map_or(host, http::uri::Authority::as_str))
+        .header(
+            header::HOST,
+            uri.authority().map_or(host, http::uri::Authority::as_str),
+        )
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(body.to_string())))?;
-    let stream = keelson_process::dial(&format!("{}:{port}", uri.host().unwrap_or(host)), CONNECT_TIMEOUT).await?;
+    let stream = keelson_process::dial(
+        &format!("{}:{port}", uri.host().unwrap_or(host)),
+        CONNECT_TIMEOUT,
+    )
+    .await?;
     let response = if is_secure {
         let material = tls.material()?;
-        let trust =
-            Trust { ca: material.ca.clone(), anybody: tls.insecure || (enable_https && material.ca.is_empty()) };
-        let config = trust.client_config(Some(&material).filter(|own| !own.certificate.is_empty()))?;
-        let name = ServerName::try_from(if tls.server_name.is_empty() { host } else { &tls.server_name }.to_owned())?;
+        let trust = Trust {
+            ca: material.ca.clone(),
+            anybody: tls.insecure || (enable_https && material.ca.is_empty()),
+        };
+        let config =
+            trust.client_config(Some(&material).filter(|own| !own.certificate.is_empty()))?;
+        let name = ServerName::try_from(
+            if tls.server_name.is_empty() {
+                host
+            } else {
+                &tls.server_name
+            }
+            .to_owned(),
+        )?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
         send_request(connector.connect(name, stream).await?, request).await?
     } else {
         send_request(stream, request).await?
     };
     let code = response.status().as_u16();
-    Ok((code, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
+    Ok((
+        code,
+        Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+            .collect()
+            .await?
+            .to_bytes(),
+    ))
 }
 
 /// Go reads members whatever their case, and extenders are written in many languages.
 pub(super) fn member<'a>(value: &'a Value, name: &str) -> &'a Value {
     let members = value.as_object().into_iter().flatten();
-    members.into_iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map_or(&Value::Null, |(_, value)| value)
+    members
+        .into_iter()
+        .find(|(key, _)| key.eq_ignore_ascii_case(name))
+        .map_or(&Value::Null, |(_, value)| value)
 }

@@ -10,20 +10,32 @@ use crate::cluster::{NodeInfo, PodInfo};
 pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match node.is_selected(&pod.node_selector, pod.node_affinity()) {
         true => Ok(()),
-        false => refuse!(Plugin::NodeAffinity, "node(s) didn't match Pod's node affinity/selector", false),
+        false => refuse!(
+            Plugin::NodeAffinity,
+            "node(s) didn't match Pod's node affinity/selector",
+            false
+        ),
     }
 }
 
-/// Returns the required node affinity that the scheduler profile adds to its pods (`addedAffinity`).
+/// Returns the required node affinity that the scheduler profile adds to its pods
+/// (`addedAffinity`).
 pub(super) fn added(pod: &PodInfo) -> Option<&NodeSelector> {
-    pod.profile().added_affinity.required_during_scheduling_ignored_during_execution.as_ref()
+    pod.profile()
+        .added_affinity
+        .required_during_scheduling_ignored_during_execution
+        .as_ref()
 }
 
 /// Rejects a node that does not match the profile's `addedAffinity`.
 pub(super) fn filter_by_added(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match node.is_selected(&[], added(pod)) {
         true => Ok(()),
-        false => refuse!(Plugin::NodeAffinity, "node(s) didn't match scheduler-enforced node affinity", false),
+        false => refuse!(
+            Plugin::NodeAffinity,
+            "node(s) didn't match scheduler-enforced node affinity",
+            false
+        ),
     }
 }
 

@@ -7,7 +7,11 @@ use crate::cluster::{NodeInfo, PodInfo};
 pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     match pod.node_name() {
         Some(name) if name != node.name() => {
-            refuse!(Plugin::NodeName, "node(s) didn't match the requested node name", false)
+            refuse!(
+                Plugin::NodeName,
+                "node(s) didn't match the requested node name",
+                false
+            )
         }
         _ => Ok(()),
     }

@@ -8,7 +8,11 @@ pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     let mut taken = node.pods.values().flat_map(|other| &other.host_ports);
     match taken.any(|taken| pod.host_ports.iter().any(|wanted| wanted.conflicts(taken))) {
         true => {
-            refuse!(Plugin::NodePorts, "node(s) didn't have free ports for the requested pod ports", true)
+            refuse!(
+                Plugin::NodePorts,
+                "node(s) didn't have free ports for the requested pod ports",
+                true
+            )
         }
         false => Ok(()),
     }

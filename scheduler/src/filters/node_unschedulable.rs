@@ -15,8 +15,15 @@ pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
         effect: "NoSchedule".to_owned(),
         ..Taint::default()
     };
-    if tolerates(pod.spec().tolerations.as_deref().unwrap_or_default(), &cordon) {
+    if tolerates(
+        pod.spec().tolerations.as_deref().unwrap_or_default(),
+        &cordon,
+    ) {
         return Ok(());
     }
-    refuse!(Plugin::NodeUnschedulable, "node(s) were unschedulable", false)
+    refuse!(
+        Plugin::NodeUnschedulable,
+        "node(s) were unschedulable",
+        false
+    )
 }

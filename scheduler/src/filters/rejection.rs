@@ -15,18 +15,23 @@ pub struct Rejection {
 
 impl Rejection {
     pub fn new(plugin: Plugin, reason: impl Into<String>, resolvable: bool) -> Rejection {
-        Rejection { plugin, reasons: vec![reason.into()], resolvable }
+        Rejection {
+            plugin,
+            reasons: vec![reason.into()],
+            resolvable,
+        }
     }
 }
 
-/// A rejection that may be a shared static one. Thousands of nodes reject a pod for the same few reasons, so those are
-/// built once.
+/// A rejection that may be a shared static one. Thousands of nodes reject a pod for the same few
+/// reasons, so those are built once.
 pub(crate) type SharedRejection = Cow<'static, Rejection>;
 
 /// A filter's result: `Ok` if the pod may run on the node.
 pub(crate) type Verdict = Result<(), SharedRejection>;
 
-/// Evaluates to an `Err` with a static rejection, which is built once from the arguments of [`Rejection::new`].
+/// Evaluates to an `Err` with a static rejection, which is built once from the arguments of
+/// [`Rejection::new`].
 macro_rules! refuse {
     ($($argument:expr),*) => {{
         use std::{borrow::Cow, sync::LazyLock};

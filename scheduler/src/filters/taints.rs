@@ -10,13 +10,24 @@ use crate::cluster::{NodeInfo, PodInfo};
 pub(super) fn filter(pod: &PodInfo, node: &NodeInfo) -> Verdict {
     let tolerations = pod.spec().tolerations.as_deref().unwrap_or_default();
     let repels = |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute");
-    match node.taints().iter().filter(repels).any(|taint| !tolerates(tolerations, taint)) {
-        true => refuse!(Plugin::TaintToleration, "node(s) had untolerated taint(s)", false),
+    match node
+        .taints()
+        .iter()
+        .filter(repels)
+        .any(|taint| !tolerates(tolerations, taint))
+    {
+        true => refuse!(
+            Plugin::TaintToleration,
+            "node(s) had untolerated taint(s)",
+            false
+        ),
         false => Ok(()),
     }
 }
 
 /// Whether one of the tolerations covers the taint.
 pub fn tolerates(tolerations: &[Toleration], taint: &Taint) -> bool {
-    tolerations.iter().any(|toleration| placement::tolerates(toleration, taint))
+    tolerations
+        .iter()
+        .any(|toleration| placement::tolerates(toleration, taint))
 }

@@ -12,7 +12,8 @@ pub(crate) struct Trial<'a> {
     node: &'a NodeInfo,
     requested: Resources,
     pods: usize,
-    /// A copy of the node with its pods. It is made only for a pod with host ports or volumes, where totals are not enough.
+    /// A copy of the node with its pods. It is made only for a pod with host ports or volumes,
+    /// where totals are not enough.
     copy: Option<Box<NodeInfo>>,
 }
 
@@ -21,8 +22,15 @@ impl<'a> Trial<'a> {
     pub fn new(pod: &'a PodInfo, node: &'a NodeInfo) -> Trial<'a> {
         let needs_pod_list = !pod.host_ports.is_empty() || !pod.claims.is_empty();
         let copy = needs_pod_list.then(|| Box::new(node.without([])));
-        let mut trial = Trial { pod, node, requested: node.requested.clone(), pods: node.pods.len(), copy };
-        node.nominated_before(pod).for_each(|other| trial.add(other));
+        let mut trial = Trial {
+            pod,
+            node,
+            requested: node.requested.clone(),
+            pods: node.pods.len(),
+            copy,
+        };
+        node.nominated_before(pod)
+            .for_each(|other| trial.add(other));
         trial
     }
 
@@ -45,7 +53,11 @@ impl<'a> Trial<'a> {
     /// Checks the pod's host ports and resource requests against the simulated node.
     pub fn has_room(&self) -> Verdict {
         let profile = self.pod.profile();
-        if let Some(copy) = self.copy.as_ref().filter(|_| profile.uses(Plugin::NodePorts)) {
+        if let Some(copy) = self
+            .copy
+            .as_ref()
+            .filter(|_| profile.uses(Plugin::NodePorts))
+        {
             node_ports::filter(self.pod, copy)?;
         }
         match profile.uses(Plugin::NodeResourcesFit) {
@@ -56,6 +68,8 @@ impl<'a> Trial<'a> {
 
     /// Checks the pod's volumes against the simulated node's CSI attach limits.
     pub fn can_attach(&self, storage: &Storage) -> Verdict {
-        self.copy.as_ref().map_or(Ok(()), |copy| attachable(storage, self.pod, copy).map_err(Cow::Owned))
+        self.copy.as_ref().map_or(Ok(()), |copy| {
+            attachable(storage, self.pod, copy).map_err(Cow::Owned)
+        })
     }
 }

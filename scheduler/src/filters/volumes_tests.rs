@@ -12,7 +12,10 @@ fn claim(cluster: &mut ClusterState, name: &str, more: Value) {
     });
     keelson_objects::value::merge_patch(&mut claim, &more);
     let key = ObjectKey::new("default", name);
-    cluster.storage.set_claim(&key, Some(Arc::new(serde_json::from_value(claim).expect("a claim"))));
+    cluster.storage.set_claim(
+        &key,
+        Some(Arc::new(serde_json::from_value(claim).expect("a claim"))),
+    );
 }
 
 fn volume(cluster: &mut ClusterState, name: &str, host: &str, more: Value) {
@@ -24,18 +27,25 @@ fn volume(cluster: &mut ClusterState, name: &str, host: &str, more: Value) {
         "status": {"phase": "Available"},
     });
     keelson_objects::value::merge_patch(&mut volume, &more);
-    cluster.storage.set_volume(name, Some(Arc::new(serde_json::from_value(volume).expect("a volume"))));
+    cluster.storage.set_volume(
+        name,
+        Some(Arc::new(serde_json::from_value(volume).expect("a volume"))),
+    );
 }
 
 fn class(cluster: &mut ClusterState, name: &str, provisioner: &str, mode: &str, topologies: Value) {
-    let class =
-        json!({"metadata": {}, "provisioner": provisioner, "volumeBindingMode": mode, "allowedTopologies": topologies});
-    cluster.storage.set_class(name, Some(Arc::new(serde_json::from_value(class).expect("a class"))));
+    let class = json!({"metadata": {}, "provisioner": provisioner, "volumeBindingMode": mode, "allowedTopologies": topologies});
+    cluster.storage.set_class(
+        name,
+        Some(Arc::new(serde_json::from_value(class).expect("a class"))),
+    );
 }
 
 fn using(claims: &[&str]) -> Arc<PodInfo> {
-    let volumes: Vec<Value> =
-        claims.iter().map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}})).collect();
+    let volumes: Vec<Value> = claims
+        .iter()
+        .map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}))
+        .collect();
     pod("p", json!({"volumes": volumes}))
 }
 
@@ -48,8 +58,14 @@ fn verdict(cluster: &ClusterState, pod: &PodInfo, node: &str) -> String {
     match evaluate(&prepared, cluster, cluster.node(node).expect("a node")) {
         Err(why) => why.into_owned(),
         Ok(plan) => {
-            let bound = plan.bindings.iter().map(|(_, volume)| volume.metadata.name.clone().unwrap_or_default());
-            let made = plan.provisions.iter().map(|claim| format!("new {}", claim.key().name));
+            let bound = plan
+                .bindings
+                .iter()
+                .map(|(_, volume)| volume.metadata.name.clone().unwrap_or_default());
+            let made = plan
+                .provisions
+                .iter()
+                .map(|claim| format!("new {}", claim.key().name));
             bound.chain(made).collect::<Vec<_>>().join(", ")
         }
     }
@@ -61,28 +77,68 @@ const BOUND: &str = "pv.kubernetes.io/bind-completed";
 fn claims_are_found_before_nodes_are_looked_at() {
     let mut cluster = cluster(&["a"]);
     class(&mut cluster, "early", "p", "Immediate", Value::Null);
-    claim(&mut cluster, "early", json!({"spec": {"storageClassName": "early"}}));
-    claim(&mut cluster, "lost", json!({"spec": {"volumeName": "v"}, "status": {"phase": "Lost"}}));
+    claim(
+        &mut cluster,
+        "early",
+        json!({"spec": {"storageClassName": "early"}}),
+    );
+    claim(
+        &mut cluster,
+        "lost",
+        json!({"spec": {"volumeName": "v"}, "status": {"phase": "Lost"}}),
+    );
     let says = |name: &str| verdict(&cluster, &using(&[name]), "a");
     assert_eq!(says("none"), "persistentvolumeclaim \"none\" not found");
-    assert_eq!(says("early"), "pod has unbound immediate PersistentVolumeClaims");
-    assert_eq!(says("lost"), "persistentvolumeclaim \"lost\" bound to non-existent persistentvolume \"v\"");
-    let scratch = pod("p", json!({"volumes": [{"name": "scratch", "ephemeral": {}}]}));
-    assert!(verdict(&cluster, &scratch, "a").ends_with("create the persistentvolumeclaim \"p-scratch\""));
+    assert_eq!(
+        says("early"),
+        "pod has unbound immediate PersistentVolumeClaims"
+    );
+    assert_eq!(
+        says("lost"),
+        "persistentvolumeclaim \"lost\" bound to non-existent persistentvolume \"v\""
+    );
+    let scratch = pod(
+        "p",
+        json!({"volumes": [{"name": "scratch", "ephemeral": {}}]}),
+    );
+    assert!(
+        verdict(&cluster, &scratch, "a")
+            .ends_with("create the persistentvolumeclaim \"p-scratch\"")
+    );
 }
 
 #[test]
 fn a_new_claim_for_many_nodes_prefers_a_node_with_nfs_to_an_emptier_one() {
     let mut cluster = cluster(&["plain"]);
-    cluster.set_node(node("nfs", "1", json!({keelson_volumes::sharing::CAPABLE: "true"}), json!({})));
-    class(&mut cluster, "late", directories::PROVISIONER, "WaitForFirstConsumer", Value::Null);
+    cluster.set_node(node(
+        "nfs",
+        "1",
+        json!({keelson_volumes::sharing::CAPABLE: "true"}),
+        json!({}),
+    ));
+    class(
+        &mut cluster,
+        "late",
+        directories::PROVISIONER,
+        "WaitForFirstConsumer",
+        Value::Null,
+    );
     claim(&mut cluster, "once", json!({}));
-    claim(&mut cluster, "many", json!({"spec": {"accessModes": ["ReadWriteMany"]}}));
+    claim(
+        &mut cluster,
+        "many",
+        json!({"spec": {"accessModes": ["ReadWriteMany"]}}),
+    );
     for (claim, expected) in [("once", "plain"), ("many", "nfs")] {
         let containers = json!([{"name": "c", "resources": {"requests": {"cpu": "900m"}}}]);
         let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]);
         let pod = pod("p", json!({"containers": containers, "volumes": volumes}));
-        assert_eq!(crate::decide::decide(&cluster, &pod, 0, |_| 0).ok().as_deref(), Some(expected));
+        assert_eq!(
+            crate::decide::decide(&cluster, &pod, 0, |_| 0)
+                .ok()
+                .as_deref(),
+            Some(expected)
+        );
     }
 }
 
@@ -90,16 +146,34 @@ fn a_new_claim_for_many_nodes_prefers_a_node_with_nfs_to_an_emptier_one() {
 fn a_bound_volume_decides_where() {
     let mut cluster = cluster(&["a", "b"]);
     let bound = |volume: &str| json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": volume}});
-    volume(&mut cluster, "v", "a", json!({"status": {"phase": "Bound"}}));
-    volume(&mut cluster, "z", "c", json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "x__y"}}}));
+    volume(
+        &mut cluster,
+        "v",
+        "a",
+        json!({"status": {"phase": "Bound"}}),
+    );
+    volume(
+        &mut cluster,
+        "z",
+        "c",
+        json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "x__y"}}}),
+    );
     claim(&mut cluster, "data", bound("v"));
     claim(&mut cluster, "zoned", bound("z"));
     claim(&mut cluster, "gone", bound("w"));
     assert_eq!(verdict(&cluster, &using(&["data"]), "a"), "");
-    assert_eq!(verdict(&cluster, &using(&["data"]), "b"), NODE_AFFINITY_CONFLICT);
+    assert_eq!(
+        verdict(&cluster, &using(&["data"]), "b"),
+        NODE_AFFINITY_CONFLICT
+    );
     assert_eq!(verdict(&cluster, &using(&["gone"]), "a"), VOLUME_MISSING);
     for (zone, expected) in [("y", ""), ("w", ZONE_CONFLICT)] {
-        cluster.set_node(node("c", "4", json!({"topology.kubernetes.io/zone": zone}), json!({})));
+        cluster.set_node(node(
+            "c",
+            "4",
+            json!({"topology.kubernetes.io/zone": zone}),
+            json!({}),
+        ));
         assert_eq!(verdict(&cluster, &using(&["zoned"]), "c"), expected);
     }
 }
@@ -107,39 +181,75 @@ fn a_bound_volume_decides_where() {
 #[test]
 fn volumes_are_chosen_or_made() {
     let mut cluster = cluster(&["a", "b"]);
-    let only_a = json!([{"matchLabelExpressions": [{"key": "kubernetes.io/hostname", "values": ["a"]}]}]);
-    class(&mut cluster, "late", "kubernetes.io/no-provisioner", "WaitForFirstConsumer", Value::Null);
+    let only_a =
+        json!([{"matchLabelExpressions": [{"key": "kubernetes.io/hostname", "values": ["a"]}]}]);
+    class(
+        &mut cluster,
+        "late",
+        "kubernetes.io/no-provisioner",
+        "WaitForFirstConsumer",
+        Value::Null,
+    );
     class(&mut cluster, "made", "p", "WaitForFirstConsumer", only_a);
     volume(&mut cluster, "small", "a", json!({}));
-    volume(&mut cluster, "large", "a", json!({"spec": {"capacity": {"storage": "5Gi"}}}));
+    volume(
+        &mut cluster,
+        "large",
+        "a",
+        json!({"spec": {"capacity": {"storage": "5Gi"}}}),
+    );
     claim(&mut cluster, "one", json!({}));
     claim(&mut cluster, "two", json!({}));
-    claim(&mut cluster, "new", json!({"spec": {"storageClassName": "made"}}));
-    assert_eq!(verdict(&cluster, &using(&["one", "two"]), "a"), "small, large");
+    claim(
+        &mut cluster,
+        "new",
+        json!({"spec": {"storageClassName": "made"}}),
+    );
+    assert_eq!(
+        verdict(&cluster, &using(&["one", "two"]), "a"),
+        "small, large"
+    );
     assert_eq!(verdict(&cluster, &using(&["one"]), "b"), NO_VOLUME);
     assert_eq!(verdict(&cluster, &using(&["new"]), "a"), "new new");
     assert_eq!(verdict(&cluster, &using(&["new"]), "b"), NO_VOLUME);
 
     let key = |name| ObjectKey::new("default", name);
     cluster.storage.promise("small", &key("two"));
-    assert_eq!(verdict(&cluster, &using(&["one"]), "a"), "large", "what is promised is not free");
+    assert_eq!(
+        verdict(&cluster, &using(&["one"]), "a"),
+        "large",
+        "what is promised is not free"
+    );
     cluster.storage.settle(&key("two"));
     assert_eq!(verdict(&cluster, &using(&["one"]), "a"), "small");
     cluster.storage.place(&key("new"), "b");
-    assert_eq!(verdict(&cluster, &using(&["new"]), "a"), NO_VOLUME, "its volume is being made elsewhere");
+    assert_eq!(
+        verdict(&cluster, &using(&["new"]), "a"),
+        NO_VOLUME,
+        "its volume is being made elsewhere"
+    );
 }
 
 /// The length of the image for a claim of 1Gi.
 const IMAGE: u64 = 1124 << 20;
-const CONVERSION: &str = r#"{"id":"1","action":{"convert":{"class":"late","capacity":1073741824}}}"#;
+const CONVERSION: &str =
+    r#"{"id":"1","action":{"convert":{"class":"late","capacity":1073741824}}}"#;
 
 /// The node `a` has room for one image, `b` for two, `c` lacks XFS, and `old` says nothing.
 fn sized_cluster() -> ClusterState {
     let mut cluster = cluster(&["old"]);
-    class(&mut cluster, "late", sized::PROVISIONER, "WaitForFirstConsumer", Value::Null);
-    for (name, room) in
-        [("a", Room::Bytes(IMAGE)), ("b", Room::Bytes(2 * IMAGE)), ("c", Room::Unusable("no XFS".into()))]
-    {
+    class(
+        &mut cluster,
+        "late",
+        sized::PROVISIONER,
+        "WaitForFirstConsumer",
+        Value::Null,
+    );
+    for (name, room) in [
+        ("a", Room::Bytes(IMAGE)),
+        ("b", Room::Bytes(2 * IMAGE)),
+        ("c", Room::Unusable("no XFS".into())),
+    ] {
         let mut node = node(name, "4", json!({}), json!({}));
         Arc::make_mut(&mut node).metadata.annotations =
             Some([(sized::ROOM.to_owned(), json!(room).to_string())].into());
@@ -165,7 +275,11 @@ fn a_sized_claim_needs_room_and_the_node_of_its_source() {
     let copy = json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "one"}});
     claim(&mut cluster, "one", json!({}));
     claim(&mut cluster, "early", json!({"spec": copy}));
-    claim(&mut cluster, "copy", json!({"spec": copy, "metadata": {"annotations": {SOURCE_NODE: "a"}}}));
+    claim(
+        &mut cluster,
+        "copy",
+        json!({"spec": copy, "metadata": {"annotations": {SOURCE_NODE: "a"}}}),
+    );
     for (claims, node, expected) in [
         (&["one"][..], "a", "new one"),
         (&["one", "one"], "a", "new one"),
@@ -182,7 +296,10 @@ fn a_sized_claim_needs_room_and_the_node_of_its_source() {
     let key = ObjectKey::new("default", "one");
     cluster.storage.place(&key, "a");
     assert_eq!(verdict(&cluster, &using(&["one"]), "a"), "new one");
-    assert_eq!(verdict(&cluster, &using(&["copy"]), "a"), NOT_ENOUGH_STORAGE);
+    assert_eq!(
+        verdict(&cluster, &using(&["copy"]), "a"),
+        NOT_ENOUGH_STORAGE
+    );
     cluster.storage.settle(&key);
     assert!(cluster.storage.has_freed_room);
     assert_eq!(verdict(&cluster, &using(&["copy"]), "a"), "new copy");
@@ -192,7 +309,11 @@ fn a_sized_claim_needs_room_and_the_node_of_its_source() {
 fn a_claim_counts_once_in_whichever_order_the_watches_deliver() {
     let key = ObjectKey::new("default", "one");
     let selected = json!({"uid": "1", "annotations": {SELECTED_NODE: "a"}});
-    for order in ["assume select create bind settle", "assume select bind settle create", "assume create bind settle"] {
+    for order in [
+        "assume select create bind settle",
+        "assume select bind settle create",
+        "assume create bind settle",
+    ] {
         let mut cluster = sized_cluster();
         claim(&mut cluster, "one", json!({"metadata": {"uid": "1"}}));
         for step in order.split(' ') {
@@ -200,10 +321,18 @@ fn a_claim_counts_once_in_whichever_order_the_watches_deliver() {
                 "assume" => cluster.storage.place(&key, "a"),
                 "select" => claim(&mut cluster, "one", json!({"metadata": selected})),
                 "create" => image(&mut cluster, json!({})),
-                "bind" => claim(&mut cluster, "one", json!({"metadata": selected, "spec": {"volumeName": "v"}})),
+                "bind" => claim(
+                    &mut cluster,
+                    "one",
+                    json!({"metadata": selected, "spec": {"volumeName": "v"}}),
+                ),
                 _ => cluster.storage.settle(&key),
             }
-            assert_eq!(cluster.storage.booked_bytes("a"), IMAGE, "after {step} of {order}");
+            assert_eq!(
+                cluster.storage.booked_bytes("a"),
+                IMAGE,
+                "after {step} of {order}"
+            );
         }
         assert!(!cluster.storage.has_freed_room);
     }
@@ -212,26 +341,45 @@ fn a_claim_counts_once_in_whichever_order_the_watches_deliver() {
 #[test]
 fn a_volume_takes_the_room_that_it_is_about_to_need() {
     let mut cluster = sized_cluster();
-    let released =
-        |policy: &str| json!({"spec": {"persistentVolumeReclaimPolicy": policy}, "status": {"phase": "Released"}});
+    let released = |policy: &str| json!({"spec": {"persistentVolumeReclaimPolicy": policy}, "status": {"phase": "Released"}});
     let directory = json!({"local": {"fsType": null}});
     for (change, expected) in [
-        (json!({"metadata": {"annotations": {image::GROW_TO: "2147483648"}}}), [2152 << 20, 0]),
-        (json!({"metadata": {"annotations": {moves::MOVE: r#"{"id":"1","to":"b"}"#}}}), [IMAGE, IMAGE]),
+        (
+            json!({"metadata": {"annotations": {image::GROW_TO: "2147483648"}}}),
+            [2152 << 20, 0],
+        ),
+        (
+            json!({"metadata": {"annotations": {moves::MOVE: r#"{"id":"1","to":"b"}"#}}}),
+            [IMAGE, IMAGE],
+        ),
         (released("Retain"), [IMAGE, 0]),
         (released("Delete"), [0, 0]),
         (json!({"spec": directory}), [0, 0]),
-        (json!({"spec": directory, "metadata": {"annotations": {image::OPERATION: CONVERSION}}}), [IMAGE, 0]),
+        (
+            json!({"spec": directory, "metadata": {"annotations": {image::OPERATION: CONVERSION}}}),
+            [IMAGE, 0],
+        ),
     ] {
         image(&mut cluster, change.clone());
-        assert_eq!(["a", "b"].map(|node| cluster.storage.booked_bytes(node)), expected, "{change}");
+        assert_eq!(
+            ["a", "b"].map(|node| cluster.storage.booked_bytes(node)),
+            expected,
+            "{change}"
+        );
     }
 }
 
 #[test]
 fn an_operation_holds_pods_back() {
     let mut cluster = sized_cluster();
-    image(&mut cluster, json!({"metadata": {"annotations": {image::OPERATION: CONVERSION}}}));
-    claim(&mut cluster, "one", json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
+    image(
+        &mut cluster,
+        json!({"metadata": {"annotations": {image::OPERATION: CONVERSION}}}),
+    );
+    claim(
+        &mut cluster,
+        "one",
+        json!({"metadata": {"annotations": {BOUND: "yes"}}, "spec": {"volumeName": "v"}}),
+    );
     assert!(verdict(&cluster, &using(&["one"]), "a").ends_with("is being converted"));
 }

@@ -23,13 +23,23 @@ fn spread(app: &str) -> Value {
 /// Why the pod fits nowhere now.
 fn failed(cluster: &mut ClusterState, pod: &PodInfo) -> BTreeSet<Plugin> {
     cluster.take_pod_changes();
-    decide(cluster, pod, 0, |_| 0).expect_err("it fits nowhere").plugins()
+    decide(cluster, pod, 0, |_| 0)
+        .expect_err("it fits nowhere")
+        .plugins()
 }
 
 /// Whether what happened to pods since, with something freed on these nodes, wakes the pod.
-fn wakes(cluster: &mut ClusterState, pod: &PodInfo, failed: &BTreeSet<Plugin>, freed: Option<String>) -> bool {
-    let changes =
-        Changes { nodes: freed.into_iter().collect(), pods: cluster.take_pod_changes(), ..Changes::default() };
+fn wakes(
+    cluster: &mut ClusterState,
+    pod: &PodInfo,
+    failed: &BTreeSet<Plugin>,
+    freed: Option<String>,
+) -> bool {
+    let changes = Changes {
+        nodes: freed.into_iter().collect(),
+        pods: cluster.take_pod_changes(),
+        ..Changes::default()
+    };
     changes.may_help(cluster, pod, failed)
 }
 
@@ -38,15 +48,28 @@ fn pods_that_come_wake_only_those_that_look_for_them() {
     let mut cluster = cluster(&["a"]);
     place(&mut cluster, &labelled("web", "web"), "a");
     let near = labelled_pod("near", json!({"app": "x"}), affine("podAffinity", "db"));
-    let apart = labelled_pod("apart", json!({"app": "x"}), affine("podAntiAffinity", "web"));
+    let apart = labelled_pod(
+        "apart",
+        json!({"app": "x"}),
+        affine("podAntiAffinity", "web"),
+    );
     let why = [failed(&mut cluster, &near), failed(&mut cluster, &apart)];
     let woken = |cluster: &mut ClusterState, coming: Arc<PodInfo>| {
         cluster.assume(coming, "a");
         let pods = cluster.take_pod_changes();
-        let changes = Changes { pods, ..Changes::default() };
-        [changes.may_help(cluster, &near, &why[0]), changes.may_help(cluster, &apart, &why[1])]
+        let changes = Changes {
+            pods,
+            ..Changes::default()
+        };
+        [
+            changes.may_help(cluster, &near, &why[0]),
+            changes.may_help(cluster, &apart, &why[1]),
+        ]
     };
-    assert_eq!(woken(&mut cluster, labelled("other", "other")), [false, false]);
+    assert_eq!(
+        woken(&mut cluster, labelled("other", "other")),
+        [false, false]
+    );
     assert_eq!(woken(&mut cluster, labelled("web2", "web")), [false, false]);
     assert_eq!(woken(&mut cluster, labelled("db", "db")), [true, false]);
 }
@@ -68,16 +91,31 @@ fn pods_that_go_wake_only_those_that_they_were_in_the_way_of() {
     let mut cluster = cluster(&["a"]);
     place(&mut cluster, &labelled("other", "other"), "a");
     place(&mut cluster, &labelled("web", "web"), "a");
-    place(&mut cluster, &labelled_pod("shy", json!({}), affine("podAntiAffinity", "loud")), "a");
-    let apart = labelled_pod("apart", json!({"app": "x"}), affine("podAntiAffinity", "web"));
+    place(
+        &mut cluster,
+        &labelled_pod("shy", json!({}), affine("podAntiAffinity", "loud")),
+        "a",
+    );
+    let apart = labelled_pod(
+        "apart",
+        json!({"app": "x"}),
+        affine("podAntiAffinity", "web"),
+    );
     let loud = labelled("loud", "loud");
     for (pod, in_the_way) in [(apart, "web"), (loud, "shy")] {
         let why = failed(&mut cluster, &pod);
         for name in ["other", in_the_way] {
-            let leaving = cluster.node("a").and_then(|node| node.pods.values().find(|pod| &*pod.key.name == name));
+            let leaving = cluster
+                .node("a")
+                .and_then(|node| node.pods.values().find(|pod| &*pod.key.name == name));
             let leaving = leaving.expect("a pod").clone();
             let freed = cluster.remove_pod(&leaving.key);
-            assert_eq!(wakes(&mut cluster, &pod, &why, freed), name == in_the_way, "{name} goes from {}", pod.key);
+            assert_eq!(
+                wakes(&mut cluster, &pod, &why, freed),
+                name == in_the_way,
+                "{name} goes from {}",
+                pod.key
+            );
             place(&mut cluster, &leaving, "a");
         }
     }
@@ -111,12 +149,18 @@ fn a_spread_looks_at_its_own_pods_wherever_they_come_or_go() {
     place(&mut cluster, &unrelated, "b");
     assert!(!wakes(&mut cluster, &web, &why, None));
     place(&mut cluster, &labelled("w3", "web"), "b");
-    assert!(wakes(&mut cluster, &web, &why, None), "the fewest became more");
+    assert!(
+        wakes(&mut cluster, &web, &why, None),
+        "the fewest became more"
+    );
     let why = BTreeSet::from([Plugin::PodTopologySpread]);
     cluster.remove_pod(&labelled("w1", "web").key);
     assert!(wakes(&mut cluster, &web, &why, None));
     let freed = cluster.remove_pod(&unrelated.key);
-    assert!(!wakes(&mut cluster, &web, &why, freed), "room does not help where room was not lacking");
+    assert!(
+        !wakes(&mut cluster, &web, &why, freed),
+        "room does not help where room was not lacking"
+    );
 }
 
 #[test]
@@ -137,8 +181,10 @@ fn room_wakes_those_that_lacked_it() {
 fn room_that_was_kept_for_a_pod_is_free_when_it_is_gone() {
     let mut cluster = cluster(&["a", "b"]);
     place(&mut cluster, &asking("big", "4"), "b");
-    let urgent =
-        pod("urgent", json!({"priority": 10, "containers": [{"name": "c", "resources": {"requests": {"cpu": "3"}}}]}));
+    let urgent = pod(
+        "urgent",
+        json!({"priority": 10, "containers": [{"name": "c", "resources": {"requests": {"cpu": "3"}}}]}),
+    );
     cluster.nominate(urgent.clone(), "a");
     let waiting = asking("waiting", "2");
     let why = failed(&mut cluster, &waiting);

@@ -17,8 +17,8 @@ use crate::profile::Profiles;
 pub struct Successors(HashMap<ObjectKey, (Weak<Pod>, Arc<Value>)>);
 
 impl Successors {
-    /// Replaces the group's pods by complete ones without a node, and records what only the stored pods show: whether they are
-    /// pending, and which images cannot be pulled.
+    /// Replaces the group's pods by complete ones without a node, and records what only the stored
+    /// pods show: whether they are pending, and which images cannot be pulled.
     pub async fn replace(
         &mut self,
         client: &Client,
@@ -31,9 +31,13 @@ impl Successors {
         for pod in &group.pods {
             all.push(self.read(client, pod).await?);
         }
-        group.is_pending = all.iter().all(|stored| stored["status"]["phase"] == "Pending");
+        group.is_pending = all
+            .iter()
+            .all(|stored| stored["status"]["phase"] == "Pending");
         for (pod, stored) in group.pods.iter_mut().zip(all) {
-            group.unpullable.extend(images::unpullable(&stored, group.is_pending));
+            group
+                .unpullable
+                .extend(images::unpullable(&stored, group.is_pending));
             let mut whole: Pod = serde_json::from_str(&stored.to_string())?;
             whole.spec.node_name = None;
             let mut successor = PodInfo::new(Arc::new(whole));
@@ -46,13 +50,23 @@ impl Successors {
         Ok(())
     }
 
-    /// Returns the complete pod. The scheduler's cache will not do, since it drops a pod's constraints once the pod has a node.
+    /// Returns the complete pod. The scheduler's cache will not do, since it drops a pod's
+    /// constraints once the pod has a node.
     async fn read(&mut self, client: &Client, pod: &PodInfo) -> Result<Arc<Value>, BoxError> {
         let cached = Arc::downgrade(&pod.pod);
-        if let Some((_, whole)) = self.0.get(&pod.key).filter(|(known, _)| known.ptr_eq(&cached)) {
+        if let Some((_, whole)) = self
+            .0
+            .get(&pod.key)
+            .filter(|(known, _)| known.ptr_eq(&cached))
+        {
             return Ok(whole.clone());
         }
-        let whole = Arc::new(client.dynamic(&Pod::resource(), &pod.key.namespace).get(&pod.key.name).await?);
+        let whole = Arc::new(
+            client
+                .dynamic(&Pod::resource(), &pod.key.namespace)
+                .get(&pod.key.name)
+                .await?,
+        );
         self.0.insert(pod.key.clone(), (cached, whole.clone()));
         Ok(whole)
     }

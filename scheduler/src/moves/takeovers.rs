@@ -1,4 +1,5 @@
-//! Checks that each standby could run its volumes' pods, and hands a group over whose pods can run only there.
+//! Checks that each standby could run its volumes' pods, and hands a group over whose pods can run
+//! only there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +19,22 @@ use crate::cluster::ClusterState;
 use crate::profile::Profiles;
 use crate::service::Caches;
 
-pub async fn check_all(client: &Client, caches: &Caches, profiles: &Profiles, successors: &mut Successors) {
-    // The groups of one node fail over together, so they share a snapshot and are not promised the same room.
+pub async fn check_all(
+    client: &Client,
+    caches: &Caches,
+    profiles: &Profiles,
+    successors: &mut Successors,
+) {
+    // The groups of one node fail over together, so they share a snapshot and are not promised the
+    // same room.
     for leaders in leaders_by_node(caches).into_values() {
         let (mut cluster, waiting) = caches.snapshot(client, profiles);
         for leader in leaders.values() {
             let mut group = Group::around(leader, &cluster, &waiting);
             let checked = async {
-                successors.replace(client, profiles, &cluster.devices, &mut group).await?;
+                successors
+                    .replace(client, profiles, &cluster.devices, &mut group)
+                    .await?;
                 check(client, &group, &mut cluster).await
             };
             if let Err(error) = checked.await {
@@ -41,7 +50,10 @@ fn leaders_by_node(caches: &Caches) -> BTreeMap<String, BTreeMap<String, Arc<Per
     for object in caches.volumes.store().values() {
         let volume = state_of(object);
         if volume.is_leader() && volume.failover.is_none() && !volume.moves.holds_pods() {
-            by_node.entry(volume.node).or_default().insert(volume.name, object.clone());
+            by_node
+                .entry(volume.node)
+                .or_default()
+                .insert(volume.name, object.clone());
         }
     }
     by_node
@@ -53,7 +65,8 @@ async fn check(client: &Client, group: &Group, cluster: &mut ClusterState) -> Re
     if group.pods.is_empty() && !serves(cluster, &leader) {
         return Ok(());
     }
-    let is_due = may_hand_over(group, cluster, jiff::Timestamp::now().as_second()) && group.is_shut_out(cluster);
+    let is_due = may_hand_over(group, cluster, jiff::Timestamp::now().as_second())
+        && group.is_shut_out(cluster);
     let unplaced = group.check_standby(cluster).err();
     if unplaced != leader.unplaced {
         annotate(client, object, json!({UNPLACED: unplaced})).await?;

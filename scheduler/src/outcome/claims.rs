@@ -21,7 +21,8 @@ use crate::devices::{Plan, binding};
 const ATTEMPTS: usize = 5;
 /// After this time the cache shows a write whose response was lost.
 const DOUBT: Duration = Duration::from_secs(30);
-/// The cache may never show a new claim that is deleted at once. After this time its devices count as free again.
+/// The cache may never show a new claim that is deleted at once. After this time its devices count
+/// as free again.
 const NEW_CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 /// The time between two reads of a claim whose binding conditions do not hold yet.
 const BINDING_POLL: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -33,35 +34,58 @@ pub(crate) struct ClaimWrites {
 }
 
 impl Outcomes {
-    /// Stops at the first write that fails. What was written stays: the next attempt uses it or takes it back.
+    /// Stops at the first write that fails. What was written stays: the next attempt uses it or
+    /// takes it back.
     pub(crate) async fn write_claims(&self, pod: &PodInfo, plan: Plan) -> ClaimWrites {
         let slot = self.slots.acquire().await;
         let awaited = plan.claims_with_binding_conditions();
         let api = self.client.namespaced::<ResourceClaim>(&pod.key.namespace);
         let consumer = json!({"resource": "pods", "name": &*pod.key.name, "uid": pod.uid()});
-        let mut writes = ClaimWrites { allocations: Vec::new(), outcome: Ok(()) };
+        let mut writes = ClaimWrites {
+            allocations: Vec::new(),
+            outcome: Ok(()),
+        };
         for (claim, allocation) in plan.allocations {
             let mut write = Write::Refused;
             if writes.outcome.is_ok() {
-                let allocating = create_and_allocate(&api, &claim, &allocation, &consumer, &mut write);
+                let allocating =
+                    create_and_allocate(&api, &claim, &allocation, &consumer, &mut write);
                 writes.outcome = caught("claim-allocation", allocating).await.flatten();
             }
             writes.allocations.push((claim, write));
         }
         for claim in plan.reservations {
             if writes.outcome.is_ok() {
-                writes.outcome = caught("claim-allocation", reserve(&api, &claim, &consumer)).await.flatten();
+                writes.outcome = caught("claim-allocation", reserve(&api, &claim, &consumer))
+                    .await
+                    .flatten();
             }
         }
         if let Some(status) = plan.extended.filter(|_| writes.outcome.is_ok()) {
-            let written = self.set_extended_status(&pod.key, pod.uid(), json!(status)).await.map(drop);
-            writes.outcome =
-                written.map_err(|error| format!("update pod {} ExtendedResourceClaimStatus: {error}", pod.key));
+            let written = self
+                .set_extended_status(&pod.key, pod.uid(), json!(status))
+                .await
+                .map(drop);
+            writes.outcome = written.map_err(|error| {
+                format!(
+                    "update pod {} ExtendedResourceClaimStatus: {error}",
+                    pod.key
+                )
+            });
         }
         drop(slot);
         if writes.outcome.is_ok() && !awaited.is_empty() {
-            let message = format!("waiting for binding conditions for device on node {}", plan.node);
-            self.tell(pod, pod, EventType::Normal, "BindingConditionsPending", message);
+            let message = format!(
+                "waiting for binding conditions for device on node {}",
+                plan.node
+            );
+            self.tell(
+                pod,
+                pod,
+                EventType::Normal,
+                "BindingConditionsPending",
+                message,
+            );
             let ready = wait_for_binding_conditions(&api, &awaited, pod.uid());
             writes.outcome = caught("claim-allocation", ready).await.flatten();
         }
@@ -73,26 +97,47 @@ impl Outcomes {
     }
 
     /// Returns the pod as it is afterwards.
-    async fn set_extended_status(&self, pod: &ObjectKey, uid: &str, status: Value) -> Result<Value, Error> {
-        let patch = Patch::Merge(json!({"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}));
-        self.client.dynamic(&Pod::resource(), &pod.namespace).patch_status(&pod.name, &patch).await
+    async fn set_extended_status(
+        &self,
+        pod: &ObjectKey,
+        uid: &str,
+        status: Value,
+    ) -> Result<Value, Error> {
+        let patch = Patch::Merge(
+            json!({"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}),
+        );
+        self.client
+            .dynamic(&Pod::resource(), &pod.namespace)
+            .patch_status(&pod.name, &patch)
+            .await
     }
 
-    /// Deletes the claim that an earlier attempt has created for the pod's extended resources, so that the next starts anew.
+    /// Deletes the claim that an earlier attempt has created for the pod's extended resources, so
+    /// that the next starts anew.
     pub(crate) fn delete_extended_claim(&self, pod: &PodInfo, claim: Arc<ResourceClaim>) {
         let (outcomes, pod, uid) = (self.clone(), pod.key.clone(), pod.uid().to_owned());
         keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
-            let (api, key) = (outcomes.client.namespaced::<ResourceClaim>(&pod.namespace), claim.key());
+            let (api, key) = (
+                outcomes.client.namespaced::<ResourceClaim>(&pod.namespace),
+                claim.key(),
+            );
             let deleted = async {
-                // A binding whose response was lost may have succeeded. The API server then keeps the status.
-                if outcomes.set_extended_status(&pod, &uid, Value::Null).await?["spec"]["nodeName"].is_string() {
+                // A binding whose response was lost may have succeeded. The API server then keeps
+                // the status.
+                if outcomes
+                    .set_extended_status(&pod, &uid, Value::Null)
+                    .await?["spec"]["nodeName"]
+                    .is_string()
+                {
                     return Ok(());
                 }
-                let freed =
-                    json!({"metadata": {"uid": claim.uid()}, "status": {"allocation": null, "reservedFor": null}});
-                api.delete(&key.name, &DeleteOptions::of_uid(claim.uid())).await?;
-                api.patch_status(&key.name, &Patch::Merge(freed)).await.map(drop)
+                let freed = json!({"metadata": {"uid": claim.uid()}, "status": {"allocation": null, "reservedFor": null}});
+                api.delete(&key.name, &DeleteOptions::of_uid(claim.uid()))
+                    .await?;
+                api.patch_status(&key.name, &Patch::Merge(freed))
+                    .await
+                    .map(drop)
             };
             if let Some(error) = deleted.await.err().filter(|error| !error.is_not_found()) {
                 tracing::warn!(claim = %key, %error, "cannot delete the ResourceClaim for a pod's extended resources");
@@ -105,10 +150,19 @@ impl Outcomes {
         let outcomes = self.clone();
         keelson_process::spawn(async move {
             let _slot = outcomes.slots.acquire().await;
-            let (key, metadata) = (claim.key(), json!({"resourceVersion": claim.resource_version()}));
-            let patch =
-                Patch::Merge(json!({"metadata": metadata, "status": {"allocation": null, "reservedFor": null}}));
-            match outcomes.client.namespaced::<ResourceClaim>(&key.namespace).patch_status(&key.name, &patch).await {
+            let (key, metadata) = (
+                claim.key(),
+                json!({"resourceVersion": claim.resource_version()}),
+            );
+            let patch = Patch::Merge(
+                json!({"metadata": metadata, "status": {"allocation": null, "reservedFor": null}}),
+            );
+            match outcomes
+                .client
+                .namespaced::<ResourceClaim>(&key.namespace)
+                .patch_status(&key.name, &patch)
+                .await
+            {
                 Err(error) if !error.is_conflict() && !error.is_not_found() => {
                     tracing::warn!(claim = %key, %error, "cannot deallocate a ResourceClaim");
                 }
@@ -118,7 +172,8 @@ impl Outcomes {
     }
 }
 
-/// Ends with the timeout of [`binding::is_ready`] at the latest. A pod that is deleted loses its reservations, which ends it too.
+/// Ends with the timeout of [`binding::is_ready`] at the latest. A pod that is deleted loses its
+/// reservations, which ends it too.
 async fn wait_for_binding_conditions(
     api: &Api<ResourceClaim>,
     claims: &[ObjectKey],
@@ -128,7 +183,10 @@ async fn wait_for_binding_conditions(
     loop {
         let mut are_ready = true;
         for key in claims {
-            let claim = api.get(&key.name).await.map_err(|error| format!("get claim {key}: {error}"))?;
+            let claim = api
+                .get(&key.name)
+                .await
+                .map_err(|error| format!("get claim {key}: {error}"))?;
             if !is_reserved_for(&claim, pod_uid) {
                 return Err(format!("claim {key} got deallocated in the meantime"));
             }
@@ -153,7 +211,12 @@ async fn create_and_allocate(
         return allocate(api, claim, allocation, consumer, write).await;
     }
     let created = api.create(claim).await;
-    let created = created.map_err(|error| format!("create claim for extended resources {}: {error}", claim.key()))?;
+    let created = created.map_err(|error| {
+        format!(
+            "create claim for extended resources {}: {error}",
+            claim.key()
+        )
+    })?;
     let outcome = allocate(api, &created, allocation, consumer, write).await;
     if let Write::Committed(_) = write {
         *write = Write::InDoubtUntil(Instant::now() + NEW_CLAIM_TIMEOUT);
@@ -178,7 +241,9 @@ async fn allocate(
         if allocation_of(&claim).is_some() {
             // The devices may be these: the client repeats a request whose response was lost.
             *write = Write::Committed(claim.resource_version().to_owned());
-            return Err(format!("claim {key} got allocated elsewhere in the meantime"));
+            return Err(format!(
+                "claim {key} got allocated elsewhere in the meantime"
+            ));
         }
         match try_allocating(api, &claim, allocation, consumer).await {
             Ok(written) => {
@@ -190,11 +255,18 @@ async fn allocate(
             }
             Err(error) => {
                 *write = Write::InDoubtUntil(Instant::now() + DOUBT);
-                claim = if error.is_conflict() { api.get(&key.name).await } else { Err(error) }.map_err(failed)?;
+                claim = if error.is_conflict() {
+                    api.get(&key.name).await
+                } else {
+                    Err(error)
+                }
+                .map_err(failed)?;
             }
         }
     }
-    Err(format!("add allocation and reservation to claim {key}: it keeps changing"))
+    Err(format!(
+        "add allocation and reservation to claim {key}: it keeps changing"
+    ))
 }
 
 /// The finalizer comes first, so that an allocated claim does not go while a pod has its devices.
@@ -208,23 +280,39 @@ async fn try_allocating(
     let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         finalizers.push(FINALIZER.to_owned());
-        let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version, "finalizers": finalizers}}));
-        api.patch(&key.name, &patch).await?.resource_version().clone_into(&mut version);
+        let patch = Patch::Merge(
+            json!({"metadata": {"resourceVersion": version, "finalizers": finalizers}}),
+        );
+        api.patch(&key.name, &patch)
+            .await?
+            .resource_version()
+            .clone_into(&mut version);
     }
     let status = json!({"allocation": allocation, "reservedFor": [consumer]});
-    api.patch_status(&key.name, &Patch::Merge(json!({"metadata": {"resourceVersion": version}, "status": status})))
-        .await
+    api.patch_status(
+        &key.name,
+        &Patch::Merge(json!({"metadata": {"resourceVersion": version}, "status": status})),
+    )
+    .await
 }
 
 /// The list is merged by uid, so the pods that share a claim do not conflict with one another.
-async fn reserve(api: &Api<ResourceClaim>, claim: &ResourceClaim, consumer: &Value) -> Result<(), String> {
+async fn reserve(
+    api: &Api<ResourceClaim>,
+    claim: &ResourceClaim,
+    consumer: &Value,
+) -> Result<(), String> {
     let key = claim.key();
-    let patch = Patch::Strategic(json!({"metadata": {"uid": claim.uid()}, "status": {"reservedFor": [consumer]}}));
+    let patch = Patch::Strategic(
+        json!({"metadata": {"uid": claim.uid()}, "status": {"reservedFor": [consumer]}}),
+    );
     let reserved = api.patch_status(&key.name, &patch).await;
     let reserved = reserved.map_err(|error| format!("add reservation to claim {key}: {error}"))?;
     let nodes = |claim| allocation_of(claim).map(|allocation| &allocation.node_selector);
     match nodes(&reserved) == nodes(claim) {
         true => Ok(()),
-        false => Err(format!("claim {key} got allocated elsewhere in the meantime")),
+        false => Err(format!(
+            "claim {key} got allocated elsewhere in the meantime"
+        )),
     }
 }

@@ -22,10 +22,17 @@ pub(super) fn limited(mut message: String) -> String {
 }
 
 /// What changes in the pod's status; `None` if it already says all that.
-pub(super) fn status_patch(pod: &PodInfo, reason: &str, message: &str, nominated: Option<&str>) -> Option<Value> {
+pub(super) fn status_patch(
+    pod: &PodInfo,
+    reason: &str,
+    message: &str,
+    nominated: Option<&str>,
+) -> Option<Value> {
     let status = &pod.pod.status;
     let conditions = status.conditions.as_deref().unwrap_or_default();
-    let present: Option<&PodCondition> = conditions.iter().find(|condition| condition.type_ == "PodScheduled");
+    let present: Option<&PodCondition> = conditions
+        .iter()
+        .find(|condition| condition.type_ == "PodScheduled");
     let says_so = present.is_some_and(|present| {
         present.status == "False"
             && present.reason.as_deref() == Some(reason)

@@ -5,7 +5,9 @@ use crate::testing::pod;
 use serde_json::json;
 
 fn names(queue: &mut Queue, now: Instant) -> Vec<String> {
-    std::iter::from_fn(|| queue.pop(now)).map(|(pod, _)| pod.key.name.to_string()).collect()
+    std::iter::from_fn(|| queue.pop(now))
+        .map(|(pod, _)| pod.key.name.to_string())
+        .collect()
 }
 
 #[test]
@@ -29,10 +31,17 @@ fn an_unschedulable_pod_waits_for_help() {
     queue.release(now, |_, failed| failed.contains(&Plugin::NodePorts));
     assert!(queue.pop(now).is_none(), "what does not help does not wake");
     queue.set(pod("a", json!({})));
-    assert!(queue.pop(now).is_none(), "a change that decides nothing does not wake");
+    assert!(
+        queue.pop(now).is_none(),
+        "a change that decides nothing does not wake"
+    );
     queue.set(pod("b", json!({})));
     queue.release(now, |_, failed| failed.contains(&Plugin::NodeResourcesFit));
-    assert_eq!(names(&mut queue, now), ["b", "a"], "the back-off counts while others are to be tried");
+    assert_eq!(
+        names(&mut queue, now),
+        ["b", "a"],
+        "the back-off counts while others are to be tried"
+    );
 }
 
 #[test]
@@ -99,6 +108,18 @@ fn the_stages_are_known_without_a_walk_over_the_queue() {
     queue.failed(failed, 1, now);
     queue.remove(&removed.key);
     queue.release(now, |pod, _| pod.key == helped.key);
-    assert_eq!(queue.stages.depth, Depth { active: 96, backoff: 2, unschedulable: 1, gated: 1 });
-    assert_eq!(queue.stages.unschedulable, BTreeSet::from([left.key.clone()]), "all that an event has to evaluate");
+    assert_eq!(
+        queue.stages.depth,
+        Depth {
+            active: 96,
+            backoff: 2,
+            unschedulable: 1,
+            gated: 1
+        }
+    );
+    assert_eq!(
+        queue.stages.unschedulable,
+        BTreeSet::from([left.key.clone()]),
+        "all that an event has to evaluate"
+    );
 }

@@ -32,21 +32,35 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
             *sum += weight * score;
         }
     };
-    let each = |score: &dyn Fn(&NodeInfo) -> i64| nodes.iter().map(|node| score(node)).collect::<Vec<i64>>();
+    let each = |score: &dyn Fn(&NodeInfo) -> i64| {
+        nodes.iter().map(|node| score(node)).collect::<Vec<i64>>()
+    };
     if weights.resources != 0 {
-        add(weights.resources, each(&|node| resources::allocated(profile, pod, node)));
+        add(
+            weights.resources,
+            each(&|node| resources::allocated(profile, pod, node)),
+        );
     }
     if weights.balance != 0 && !pod.requests.asks_for_nothing() {
-        add(weights.balance, each(&|node| resources::balanced(pod, node)));
+        add(
+            weights.balance,
+            each(&|node| resources::balanced(pod, node)),
+        );
     }
     if weights.images != 0 {
         add(weights.images, image_locality::scores(cluster, pod, nodes));
     }
     if weights.taints != 0 {
-        add(weights.taints, share_of_highest(each(&|node| taints::intolerable(pod, node)), true));
+        add(
+            weights.taints,
+            share_of_highest(each(&|node| taints::intolerable(pod, node)), true),
+        );
     }
     if weights.node_affinity != 0 && node_affinity::has_preferences(pod) {
-        add(weights.node_affinity, share_of_highest(each(&|node| node_affinity::score(pod, node)), false));
+        add(
+            weights.node_affinity,
+            share_of_highest(each(&|node| node_affinity::score(pod, node)), false),
+        );
     }
     if weights.pod_affinity != 0
         && let Some(scores) = pod_affinity::scores(cluster, pod, nodes)
@@ -58,8 +72,15 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
     {
         add(weights.spread, scores);
     }
-    if let Some(demand) = Demand::of(cluster, pod).ok().flatten().filter(Demand::has_alternatives) {
-        add(DEVICES_WEIGHT, share_of_highest(each(&|node| demand.score(cluster, node)), false));
+    if let Some(demand) = Demand::of(cluster, pod)
+        .ok()
+        .flatten()
+        .filter(Demand::has_alternatives)
+    {
+        add(
+            DEVICES_WEIGHT,
+            share_of_highest(each(&|node| demand.score(cluster, node)), false),
+        );
     }
     if sharing::applies(cluster, pod) {
         add(SHARING_WEIGHT, each(&sharing::score));
@@ -67,11 +88,16 @@ pub fn score(cluster: &ClusterState, pod: &PodInfo, nodes: &[&NodeInfo]) -> Vec<
     sums
 }
 
-/// Scales the scores so that the highest is 100. With `reverse`, subtracts each from 100, so that the lowest is the best.
+/// Scales the scores so that the highest is 100. With `reverse`, subtracts each from 100, so that
+/// the lowest is the best.
 fn share_of_highest(mut scores: Vec<i64>, reverse: bool) -> Vec<i64> {
     let highest = scores.iter().copied().max().unwrap_or_default();
     for score in &mut scores {
-        let share = if highest == 0 { 0 } else { MAX * *score / highest };
+        let share = if highest == 0 {
+            0
+        } else {
+            MAX * *score / highest
+        };
         *score = if reverse { MAX - share } else { share };
     }
     scores

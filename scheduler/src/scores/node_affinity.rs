@@ -7,9 +7,18 @@ use crate::filters::matches_term;
 
 /// Returns the preferred node affinity terms of the pod and of its scheduler profile.
 fn preferences(pod: &PodInfo) -> impl Iterator<Item = &PreferredSchedulingTerm> {
-    let own = pod.spec().affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let own = pod
+        .spec()
+        .affinity
+        .as_ref()
+        .and_then(|affinity| affinity.node_affinity.as_ref());
     let both = own.into_iter().chain([&pod.profile().added_affinity]);
-    both.filter_map(|affinity| affinity.preferred_during_scheduling_ignored_during_execution.as_ref()).flatten()
+    both.filter_map(|affinity| {
+        affinity
+            .preferred_during_scheduling_ignored_during_execution
+            .as_ref()
+    })
+    .flatten()
 }
 
 pub(super) fn has_preferences(pod: &PodInfo) -> bool {

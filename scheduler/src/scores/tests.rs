@@ -16,7 +16,10 @@ fn resources_score_by_what_is_free_and_even() {
     place(&mut cluster, &asking("x", "1"), "a");
     let node = cluster.node("a").unwrap();
     // 2 of 4 CPUs free; of 8 GiB, two default requests of 200 MiB taken.
-    assert_eq!(resources::allocated(Profile::usual(), &asking("p", "1"), node), (50 + 95) / 2);
+    assert_eq!(
+        resources::allocated(Profile::usual(), &asking("p", "1"), node),
+        (50 + 95) / 2
+    );
     assert_eq!(resources::balanced(&asking("p", "1"), node), 75);
 }
 

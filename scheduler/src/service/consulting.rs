@@ -1,5 +1,6 @@
-//! Pods in which extenders have a say. They are decided one at a time, as upstream decides all pods: extenders count on that, and
-//! each decision sees those before it. Other pods do not wait for them.
+//! Pods in which extenders have a say. They are decided one at a time, as upstream decides all
+//! pods: extenders count on that, and each decision sees those before it. Other pods do not wait
+//! for them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,7 +20,8 @@ use crate::{outcome, preempt};
 /// The queue counts these pods as being tried.
 #[derive(Default)]
 pub(super) struct Line {
-    /// The waiting pods, each with the number of its attempt, sorted by priority and then by arrival.
+    /// The waiting pods, each with the number of its attempt, sorted by priority and then by
+    /// arrival.
     waiting: BTreeMap<(Reverse<i32>, u64), (Arc<PodInfo>, u32)>,
     arrivals: u64,
     is_asking: bool,
@@ -30,7 +32,8 @@ pub(super) struct Line {
 impl Line {
     pub fn join(&mut self, pod: Arc<PodInfo>, attempts: u32) {
         self.arrivals += 1;
-        self.waiting.insert((Reverse(pod.priority), self.arrivals), (pod, attempts));
+        self.waiting
+            .insert((Reverse(pod.priority), self.arrivals), (pod, attempts));
     }
 }
 
@@ -47,7 +50,8 @@ enum Next {
 }
 
 impl Scheduler {
-    /// Takes the first pod of the line, unless a response is awaited. True if another could be taken now.
+    /// Takes the first pod of the line, unless a response is awaited. True if another could be
+    /// taken now.
     pub(super) fn consult_next(&mut self) -> bool {
         if !self.line.is_asking
             && let Some((_, (pod, attempts))) = self.line.waiting.pop_first()
@@ -60,7 +64,10 @@ impl Scheduler {
     }
 
     fn still_waiting(&self, pod: &PodInfo) -> Option<Arc<PodInfo>> {
-        self.queue.get(&pod.key).filter(|present| present.uid() == pod.uid()).cloned()
+        self.queue
+            .get(&pod.key)
+            .filter(|present| present.uid() == pod.uid())
+            .cloned()
     }
 
     fn consult(&mut self, pod: Arc<PodInfo>, attempts: u32) {
@@ -72,9 +79,18 @@ impl Scheduler {
                 return self.follow(pod, attempts, next);
             }
         };
-        let nodes = choices.into_iter().filter_map(|(node, score)| Some((node.node.clone()?, score))).collect();
-        let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
-        self.ask(pod, attempts, async move { outcomes.advice(&extenders, &asking, nodes).await.map(Reply::Nodes) });
+        let nodes = choices
+            .into_iter()
+            .filter_map(|(node, score)| Some((node.node.clone()?, score)))
+            .collect();
+        let (outcomes, extenders, asking) =
+            (self.outcomes.clone(), self.extenders.clone(), pod.clone());
+        self.ask(pod, attempts, async move {
+            outcomes
+                .advice(&extenders, &asking, nodes)
+                .await
+                .map(Reply::Nodes)
+        });
     }
 
     fn ask(
@@ -91,21 +107,40 @@ impl Scheduler {
                 .await
                 .and_then(|reply| reply.map_err(|error| error.to_string()));
             // A closed channel means that the process ends.
-            let _ = news.send(Message::Responded { pod, attempts, response });
+            let _ = news.send(Message::Responded {
+                pod,
+                attempts,
+                response,
+            });
         });
     }
 
     fn after(&self, pod: &PodInfo, rejections: &Rejections<'_>) -> Next {
-        if !self.extenders.iter().any(|extender| extender.preempts() && extender.is_concerned(pod)) {
+        if !self
+            .extenders
+            .iter()
+            .any(|extender| extender.preempts() && extender.is_concerned(pod))
+        {
             return Next::Leave(Failure::of(&self.cluster, pod, rejections));
         }
         let (mut plugins, message) = rejections.summary(self.cluster.node_count());
         match preempt::offers(&self.cluster, pod, rejections) {
-            Err(why) => Next::Leave(Failure { plugins, message, room: Err(why) }),
+            Err(why) => Next::Leave(Failure {
+                plugins,
+                message,
+                room: Err(why),
+            }),
             Ok(offers) => {
                 plugins.insert(Plugin::Extender);
                 let room = Err("no candidate node for preemption".to_owned());
-                Next::Vet(Failure { plugins, message, room }, offers)
+                Next::Vet(
+                    Failure {
+                        plugins,
+                        message,
+                        room,
+                    },
+                    offers,
+                )
             }
         }
     }
@@ -120,10 +155,15 @@ impl Scheduler {
                 }
             }
             Next::Vet(failure, offers) => {
-                let (outcomes, extenders, asking) = (self.outcomes.clone(), self.extenders.clone(), pod.clone());
+                let (outcomes, extenders, asking) =
+                    (self.outcomes.clone(), self.extenders.clone(), pod.clone());
                 self.ask(pod, attempts, async move {
-                    let best = preempt::best_of(outcomes.vetted(&extenders, &asking, offers).await?);
-                    Ok(Reply::Victims(Failure { room: best.map_or(failure.room, Ok), ..failure }))
+                    let best =
+                        preempt::best_of(outcomes.vetted(&extenders, &asking, offers).await?);
+                    Ok(Reply::Victims(Failure {
+                        room: best.map_or(failure.room, Ok),
+                        ..failure
+                    }))
                 });
             }
         }
@@ -137,12 +177,15 @@ impl Scheduler {
         changes: &mut Changes,
     ) {
         self.line.is_asking = false;
-        let Some(pod) = self.still_waiting(pod) else { return };
+        let Some(pod) = self.still_waiting(pod) else {
+            return;
+        };
         match response {
             Ok(Reply::Nodes(advice)) => self.advised(pod, attempts, advice, changes),
             Ok(Reply::Victims(failure)) => self.follow(pod, attempts, Next::Leave(failure)),
             Err(why) => {
-                self.counts.failed(&pod, "error", self.queue.began(&pod.key));
+                self.counts
+                    .failed(&pod, "error", self.queue.began(&pod.key));
                 self.outcomes.extenders_failed(pod.clone(), why);
                 self.queue.failed(pod, attempts, Instant::now());
             }
@@ -150,11 +193,16 @@ impl Scheduler {
     }
 
     fn advised(&mut self, pod: Arc<PodInfo>, attempts: u32, advice: Advice, changes: &mut Changes) {
-        let Advice { mut choices, rejections } = advice;
+        let Advice {
+            mut choices,
+            rejections,
+        } = advice;
         if choices.is_empty() {
             // While room is kept for it on a node, no other is evaluated.
             let promised = self.cluster.promised(&pod);
-            if promised.is_some_and(|promised| rejections.iter().any(|(node, _)| node == promised.name())) {
+            if promised
+                .is_some_and(|promised| rejections.iter().any(|(node, _)| node == promised.name()))
+            {
                 changes.nodes.extend(self.cluster.end_nomination(&pod.key));
                 self.outcomes.end_nomination(pod.clone());
                 return self.queue.failed(pod, attempts, Instant::now());

@@ -18,7 +18,12 @@ use crate::rows::gateway::{BACKEND_PORT, HOST, INGRESSES, create_backend, ingres
 /// Returns the gateway's HTTPS port once it serves the Ingress.
 pub async fn publish(cluster: &Cluster, admin: &Server) -> Result<Server> {
     let address = node_address(admin).await?;
-    let bind = || Ok(std::net::TcpListener::bind((address.as_str(), BACKEND_PORT))?);
+    let bind = || {
+        Ok(std::net::TcpListener::bind((
+            address.as_str(),
+            BACKEND_PORT,
+        ))?)
+    };
     let listener = inside(cluster.network(1)?.as_ref(), bind)?;
     listener.set_nonblocking(true)?;
     tokio::spawn(serve(TcpListener::from_std(listener)?));
@@ -27,7 +32,9 @@ pub async fn publish(cluster: &Cluster, admin: &Server) -> Result<Server> {
     let mut connection = create_backend(admin, &address, &files).await?;
     let mut secured = ingress(HOST);
     secured["spec"]["tls"] = json!([{ "hosts": [HOST], "secretName": "web" }]);
-    connection.call(Method::POST, INGRESSES, secured.to_string()).await?;
+    connection
+        .call(Method::POST, INGRESSES, secured.to_string())
+        .await?;
     let gateway = Server::at(&files, format!("{address}:443"))?;
     gateway.until_ready().await?;
     Ok(gateway)
@@ -35,7 +42,8 @@ pub async fn publish(cluster: &Cluster, admin: &Server) -> Result<Server> {
 
 async fn serve(listener: TcpListener) {
     while let Ok((stream, _)) = listener.accept().await {
-        let hello = service_fn(|_| async { Ok::<_, !>(Response::new(Full::new(Bytes::from("hello\n")))) });
+        let hello =
+            service_fn(|_| async { Ok::<_, !>(Response::new(Full::new(Bytes::from("hello\n")))) });
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), hello));
     }
 }

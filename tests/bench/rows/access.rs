@@ -1,4 +1,5 @@
-//! What owners of fields and roles cost: an apply beside a merge patch, and a decision among few and many bindings.
+//! What owners of fields and roles cost: an apply beside a merge patch, and a decision among few
+//! and many bindings.
 
 use std::time::{Duration, Instant};
 
@@ -34,25 +35,57 @@ pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
             Ok::<_, Failure>(())
         });
     }
-    fillers.join_all().await.into_iter().collect::<Result<()>>()?;
+    fillers
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<Result<()>>()?;
     decisions(&mut connection, "10,000 role bindings", table).await?;
     let mut times = Vec::new();
     for number in BINDINGS..BINDINGS + 10 {
         bind(&mut connection, number).await?;
         times.push(decide(&mut connection).await?);
     }
-    table.add("the first one after a binding has changed", median(&mut times));
-    connection.call(Method::DELETE, &format!("/api/v1/namespaces/{HOME}"), "").await.map(drop)
+    table.add(
+        "the first one after a binding has changed",
+        median(&mut times),
+    );
+    connection
+        .call(Method::DELETE, &format!("/api/v1/namespaces/{HOME}"), "")
+        .await
+        .map(drop)
 }
 
-/// Both change one label, in turns. The Deployments are paused, so that no controller has anything to write.
+/// Both change one label, in turns. The Deployments are paused, so that no controller has anything
+/// to write.
 async fn changes(connection: &mut Connection, table: &mut Table) -> Result<()> {
-    let path = |name: &str| format!("/apis/apps/v1/namespaces/{HOME}/deployments/{name}?fieldManager=bench");
-    let (apply, merge) = ("application/apply-patch+yaml", "application/merge-patch+json");
-    timed(connection, Method::PATCH, &path("patched"), apply, deployment("patched", 0)).await?;
+    let path = |name: &str| {
+        format!("/apis/apps/v1/namespaces/{HOME}/deployments/{name}?fieldManager=bench")
+    };
+    let (apply, merge) = (
+        "application/apply-patch+yaml",
+        "application/merge-patch+json",
+    );
+    timed(
+        connection,
+        Method::PATCH,
+        &path("patched"),
+        apply,
+        deployment("patched", 0),
+    )
+    .await?;
     let (mut applied, mut patched) = (Vec::new(), Vec::new());
     for round in 1..=ROUNDS {
-        applied.push(timed(connection, Method::PATCH, &path("applied"), apply, deployment("applied", round)).await?);
+        applied.push(
+            timed(
+                connection,
+                Method::PATCH,
+                &path("applied"),
+                apply,
+                deployment("applied", round),
+            )
+            .await?,
+        );
         let patch = json!({ "metadata": { "labels": { "round": round.to_string() } } });
         patched.push(timed(connection, Method::PATCH, &path("patched"), merge, patch).await?);
     }
@@ -74,7 +107,10 @@ async fn bind(connection: &mut Connection, number: usize) -> Result<()> {
     let binding = json!({ "metadata": { "name": name }, "roleRef": { "kind": "ClusterRole", "name": "view" },
         "subjects": [{ "kind": "User", "name": name }] });
     let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{HOME}/rolebindings");
-    connection.call(Method::POST, &path, binding.to_string()).await.map(drop)
+    connection
+        .call(Method::POST, &path, binding.to_string())
+        .await
+        .map(drop)
 }
 
 async fn decisions(connection: &mut Connection, among: &str, table: &mut Table) -> Result<()> {
@@ -82,15 +118,24 @@ async fn decisions(connection: &mut Connection, among: &str, table: &mut Table) 
     for _ in 0..ROUNDS {
         times.push(decide(connection).await?);
     }
-    table.add(format!("a SubjectAccessReview, {among}"), median(&mut times));
+    table.add(
+        format!("a SubjectAccessReview, {among}"),
+        median(&mut times),
+    );
     Ok(())
 }
 
 async fn decide(connection: &mut Connection) -> Result<Duration> {
     let asked = json!({ "namespace": HOME, "verb": "get", "resource": "pods" });
-    let review =
-        json!({ "spec": { "user": "user-0", "groups": ["system:authenticated"], "resourceAttributes": asked } });
-    timed(connection, Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", JSON, review).await
+    let review = json!({ "spec": { "user": "user-0", "groups": ["system:authenticated"], "resourceAttributes": asked } });
+    timed(
+        connection,
+        Method::POST,
+        "/apis/authorization.k8s.io/v1/subjectaccessreviews",
+        JSON,
+        review,
+    )
+    .await
 }
 
 async fn timed(
@@ -103,7 +148,9 @@ async fn timed(
     let (body, start) = (body.to_string(), Instant::now());
     match connection.attempt(method, path, content_type, body).await? {
         (..300, _) => Ok(start.elapsed()),
-        (code, response) => Err(format!("{path}: {code} {}", String::from_utf8_lossy(&response)).into()),
+        (code, response) => {
+            Err(format!("{path}: {code} {}", String::from_utf8_lossy(&response)).into())
+        }
     }
 }
 

@@ -1,10 +1,12 @@
-//! On three servers and two workers: an image that is pushed beside one from a registry, and an upgrade of all machines.
+//! On three servers and two workers: an image that is pushed beside one from a registry, and an
+//! upgrade of all machines.
 
 use std::time::{Duration, Instant};
 
 use keelson_e2e::scenarios::rollouts::{Release, set_up};
 use keelson_harness::{
-    Fleet, Image, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, WIRE, digest, eventually, self_checking,
+    Fleet, Image, Machine, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, WIRE, digest,
+    eventually, self_checking,
 };
 use serde_json::{Value, json};
 
@@ -21,7 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn measure(table: &mut Table) -> Result<()> {
     let fleet = Fleet::new()?;
-    let machines = NODES.iter().map(|name| fleet.machine(name)).collect::<Result<Vec<_>>>()?;
+    let machines = NODES
+        .iter()
+        .map(|name| fleet.machine(name))
+        .collect::<Result<Vec<_>>>()?;
     let server = &machines[0];
     for (index, machine) in machines.iter().enumerate() {
         let words = match index {
@@ -29,28 +34,44 @@ pub fn measure(table: &mut Table) -> Result<()> {
             1 | 2 => server.invitation("server")?,
             _ => server.invitation("worker")?,
         };
-        set_up(machine, &format!("{words} --flag=nodeagent=--insecure-registry={WIRE}:5000"))?;
+        set_up(
+            machine,
+            &format!("{words} --flag=nodeagent=--insecure-registry={WIRE}:5000"),
+        )?;
     }
     images(&fleet, server, table)?;
 
     let release = Release::new()?;
     let package = release.pack(None)?;
     let time = timed(|| server.keelson("upgrade", &["--cluster", &package]))?;
-    table.add("`upgrade --cluster` of three servers and two workers", format!("{:.0} s", time.as_secs_f32()));
+    table.add(
+        "`upgrade --cluster` of three servers and two workers",
+        format!("{:.0} s", time.as_secs_f32()),
+    );
     Ok(())
 }
 
 fn images(fleet: &Fleet, server: &Machine, table: &mut Table) -> Result<()> {
-    let registry = fleet.on_the_wire(|| Registry::start(WIRE, 5000, &server.cluster.root().join("registry")))?;
-    let logins =
-        json!({ "auths": { registry.address(): { "username": REGISTRY_USER, "password": REGISTRY_PASSWORD } } });
+    let registry = fleet
+        .on_the_wire(|| Registry::start(WIRE, 5000, &server.cluster.root().join("registry")))?;
+    let logins = json!({ "auths": { registry.address(): { "username": REGISTRY_USER, "password": REGISTRY_PASSWORD } } });
     let secret = json!({
         "metadata": { "name": "pull" }, "type": "kubernetes.io/dockerconfigjson",
         "stringData": { ".dockerconfigjson": logins.to_string() },
     });
-    server
-        .within(|| server.cluster.kubectl()?.api.call("POST", "/api/v1/namespaces/default/secrets", Some(&secret)))?;
-    let file = server.cluster.root().join("image.tar").display().to_string();
+    server.within(|| {
+        server.cluster.kubectl()?.api.call(
+            "POST",
+            "/api/v1/namespaces/default/secrets",
+            Some(&secret),
+        )
+    })?;
+    let file = server
+        .cluster
+        .root()
+        .join("image.tar")
+        .display()
+        .to_string();
     let push = |archive: Vec<u8>| {
         std::fs::write(&file, archive)?;
         timed(|| server.keelson("images", &["push", &file]))
@@ -67,7 +88,10 @@ fn images(fleet: &Fleet, server: &Machine, table: &mut Table) -> Result<()> {
     ]
     .map(|name| (name, Vec::new()));
     for round in 0..ROUNDS {
-        let (pushed, pulled) = (new_image(format!("pushed {round}"))?, new_image(format!("pulled {round}"))?);
+        let (pushed, pulled) = (
+            new_image(format!("pushed {round}"))?,
+            new_image(format!("pulled {round}"))?,
+        );
         let times = [
             push(pushed.as_docker_saves_it(PUSHED)?)?,
             run_pods(server, PUSHED, &NODES)?,
@@ -75,9 +99,12 @@ fn images(fleet: &Fleet, server: &Machine, table: &mut Table) -> Result<()> {
             fleet.on_the_wire(|| timed(|| registry.push(&pulled, "app", "1")))?,
             run_pods(server, &format!("{}/app:1", registry.address()), &NODES)?,
         ];
-        rows.iter_mut().zip(times).for_each(|((_, row), time)| row.push(time));
+        rows.iter_mut()
+            .zip(times)
+            .for_each(|((_, row), time)| row.push(time));
     }
-    rows.into_iter().for_each(|(name, times)| table.add(name, summary(times)));
+    rows.into_iter()
+        .for_each(|(name, times)| table.add(name, summary(times)));
     Ok(())
 }
 
@@ -115,7 +142,10 @@ fn run_pods(server: &Machine, image: &str, nodes: &[&str]) -> Result<Duration> {
 
 /// Returns what `docker save` writes of the image after one more step of its build.
 fn with_top_layer(base: &Image) -> Result<Vec<u8>> {
-    let top = archive(&[("program", &Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)))])?;
+    let top = archive(&[(
+        "program",
+        &Vec::from_iter(rand::random_iter::<u8>().take(1 << 20)),
+    )])?;
     let mut config: Value = serde_json::from_slice(&base.configuration)?;
     config["rootfs"]["diff_ids"] = json!([digest(&base.layer), digest(&top)]);
     let manifest = json!([{ "Config": "config.json", "RepoTags": [PUSHED], "Layers": ["base.tar", "top.tar"] }]);

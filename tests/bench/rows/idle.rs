@@ -16,8 +16,14 @@ pub async fn measure(cluster: &Cluster, table: &mut Table) -> Result<()> {
     let before = Vec::from_iter(processes.iter().map(|process| cpu_time(cluster, process)));
     tokio::time::sleep(2 * SETTLE).await;
     for (process, before) in processes.iter().zip(before) {
-        let share = cpu_time(cluster, process)?.saturating_sub(before?).div_duration_f64(2 * SETTLE) * 100.0;
-        let text = format!("{:.1} MB, {share:.3} % of a CPU", megabytes(cluster, &[process])?);
+        let share = cpu_time(cluster, process)?
+            .saturating_sub(before?)
+            .div_duration_f64(2 * SETTLE)
+            * 100.0;
+        let text = format!(
+            "{:.1} MB, {share:.3} % of a CPU",
+            megabytes(cluster, &[process])?
+        );
         table.add(format!("idle {process}"), text);
     }
     Ok(())

@@ -17,14 +17,28 @@ use crate::watch::Watch;
 
 const PODS: &str = "/api/v1/namespaces/bench-pods/pods";
 
-pub async fn measure(cluster: &Cluster, server: &Server, world: &World, table: &mut Table) -> Result<()> {
+pub async fn measure(
+    cluster: &Cluster,
+    server: &Server,
+    world: &World,
+    table: &mut Table,
+) -> Result<()> {
     let mut connection = namespace(server, "bench-pods").await?;
-    let pull =
-        json!({ "auths": { world.registry.address(): { "username": REGISTRY_USER, "password": REGISTRY_PASSWORD } } });
+    let pull = json!({ "auths": { world.registry.address(): { "username": REGISTRY_USER, "password": REGISTRY_PASSWORD } } });
     let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "pull" },
         "type": "kubernetes.io/dockerconfigjson", "stringData": { ".dockerconfigjson": pull.to_string() } });
-    connection.call(Method::POST, "/api/v1/namespaces/bench-pods/secrets", secret.to_string()).await?;
-    let mut bench = Bench { server, connection, spec: spec(world) };
+    connection
+        .call(
+            Method::POST,
+            "/api/v1/namespaces/bench-pods/secrets",
+            secret.to_string(),
+        )
+        .await?;
+    let mut bench = Bench {
+        server,
+        connection,
+        spec: spec(world),
+    };
     // The first pod pulls the image.
     bench.start("warm", 1).await?;
     bench.delete("warm", 1).await?;
@@ -34,19 +48,38 @@ pub async fn measure(cluster: &Cluster, server: &Server, world: &World, table: &
         starts.push(bench.start(&name, 1).await?);
         ends.push(bench.delete(&name, 1).await?);
     }
-    table.add("one pod, POST to Running", format!("{:.2} s", median(&mut starts)));
-    table.add("delete a pod that ignores SIGTERM, grace 1 s", format!("{:.2} s", median(&mut ends)));
+    table.add(
+        "one pod, POST to Running",
+        format!("{:.2} s", median(&mut starts)),
+    );
+    table.add(
+        "delete a pod that ignores SIGTERM, grace 1 s",
+        format!("{:.2} s", median(&mut ends)),
+    );
     let mut deployments = Vec::new();
     for round in 0..3 {
         deployments.push(bench.deployment(&format!("three{round}")).await?);
     }
-    table.add("a Deployment of 3, all Ready", format!("{:.2} s", median(&mut deployments)));
+    table.add(
+        "a Deployment of 3, all Ready",
+        format!("{:.2} s", median(&mut deployments)),
+    );
     let thirty = bench.start("many", 30).await?;
     table.add("30 pods at once, all Running", format!("{thirty:.2} s"));
     let agent = megabytes(cluster, &["nodeagent"])?;
-    table.add("memory of the node agent with 30 pods", format!("{agent:.1} MB"));
+    table.add(
+        "memory of the node agent with 30 pods",
+        format!("{agent:.1} MB"),
+    );
     bench.delete("many", 30).await?;
-    bench.connection.call(Method::DELETE, "/api/v1/namespaces/bench-pods", Bytes::new()).await?;
+    bench
+        .connection
+        .call(
+            Method::DELETE,
+            "/api/v1/namespaces/bench-pods",
+            Bytes::new(),
+        )
+        .await?;
     Ok(())
 }
 
@@ -77,7 +110,9 @@ impl Bench<'_> {
         for number in 0..count {
             let pod = json!({ "apiVersion": "v1", "kind": "Pod", "spec": self.spec,
                 "metadata": { "name": format!("{label}-{number}"), "labels": { "bench": label } } });
-            self.connection.call(Method::POST, PODS, pod.to_string()).await?;
+            self.connection
+                .call(Method::POST, PODS, pod.to_string())
+                .await?;
         }
         let mut running = HashSet::new();
         while running.len() < count {
@@ -96,12 +131,21 @@ impl Bench<'_> {
         let mut watch = Watch::from_now(self.server, PODS).await?;
         let begin = Instant::now();
         for number in 0..count {
-            self.connection.call(Method::DELETE, &format!("{PODS}/{label}-{number}"), Bytes::new()).await?;
+            self.connection
+                .call(
+                    Method::DELETE,
+                    &format!("{PODS}/{label}-{number}"),
+                    Bytes::new(),
+                )
+                .await?;
         }
         let mut gone = 0;
         while gone < count {
             let event = watch.next().await?;
-            gone += usize::from(event["type"] == "DELETED" && event["object"]["metadata"]["labels"]["bench"] == label);
+            gone += usize::from(
+                event["type"] == "DELETED"
+                    && event["object"]["metadata"]["labels"]["bench"] == label,
+            );
         }
         Ok(begin.elapsed().as_secs_f64())
     }
@@ -113,11 +157,19 @@ impl Bench<'_> {
             "template": { "metadata": { "labels": { "app": name } }, "spec": self.spec } } });
         let mut watch = Watch::from_now(self.server, DEPLOYMENTS).await?;
         let begin = Instant::now();
-        self.connection.call(Method::POST, DEPLOYMENTS, object.to_string()).await?;
+        self.connection
+            .call(Method::POST, DEPLOYMENTS, object.to_string())
+            .await?;
         while watch.next().await?["object"]["status"]["readyReplicas"] != 3 {}
         let ready = begin.elapsed().as_secs_f64();
         let mut pods = Watch::from_now(self.server, PODS).await?;
-        self.connection.call(Method::DELETE, &format!("{DEPLOYMENTS}/{name}"), Bytes::new()).await?;
+        self.connection
+            .call(
+                Method::DELETE,
+                &format!("{DEPLOYMENTS}/{name}"),
+                Bytes::new(),
+            )
+            .await?;
         let mut gone = 0;
         while gone < 3 {
             gone += usize::from(pods.next().await?["type"] == "DELETED");

@@ -1,7 +1,8 @@
-//! What audit, encryption at rest and API Priority and Fairness cost, and what a quiet tenant sees beside one that floods.
+//! What audit, encryption at rest and API Priority and Fairness cost, and what a quiet tenant sees
+//! beside one that floods.
 //!
-//! Each measurement has an API server and a store of its own, and nothing else runs. The clients are users under RBAC, because
-//! administrators are exempt from fairness.
+//! Each measurement has an API server and a store of its own, and nothing else runs. The clients
+//! are users under RBAC, because administrators are exempt from fairness.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,30 +35,71 @@ struct Features {
     fairness: bool,
 }
 
-const NONE: Features = Features { audit: false, encryption: false, fairness: false };
-const ALL: Features = Features { audit: true, encryption: true, fairness: true };
+const NONE: Features = Features {
+    audit: false,
+    encryption: false,
+    fairness: false,
+};
+const ALL: Features = Features {
+    audit: true,
+    encryption: true,
+    fairness: true,
+};
 const VARIANTS: [(&str, Features); 5] = [
     ("all off", NONE),
-    ("audit", Features { audit: true, ..NONE }),
-    ("encryption", Features { encryption: true, ..NONE }),
-    ("fairness", Features { fairness: true, ..NONE }),
+    (
+        "audit",
+        Features {
+            audit: true,
+            ..NONE
+        },
+    ),
+    (
+        "encryption",
+        Features {
+            encryption: true,
+            ..NONE
+        },
+    ),
+    (
+        "fairness",
+        Features {
+            fairness: true,
+            ..NONE
+        },
+    ),
     ("all on", ALL),
 ];
 
 type Request = fn(&str) -> (Method, String, Bytes);
-const LOADS: [(&str, Request); 3] =
-    [("GET a Secret", get), ("create a Secret", create_secret), ("create a pod", create_pod)];
+const LOADS: [(&str, Request); 3] = [
+    ("GET a Secret", get),
+    ("create a Secret", create_secret),
+    ("create a pod", create_pod),
+];
 
 fn get(namespace: &str) -> (Method, String, Bytes) {
-    (Method::GET, format!("/api/v1/namespaces/{namespace}/secrets/one"), Bytes::new())
+    (
+        Method::GET,
+        format!("/api/v1/namespaces/{namespace}/secrets/one"),
+        Bytes::new(),
+    )
 }
 
 fn list(namespace: &str) -> (Method, String, Bytes) {
-    (Method::GET, format!("/api/v1/namespaces/{namespace}/configmaps?pretty=true"), Bytes::new())
+    (
+        Method::GET,
+        format!("/api/v1/namespaces/{namespace}/configmaps?pretty=true"),
+        Bytes::new(),
+    )
 }
 
 fn post(namespace: &str, resource: &str, object: &Value) -> (Method, String, Bytes) {
-    (Method::POST, format!("/api/v1/namespaces/{namespace}/{resource}"), object.to_string().into())
+    (
+        Method::POST,
+        format!("/api/v1/namespaces/{namespace}/{resource}"),
+        object.to_string().into(),
+    )
 }
 
 fn create_secret(namespace: &str) -> (Method, String, Bytes) {
@@ -72,7 +114,11 @@ fn create_pod(namespace: &str) -> (Method, String, Bytes) {
     let container = json!({ "name": "web", "image": "web:1", "ports": [{ "containerPort": 80 }],
         "env": [{ "name": "MODE", "value": "bench" }], "resources": { "requests": { "cpu": "10m", "memory": "16Mi" } } });
     let metadata = json!({ "generateName": "p-", "labels": { "app": "web" } });
-    post(namespace, "pods", &json!({ "metadata": metadata, "spec": { "containers": [container] } }))
+    post(
+        namespace,
+        "pods",
+        &json!({ "metadata": metadata, "spec": { "containers": [container] } }),
+    )
 }
 
 pub async fn measure(seconds: u64, table: &mut Table) -> Result<()> {
@@ -84,20 +130,39 @@ pub async fn measure(seconds: u64, table: &mut Table) -> Result<()> {
             let user = tenant(&server, "team").await?;
             for ((_, request), rates) in LOADS.iter().zip(rates) {
                 let request = request("team");
-                rates.push(closed_loop(&user, CLIENTS, seconds, move |_, _| request.clone()).await?.per_second);
+                rates.push(
+                    closed_loop(&user, CLIENTS, seconds, move |_, _| request.clone())
+                        .await?
+                        .per_second,
+                );
             }
         }
     }
-    rates.iter_mut().flatten().for_each(|rates| rates.sort_by(f64::total_cmp));
+    rates
+        .iter_mut()
+        .flatten()
+        .for_each(|rates| rates.sort_by(f64::total_cmp));
     for (index, (load, _)) in LOADS.iter().enumerate() {
         for ((variant, _), own) in VARIANTS.iter().zip(&rates) {
             let (own, without) = (&own[index], rates[0][index][ROUNDS / 2]);
             let (median, least, most) = (own[ROUNDS / 2], own[0], own[ROUNDS - 1]);
             let change = (median / without - 1.0) * 100.0;
-            table.add(format!("{load}, {variant}"), format!("{median:.0}/s ({least:.0} to {most:.0}), {change:+.1} %"));
+            table.add(
+                format!("{load}, {variant}"),
+                format!("{median:.0}/s ({least:.0} to {most:.0}), {change:+.1} %"),
+            );
         }
     }
-    for (variant, features) in [("fairness on", ALL), ("fairness off", Features { fairness: false, ..ALL })] {
+    for (variant, features) in [
+        ("fairness on", ALL),
+        (
+            "fairness off",
+            Features {
+                fairness: false,
+                ..ALL
+            },
+        ),
+    ] {
         beside_a_flood(variant, features, seconds, table).await?;
     }
     Ok(())
@@ -127,9 +192,23 @@ async fn start(features: Features) -> Result<Standalone> {
 async fn tenant(server: &Standalone, name: &str) -> Result<Server> {
     let mut admin = server.as_user("admin", "system:masters")?.connect().await?;
     let named = |name: &str| json!({ "metadata": { "name": name } }).to_string();
-    admin.call(Method::POST, "/api/v1/namespaces", named(name)).await?;
-    admin.call(Method::POST, &format!("/api/v1/namespaces/{name}/serviceaccounts"), named("default")).await?;
-    admin.call(Method::POST, &format!("/api/v1/namespaces/{name}/secrets"), named("one")).await?;
+    admin
+        .call(Method::POST, "/api/v1/namespaces", named(name))
+        .await?;
+    admin
+        .call(
+            Method::POST,
+            &format!("/api/v1/namespaces/{name}/serviceaccounts"),
+            named("default"),
+        )
+        .await?;
+    admin
+        .call(
+            Method::POST,
+            &format!("/api/v1/namespaces/{name}/secrets"),
+            named("one"),
+        )
+        .await?;
     let binding = json!({ "metadata": { "name": name }, "roleRef": { "kind": "ClusterRole", "name": "cluster-admin" },
         "subjects": [{ "kind": "User", "name": name }] });
     let path = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{name}/rolebindings");
@@ -138,17 +217,31 @@ async fn tenant(server: &Standalone, name: &str) -> Result<Server> {
 }
 
 /// Both tenants are in the priority level `global-default`.
-async fn beside_a_flood(variant: &str, features: Features, seconds: u64, table: &mut Table) -> Result<()> {
+async fn beside_a_flood(
+    variant: &str,
+    features: Features,
+    seconds: u64,
+    table: &mut Table,
+) -> Result<()> {
     let server = start(features).await?;
-    let (quiet, loud) = (tenant(&server, "quiet").await?, tenant(&server, "loud").await?);
+    let (quiet, loud) = (
+        tenant(&server, "quiet").await?,
+        tenant(&server, "loud").await?,
+    );
     let mut connection = PlainConnection::open(&loud).await?;
-    let (method, path, body) =
-        post("loud", "configmaps", &json!({ "metadata": { "generateName": "c-" }, "data": { "k": "v" } }));
+    let (method, path, body) = post(
+        "loud",
+        "configmaps",
+        &json!({ "metadata": { "generateName": "c-" }, "data": { "k": "v" } }),
+    );
     for _ in 0..100 {
         connection.call(&method, &path, &body).await?;
     }
-    let floods: [(&str, Option<Request>); 3] =
-        [("alone", None), ("beside a flood of lists", Some(list)), ("beside a flood of pod creates", Some(create_pod))];
+    let floods: [(&str, Option<Request>); 3] = [
+        ("alone", None),
+        ("beside a flood of lists", Some(list)),
+        ("beside a flood of pod creates", Some(create_pod)),
+    ];
     for (what, request) in floods {
         let is_over = Arc::new(AtomicBool::new(false));
         // On a thread of its own, so that the quiet client does not wait for the flood's clients.
@@ -167,30 +260,45 @@ async fn beside_a_flood(variant: &str, features: Features, seconds: u64, table: 
 }
 
 /// Sends the request from many clients without a pause, whatever the responses are.
-fn flood(server: &Server, request: (Method, String, Bytes), is_over: &Arc<AtomicBool>) -> Result<()> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut clients = JoinSet::new();
-        for _ in 0..FLOODING_CLIENTS {
-            let (mut connection, (method, path, body), is_over) =
-                (server.connect().await?, request.clone(), is_over.clone());
-            clients.spawn(async move {
-                while !is_over.load(Ordering::Relaxed) {
-                    connection.attempt(method.clone(), &path, "application/json", body.clone()).await?;
-                }
-                Ok::<_, Failure>(())
-            });
-        }
-        clients.join_all().await.into_iter().collect()
-    })
+fn flood(
+    server: &Server,
+    request: (Method, String, Bytes),
+    is_over: &Arc<AtomicBool>,
+) -> Result<()> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let mut clients = JoinSet::new();
+            for _ in 0..FLOODING_CLIENTS {
+                let (mut connection, (method, path, body), is_over) =
+                    (server.connect().await?, request.clone(), is_over.clone());
+                clients.spawn(async move {
+                    while !is_over.load(Ordering::Relaxed) {
+                        connection
+                            .attempt(method.clone(), &path, "application/json", body.clone())
+                            .await?;
+                    }
+                    Ok::<_, Failure>(())
+                });
+            }
+            clients.join_all().await.into_iter().collect()
+        })
 }
 
 async fn quiet_latencies(server: &Server, seconds: u64) -> Result<String> {
     let mut connection = PlainConnection::open(server).await?;
     // The flood's clients connect meanwhile.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let (end, mut times) = (Instant::now() + Duration::from_secs(2 * seconds), [Vec::new(), Vec::new()]);
+    let (end, mut times) = (
+        Instant::now() + Duration::from_secs(2 * seconds),
+        [Vec::new(), Vec::new()],
+    );
     while Instant::now() < end {
-        for ((method, path, body), times) in [get("quiet"), create_secret("quiet")].iter().zip(&mut times) {
+        for ((method, path, body), times) in [get("quiet"), create_secret("quiet")]
+            .iter()
+            .zip(&mut times)
+        {
             let begin = Instant::now();
             connection.call(method, path, body).await?;
             times.push(begin.elapsed());

@@ -19,7 +19,9 @@ pub async fn restart(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     let ready = async {
         loop {
             if let Ok(mut connection) = server.connect().await
-                && let Ok((200, _)) = connection.attempt(Method::GET, "/readyz", "application/json", Bytes::new()).await
+                && let Ok((200, _)) = connection
+                    .attempt(Method::GET, "/readyz", "application/json", Bytes::new())
+                    .await
             {
                 return start.elapsed();
             }
@@ -27,10 +29,18 @@ pub async fn restart(cluster: &Cluster, server: &Server, table: &mut Table) -> R
         }
     };
     let ready = tokio::time::timeout(Duration::from_secs(60), ready).await?;
-    table.add("restart of a stopped cluster, to /readyz", format!("{:.2} s", ready.as_secs_f64()));
-    let output = up.join().map_err(|_| "the thread that runs up panicked")??;
+    table.add(
+        "restart of a stopped cluster, to /readyz",
+        format!("{:.2} s", ready.as_secs_f64()),
+    );
+    let output = up
+        .join()
+        .map_err(|_| "the thread that runs up panicked")??;
     if output.succeeded() {
-        table.add("restart of a stopped cluster, to a Ready node", format!("{:.2} s", start.elapsed().as_secs_f64()));
+        table.add(
+            "restart of a stopped cluster, to a Ready node",
+            format!("{:.2} s", start.elapsed().as_secs_f64()),
+        );
         return Ok(());
     }
     Err(format!("keelson up failed: {}", output.stderr).into())

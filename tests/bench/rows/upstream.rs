@@ -12,14 +12,18 @@ use crate::memory::resident;
 use crate::plain::find;
 use crate::table::Table;
 
-/// Takes the control plane from the PATH, and the keys of `cluster`. It writes no audit log and encrypts nothing, which is to its advantage.
+/// Takes the control plane from the PATH, and the keys of `cluster`. It writes no audit log and
+/// encrypts nothing, which is to its advantage.
 pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Result<()> {
     let free = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
-    let [clients, peers, port] = free.map(|listener| listener?.local_addr().map(|address| address.port()));
+    let [clients, peers, port] =
+        free.map(|listener| listener?.local_addr().map(|address| address.port()));
     let (clients, peers, port) = (format!("http://127.0.0.1:{}", clients?), peers?, port?);
     let data = tempfile::tempdir_in(cluster.root())?;
     let pki = cluster.configuration().join("pki").display().to_string();
-    let start = |program, flags: String| Background::start(program, &flags.split_whitespace().collect::<Vec<_>>());
+    let start = |program, flags: String| {
+        Background::start(program, &flags.split_whitespace().collect::<Vec<_>>())
+    };
     let store = start(
         "etcd",
         format!(
@@ -40,21 +44,40 @@ pub async fn measure(cluster: &Cluster, seconds: u64, table: &mut Table) -> Resu
     )?;
     let server = Server::new(&cluster.configuration(), port)?;
     let ready = server.until_ready().await;
-    ready.map_err(|error| format!("kube-apiserver is not ready: {error}\n{}", api_server.printed()))?;
-    let kubeconfig = cluster.configuration().join("admin.kubeconfig").display().to_string();
-    let common = format!("--kubeconfig={kubeconfig} --master=https://127.0.0.1:{port} --secure-port=0");
+    ready.map_err(|error| {
+        format!(
+            "kube-apiserver is not ready: {error}\n{}",
+            api_server.printed()
+        )
+    })?;
+    let kubeconfig = cluster
+        .configuration()
+        .join("admin.kubeconfig")
+        .display()
+        .to_string();
+    let common =
+        format!("--kubeconfig={kubeconfig} --master=https://127.0.0.1:{port} --secure-port=0");
     let controllers = start(
         "kube-controller-manager",
-        format!("{common} --root-ca-file={pki}/ca.crt --service-account-private-key-file={pki}/sa.key"),
+        format!(
+            "{common} --root-ca-file={pki}/ca.crt --service-account-private-key-file={pki}/sa.key"
+        ),
     )?;
     let scheduler = start("kube-scheduler", common)?;
-    until_roles_are_aggregated(&server).await.map_err(|error| format!("{error}\n{}", controllers.printed()))?;
+    until_roles_are_aggregated(&server)
+        .await
+        .map_err(|error| format!("{error}\n{}", controllers.printed()))?;
     table.about = "upstream: ";
     api::watch(&server, cluster.root(), table).await?;
     let created = api::create_and_get(&server, seconds, table).await?;
     let processes = [&store, &api_server, &controllers, &scheduler].into_iter();
-    let kilobytes: u64 = processes.map(|process| resident(process.pid().try_into()?)).sum::<Result<_>>()?;
-    table.add("after the load", format!("{} MB with {created} ConfigMaps", kilobytes / 1024));
+    let kilobytes: u64 = processes
+        .map(|process| resident(process.pid().try_into()?))
+        .sum::<Result<_>>()?;
+    table.add(
+        "after the load",
+        format!("{} MB with {created} ConfigMaps", kilobytes / 1024),
+    );
     api::list(&server, table).await?;
     writes::measure(&server, table).await?;
     table.about = "";
@@ -66,10 +89,17 @@ async fn until_roles_are_aggregated(server: &Server) -> Result<()> {
     const EDIT: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/edit";
     let mut connection = server.connect().await?;
     let filled = async {
-        while find(&connection.call(Method::GET, EDIT, "").await?, b"configmaps").is_none() {
+        while find(
+            &connection.call(Method::GET, EDIT, "").await?,
+            b"configmaps",
+        )
+        .is_none()
+        {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         Ok(())
     };
-    tokio::time::timeout(Duration::from_secs(60), filled).await.map_err(|_| "kube-controller-manager does not work")?
+    tokio::time::timeout(Duration::from_secs(60), filled)
+        .await
+        .map_err(|_| "kube-controller-manager does not work")?
 }

@@ -1,4 +1,5 @@
-//! One TCP stream between two machines: plain, through the encrypted network, and through wireguard-go with the same MTU.
+//! One TCP stream between two machines: plain, through the encrypted network, and through
+//! wireguard-go with the same MTU.
 
 use keelson_harness::{Fleet, Machine, Result, eventually};
 use serde_json::Value;
@@ -20,20 +21,35 @@ pub fn measure(seconds: u64, table: &mut Table) -> Result<()> {
     wait_for_path(&server, "direct")?;
     compare(
         &server,
-        &[("plain", &worker.address), ("encrypted", in_tunnel), ("wireguard-go", "192.0.2.2")],
+        &[
+            ("plain", &worker.address),
+            ("encrypted", in_tunnel),
+            ("wireguard-go", "192.0.2.2"),
+        ],
         seconds,
         table,
     )?;
     server.shell("nft 'add table ip bench { chain in { type filter hook input priority 0; iifname eth0 udp dport 4790 drop; }; }'")?;
-    [&server, &worker].iter().try_for_each(|machine| wait_for_path(machine, "over TCP"))?;
-    compare(&server, &[("encrypted, with UDP blocked", in_tunnel)], seconds, table)
+    [&server, &worker]
+        .iter()
+        .try_for_each(|machine| wait_for_path(machine, "over TCP"))?;
+    compare(
+        &server,
+        &[("encrypted, with UDP blocked", in_tunnel)],
+        seconds,
+        table,
+    )
 }
 
 fn wait_for_path(machine: &Machine, words: &str) -> Result<()> {
     eventually(words, || {
-        machine
-            .keelson("status", &[])
-            .and_then(|status| if status.contains(words) { Ok(()) } else { Err(status.into()) })
+        machine.keelson("status", &[]).and_then(|status| {
+            if status.contains(words) {
+                Ok(())
+            } else {
+                Err(status.into())
+            }
+        })
     })
 }
 
@@ -51,14 +67,19 @@ fn connect_by_wireguard_go(machines: [&Machine; 2]) -> Result<()> {
 }
 
 /// The targets take turns, so that a change of the host's speed hits all alike.
-fn compare(client: &Machine, targets: &[(&str, &str)], seconds: u64, table: &mut Table) -> Result<()> {
+fn compare(
+    client: &Machine,
+    targets: &[(&str, &str)],
+    seconds: u64,
+    table: &mut Table,
+) -> Result<()> {
     let mut rates = vec![Vec::new(); targets.len()];
     for _ in 0..ROUNDS {
         for ((_, address), rates) in targets.iter().zip(&mut rates) {
             rates.push(eventually("iperf3 is ready for the next stream", || {
-                let report: Value = serde_json::from_str(
-                    &client.shell(&format!("iperf3 --json --time {seconds} --client {address}"))?,
-                )?;
+                let report: Value = serde_json::from_str(&client.shell(&format!(
+                    "iperf3 --json --time {seconds} --client {address}"
+                ))?)?;
                 Ok(report["end"]["sum_received"]["bits_per_second"]
                     .as_f64()
                     .ok_or_else(|| report["error"].to_string())?
@@ -70,7 +91,12 @@ fn compare(client: &Machine, targets: &[(&str, &str)], seconds: u64, table: &mut
         rates.sort_by(f64::total_cmp);
         table.add(
             format!("one TCP stream, {name}"),
-            format!("{:.0} Mbit/s ({:.0} to {:.0})", rates[ROUNDS / 2], rates[0], rates[ROUNDS - 1]),
+            format!(
+                "{:.0} Mbit/s ({:.0} to {:.0})",
+                rates[ROUNDS / 2],
+                rates[0],
+                rates[ROUNDS - 1]
+            ),
         );
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! What a cluster writes most: a pod is created, bound and reported on, and a Deployment is applied.
+//! What a cluster writes most: a pod is created, bound and reported on, and a Deployment is
+//! applied.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -34,7 +35,10 @@ pub async fn measure(server: &Server, table: &mut Table) -> Result<()> {
     ];
     for (what, content_type, request) in rows {
         let mut connections = connect(server, content_type, CLIENTS).await?;
-        table.add(format!("{what}, {CLIENTS} clients"), send(&mut connections, request, 0..REQUESTS).await?.text());
+        table.add(
+            format!("{what}, {CLIENTS} clients"),
+            send(&mut connections, request, 0..REQUESTS).await?.text(),
+        );
     }
     Ok(())
 }
@@ -67,7 +71,11 @@ pub fn report(number: usize) -> (Method, String, Value) {
     let container = json!({ "name": "web", "ready": true, "restartCount": 0, "image": "registry.k8s.io/pause:3.10", "imageID": "id",
         "state": { "running": { "startedAt": TIME } } });
     let status = json!({ "phase": "Running", "podIP": "10.244.0.2", "conditions": conditions, "containerStatuses": [container] });
-    (Method::PATCH, format!("{PODS}/p{number}/status?fieldManager=kubelet"), json!({ "status": status }))
+    (
+        Method::PATCH,
+        format!("{PODS}/p{number}/status?fieldManager=kubelet"),
+        json!({ "status": status }),
+    )
 }
 
 /// Each client has a Deployment, of which it changes a label.
@@ -75,10 +83,18 @@ pub fn apply(number: usize) -> (Method, String, Value) {
     let (name, labels) = (format!("d{}", number % CLIENTS), json!({ "app": "bench" }));
     let deployment = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": name, "labels": { "round": number.to_string() } },
         "spec": { "replicas": 0, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod_spec() } } });
-    (Method::PATCH, format!("/apis/apps/v1/namespaces/bench-writes/deployments/{name}?fieldManager=bench"), deployment)
+    (
+        Method::PATCH,
+        format!("/apis/apps/v1/namespaces/bench-writes/deployments/{name}?fieldManager=bench"),
+        deployment,
+    )
 }
 
-pub async fn connect(server: &Server, content_type: &'static str, clients: usize) -> Result<Vec<PlainConnection>> {
+pub async fn connect(
+    server: &Server,
+    content_type: &'static str,
+    clients: usize,
+) -> Result<Vec<PlainConnection>> {
     let mut connections = Vec::new();
     for _ in 0..clients {
         let mut connection = PlainConnection::open(server).await?;
@@ -89,13 +105,29 @@ pub async fn connect(server: &Server, content_type: &'static str, clients: usize
 }
 
 /// Sends the requests with these numbers, shared among the connections, which stay open.
-pub async fn send(connections: &mut Vec<PlainConnection>, request: Request, numbers: Range<usize>) -> Result<Load> {
+pub async fn send(
+    connections: &mut Vec<PlainConnection>,
+    request: Request,
+    numbers: Range<usize>,
+) -> Result<Load> {
     // The client shares the CPUs with the server, so it makes its bodies beforehand.
     let (mut prepared, clients) = (Vec::new(), connections.len());
     for (client, connection) in connections.drain(..).enumerate() {
-        let requests =
-            numbers.clone().skip(client).step_by(clients).map(request).map(|(method, path, body)| {
-                (method, path, if body.is_null() { String::new() } else { body.to_string() })
+        let requests = numbers
+            .clone()
+            .skip(client)
+            .step_by(clients)
+            .map(request)
+            .map(|(method, path, body)| {
+                (
+                    method,
+                    path,
+                    if body.is_null() {
+                        String::new()
+                    } else {
+                        body.to_string()
+                    },
+                )
             });
         prepared.push((connection, Vec::from_iter(requests)));
     }

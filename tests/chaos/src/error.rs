@@ -1,4 +1,5 @@
-//! Why a run cannot go on: something is wrong with the machine or with the suite, not with the store.
+//! Why a run cannot go on: something is wrong with the machine or with the suite, not with the
+//! store.
 
 use std::fmt::Display;
 

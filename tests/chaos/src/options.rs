@@ -7,7 +7,8 @@ use clap::Parser;
 use crate::checker::Kind;
 use crate::faults::FaultKind;
 
-/// Breaks a cluster of real raftstore processes in every way it knows, and checks what its clients saw.
+/// Breaks a cluster of real raftstore processes in every way it knows, and checks what its clients
+/// saw.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "chaos")]
 pub struct Options {
@@ -38,7 +39,8 @@ pub struct Options {
     /// The raftstore binary; without it, raftstore or raftstore-failpoints beside this binary
     #[arg(long)]
     pub raftstore: Option<PathBuf>,
-    /// Where the members' directories and logs go; without it, a temporary directory that goes with the run if all was well
+    /// Where the members' directories and logs go; without it, a temporary directory that goes with
+    /// the run if all was well
     #[arg(long)]
     pub directory: Option<PathBuf>,
     /// A flag for all members, as NAME=VALUE; may be given again
@@ -53,17 +55,24 @@ pub struct Options {
     /// Members that kill themselves at chosen points now and then (raftstore-failpoints)
     #[arg(long)]
     pub failpoints: bool,
-    /// Members with this bug (raftstore-failpoints): ack-before-sync, watch-skips, stale-read, lost-vote
+    /// Members with this bug (raftstore-failpoints): ack-before-sync, watch-skips, stale-read,
+    /// lost-vote
     #[arg(long)]
     pub plant: Option<String>,
     /// The run is good if one of these broken promises is found, and not good if none is
     #[arg(long, value_enum, value_delimiter = ',')]
     pub expect: Vec<Kind>,
-    /// A kube-apiserver of upstream's: it works on the members instead of the clients, and kubectl with it
+    /// A kube-apiserver of upstream's: it works on the members instead of the clients, and kubectl
+    /// with it
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["failpoints", "plant", "expect"])]
     pub kube_apiserver: Option<PathBuf>,
     /// The kubectl for it
-    #[arg(long, env = "KUBECTL", default_value = "kubectl", value_name = "PROGRAM")]
+    #[arg(
+        long,
+        env = "KUBECTL",
+        default_value = "kubectl",
+        value_name = "PROGRAM"
+    )]
     pub kubectl: PathBuf,
     /// Say every fault
     #[arg(long, short)]

@@ -28,7 +28,9 @@ pub struct Plan {
 
 impl Plan {
     pub fn new(options: &Options) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |since| since.as_secs());
         let faults = match (options.calm, options.faults.as_slice()) {
             (true, _) => Vec::new(),
             (false, []) => FaultKind::value_variants().to_vec(),
@@ -47,17 +49,32 @@ impl Plan {
 
     pub fn shape(&self, options: &Options) -> Result<Shape> {
         let pair = |text: &String| {
-            let pair = text.split_once('=').ok_or_else(|| Error::new(format!("{text:?} is not NAME=VALUE")))?;
+            let pair = text
+                .split_once('=')
+                .ok_or_else(|| Error::new(format!("{text:?} is not NAME=VALUE")))?;
             Ok((pair.0.to_owned(), pair.1.to_owned()))
         };
         let mut environment = Vec::new();
-        environment.extend(options.failpoints.then(|| ("RAFTSTORE_KILL_AT".to_owned(), KILL_AT.to_owned())));
-        environment.extend(options.plant.clone().map(|bug| ("RAFTSTORE_BUG".to_owned(), bug)));
+        environment.extend(
+            options
+                .failpoints
+                .then(|| ("RAFTSTORE_KILL_AT".to_owned(), KILL_AT.to_owned())),
+        );
+        environment.extend(
+            options
+                .plant
+                .clone()
+                .map(|bug| ("RAFTSTORE_BUG".to_owned(), bug)),
+        );
         // The last of a name counts.
         for given in &options.member_environment {
             environment.push(pair(given)?);
         }
-        let flags = options.member_flags.iter().map(|flag| format!("--{}", flag.trim_start_matches('-'))).collect();
+        let flags = options
+            .member_flags
+            .iter()
+            .map(|flag| format!("--{}", flag.trim_start_matches('-')))
+            .collect();
         Ok(Shape {
             members: self.members,
             binary: binary(options)?,
@@ -73,10 +90,22 @@ fn binary(options: &Options) -> Result<PathBuf> {
     let path = match &options.raftstore {
         Some(path) => path.clone(),
         None => {
-            let own = std::env::current_exe().map_err(|error| Error::tried("find", "this program", error))?;
+            let own = std::env::current_exe()
+                .map_err(|error| Error::tried("find", "this program", error))?;
             let with_failpoints = options.failpoints || options.plant.is_some();
-            own.with_file_name(if with_failpoints { "raftstore-failpoints" } else { "raftstore" })
+            own.with_file_name(if with_failpoints {
+                "raftstore-failpoints"
+            } else {
+                "raftstore"
+            })
         }
     };
-    if path.is_file() { Ok(path) } else { Err(Error::new(format!("there is no {}: build it first", path.display()))) }
+    if path.is_file() {
+        Ok(path)
+    } else {
+        Err(Error::new(format!(
+            "there is no {}: build it first",
+            path.display()
+        )))
+    }
 }

@@ -23,7 +23,8 @@ use crate::{Error, Result};
 
 /// Watchers get this long to reach the end when all is whole again.
 const WATCHERS: Duration = Duration::from_secs(30);
-/// How often members may kill themselves while one thing is asked of them, when all were whole again.
+/// How often members may kill themselves while one thing is asked of them, when all were whole
+/// again.
 const LATE_DEATHS: usize = 5;
 
 pub struct Run {
@@ -63,11 +64,14 @@ pub async fn run(options: &Options, plan: Plan, directory: &Path) -> Result<Summ
     let monitor = Monitor::new(urls.clone());
     let pulse = Arc::new(Pulse::default());
     let mut dice = StdRng::seed_from_u64(plan.seed);
-    let mut generators: Vec<Generator> =
-        (0..plan.clients).map(|number| Generator::new(number, StdRng::from_rng(&mut dice))).collect();
+    let mut generators: Vec<Generator> = (0..plan.clients)
+        .map(|number| Generator::new(number, StdRng::from_rng(&mut dice)))
+        .collect();
     let readers = plan.clients..plan.clients + plan.members as u32;
     generators.extend(readers.map(|number| Generator::reader(number, StdRng::from_rng(&mut dice))));
-    let followers = (0..urls.len()).map(|index| tokio::spawn(monitor.clone().follow(index))).collect();
+    let followers = (0..urls.len())
+        .map(|index| tokio::spawn(monitor.clone().follow(index)))
+        .collect();
     let mut run = Run {
         executor: Executor::new(cluster, monitor.clone(), pulse.clone(), options.verbose),
         summary: Summary::new(plan.seed),
@@ -84,7 +88,13 @@ pub async fn run(options: &Options, plan: Plan, directory: &Path) -> Result<Summ
     };
     let outcome = run.rounds().await;
     run.followers.iter().for_each(JoinHandle::abort);
-    let Run { executor, monitor, pulse, mut summary, .. } = run;
+    let Run {
+        executor,
+        monitor,
+        pulse,
+        mut summary,
+        ..
+    } = run;
     summary.violations.extend(executor.violations);
     summary.violations.extend(monitor.violations());
     summary.leader_changes = monitor.changes();
@@ -102,7 +112,8 @@ impl Run {
         self.summary.healed(self.executor.heal().await?);
         self.beginning.state.revision = self.revision().await?;
         let mut left = self.plan.length;
-        let is_good = |run: &Self| run.summary.violations.is_empty() && run.monitor.violations().is_empty();
+        let is_good =
+            |run: &Self| run.summary.violations.is_empty() && run.monitor.violations().is_empty();
         while !left.is_zero() && is_good(self) {
             let length = left.min(self.plan.round);
             left -= length;
@@ -157,7 +168,13 @@ impl Run {
         self.summary.count(&operations, &watchings);
         let compacted = self.asked.load(Ordering::Acquire);
         let beginning = std::mem::take(&mut self.beginning);
-        let evidence = Evidence { beginning, operations, watchings, end, compacted };
+        let evidence = Evidence {
+            beginning,
+            operations,
+            watchings,
+            end,
+            compacted,
+        };
         let checked = tokio::task::spawn_blocking(move || check(&evidence)).await;
         let verdict = checked.map_err(|error| Error::tried("checker", "a round", error))?;
         self.summary.undecided += verdict.undecided;
@@ -182,11 +199,19 @@ impl Run {
         };
         let generators = std::mem::take(&mut self.generators);
         let clients = self.plan.clients as usize;
-        let clients = generators.into_iter().enumerate().map(|(number, generator)| {
-            let stays_with = number.checked_sub(clients);
-            let client = Client { number: number as u32, stays_with, generator, load: load.clone() };
-            tokio::spawn(client.run())
-        });
+        let clients = generators
+            .into_iter()
+            .enumerate()
+            .map(|(number, generator)| {
+                let stays_with = number.checked_sub(clients);
+                let client = Client {
+                    number: number as u32,
+                    stays_with,
+                    generator,
+                    load: load.clone(),
+                };
+                tokio::spawn(client.run())
+            });
         let clients = clients.collect();
         let base = self.beginning.state.revision;
         let audited = Arc::new(AtomicI64::new(base));
@@ -195,7 +220,11 @@ impl Run {
             ("steady", Habit::Steady, all_keys()),
             ("fickle", Habit::Fickle, all_keys()),
             ("fickle too", Habit::Fickle, all_keys()),
-            ("fickle of a half", Habit::Fickle, Span::Range("k/03".to_owned(), "k/08".to_owned())),
+            (
+                "fickle of a half",
+                Habit::Fickle,
+                Span::Range("k/03".to_owned(), "k/08".to_owned()),
+            ),
             ("fickle of one", Habit::Fickle, Span::One("k/05".to_owned())),
             ("live", Habit::Live, all_keys()),
         ];
@@ -211,7 +240,11 @@ impl Run {
                 dice: StdRng::from_rng(&mut self.dice),
                 start: is_auditor.then_some(base + 1),
                 goal: wanted.clone(),
-                reached: if is_auditor { audited.clone() } else { Arc::default() },
+                reached: if is_auditor {
+                    audited.clone()
+                } else {
+                    Arc::default()
+                },
                 timeout: WATCHERS,
             };
             watchers.push(tokio::spawn(watcher.run()));
@@ -222,11 +255,18 @@ impl Run {
             audited,
             asked: self.asked.clone(),
         };
-        Actors { clients, watchers, compactor: tokio::spawn(compactor.run()), recorder, stop, goal }
+        Actors {
+            clients,
+            watchers,
+            compactor: tokio::spawn(compactor.run()),
+            recorder,
+            stop,
+            goal,
+        }
     }
 
-    /// Members that kill themselves at chosen points may do so when all have come back, too: what was compacted goes away
-    /// behind the last fault.
+    /// Members that kill themselves at chosen points may do so when all have come back, too: what
+    /// was compacted goes away behind the last fault.
     async fn heal_again(&mut self, error: Error, deaths: &mut usize) -> Result<()> {
         if !self.executor.may_die() || *deaths == LATE_DEATHS {
             return Err(error);
@@ -249,12 +289,14 @@ impl Run {
 
     /// All members hold the same at one revision.
     fn compare(&mut self, end: Revision, hashes: &[(u32, Revision)]) {
-        // Hashes of histories that are compacted differently differ. The compactor has stopped, but a compaction may
-        // still come through whose response was lost.
+        // Hashes of histories that are compacted differently differ. The compactor has stopped, but
+        // a compaction may still come through whose response was lost.
         let comparable = hashes.windows(2).all(|pair| pair[0].1 == pair[1].1);
         if comparable && hashes.windows(2).any(|pair| pair[0].0 != pair[1].0) {
             let text = format!("hashes at revision {end}: {hashes:x?}");
-            self.summary.violations.push(Violation::new(Kind::Diverged, text));
+            self.summary
+                .violations
+                .push(Violation::new(Kind::Diverged, text));
         }
     }
 }

@@ -28,7 +28,10 @@ pub struct Summary {
 
 impl Summary {
     pub fn new(seed: u64) -> Self {
-        Self { seed, ..Self::default() }
+        Self {
+            seed,
+            ..Self::default()
+        }
     }
 
     pub fn count(&mut self, operations: &[Operation], watchings: &[Watching]) {
@@ -36,9 +39,14 @@ impl Summary {
         self.answered += answered;
         self.refused += refused;
         self.open += open;
-        self.sessions += watchings.iter().map(|watching| watching.sessions.len()).sum::<usize>();
+        self.sessions += watchings
+            .iter()
+            .map(|watching| watching.sessions.len())
+            .sum::<usize>();
         let sessions = watchings.iter().flat_map(|watching| &watching.sessions);
-        self.events += sessions.map(|session| session.sightings().count()).sum::<usize>();
+        self.events += sessions
+            .map(|session| session.sightings().count())
+            .sum::<usize>();
     }
 
     pub fn healed(&mut self, after: Duration) {
@@ -70,8 +78,15 @@ impl fmt::Display for Summary {
         let seconds = |duration: &Duration| format!("{:.2} s", duration.as_secs_f64());
         writeln!(formatter, "seed              {}", self.seed)?;
         let (answered, refused, open) = (self.answered, self.refused, self.open);
-        writeln!(formatter, "operations        {answered} answered, {refused} refused, {open} never answered")?;
-        writeln!(formatter, "watches           {} sessions, {} events", self.sessions, self.events)?;
+        writeln!(
+            formatter,
+            "operations        {answered} answered, {refused} refused, {open} never answered"
+        )?;
+        writeln!(
+            formatter,
+            "watches           {} sessions, {} events",
+            self.sessions, self.events
+        )?;
         writeln!(formatter, "leader changes    {}", self.leader_changes)?;
         if !self.failovers.is_empty() {
             let mut sorted = self.failovers.clone();
@@ -84,24 +99,53 @@ impl fmt::Display for Summary {
                 sorted.len()
             )?;
         }
-        writeln!(formatter, "longest silence   {} without an acknowledged write", seconds(&self.longest_silence))?;
-        writeln!(formatter, "longest healing   {}", seconds(&self.longest_healing))?;
+        writeln!(
+            formatter,
+            "longest silence   {} without an acknowledged write",
+            seconds(&self.longest_silence)
+        )?;
+        writeln!(
+            formatter,
+            "longest healing   {}",
+            seconds(&self.longest_healing)
+        )?;
         if self.undecided > 0 {
-            writeln!(formatter, "undecided         {} keys were too much for the search", self.undecided)?;
+            writeln!(
+                formatter,
+                "undecided         {} keys were too much for the search",
+                self.undecided
+            )?;
         }
         for violation in self.violations.iter().take(MAX_PRINTED) {
             writeln!(formatter, "WRONG  {violation}")?;
         }
         if self.violations.len() > MAX_PRINTED {
-            writeln!(formatter, "and {} more", self.violations.len() - MAX_PRINTED)?;
+            writeln!(
+                formatter,
+                "and {} more",
+                self.violations.len() - MAX_PRINTED
+            )?;
         }
-        write!(formatter, "verdict           {}", if self.is_good() { "every promise was kept" } else { "WRONG" })
+        write!(
+            formatter,
+            "verdict           {}",
+            if self.is_good() {
+                "every promise was kept"
+            } else {
+                "WRONG"
+            }
+        )
     }
 }
 
 /// Counts the operations that succeeded, were rejected, and got no response.
 pub fn tally(operations: &[Operation]) -> (usize, usize, usize) {
-    let count = |is_it: fn(&Outcome) -> bool| operations.iter().filter(|operation| is_it(&operation.outcome)).count();
+    let count = |is_it: fn(&Outcome) -> bool| {
+        operations
+            .iter()
+            .filter(|operation| is_it(&operation.outcome))
+            .count()
+    };
     (
         count(|outcome| matches!(outcome, Outcome::Answered { .. })),
         count(|outcome| matches!(outcome, Outcome::Refused { .. })),

@@ -1,4 +1,5 @@
-//! Request bodies: JSON, protobuf, YAML and patches, each followed by what the server does with the decoded object.
+//! Request bodies: JSON, protobuf, YAML and patches, each followed by what the server does with the
+//! decoded object.
 
 use apiserver_schema::{FieldValidation, patch, protobuf};
 use keelson_formats::json::Limits;
@@ -32,12 +33,18 @@ fn objects() -> [Value; 5] {
     ]
 }
 
-/// What was accepted must be readable once it is stored, and must pass the schema of its kind without a panic.
+/// What was accepted must be readable once it is stored, and must pass the schema of its kind
+/// without a panic.
 fn check_stored(mut object: Value) {
     let stored = object.to_string();
-    assert!(serde_json::from_str::<Value>(&stored).is_ok(), "cannot be read again: {stored}");
+    assert!(
+        serde_json::from_str::<Value>(&stored).is_ok(),
+        "cannot be read again: {stored}"
+    );
     let (group, version) = meta::split_api_version(meta::api_version(&object));
-    let Some(kind) = apiserver_schema::builtin().kind(group, version, meta::kind(&object)) else { return };
+    let Some(kind) = apiserver_schema::builtin().kind(group, version, meta::kind(&object)) else {
+        return;
+    };
     if apiserver_schema::decode(&mut object, kind, FieldValidation::Warn).is_ok() {
         apiserver_schema::default(&mut object, kind);
         drop(protobuf::encode(&object));
@@ -51,7 +58,8 @@ pub fn json(input: &[u8]) {
 }
 
 pub fn json_seeds() -> Vec<Vec<u8>> {
-    let mut seeds = texts(&[r#"{"a":"\ud83d\ude00\u0000","a":[-0.5e+3,18446744073709551615,null,false]}"#]);
+    let mut seeds =
+        texts(&[r#"{"a":"\ud83d\ude00\u0000","a":[-0.5e+3,18446744073709551615,null,false]}"#]);
     seeds.extend(objects().map(|object| object.to_string().into_bytes()));
     seeds
 }
@@ -63,7 +71,10 @@ pub fn protobuf(input: &[u8]) {
 }
 
 pub fn protobuf_seeds() -> Vec<Vec<u8>> {
-    objects().iter().map(|object| protobuf::encode(object).expect("a built-in kind").to_vec()).collect()
+    objects()
+        .iter()
+        .map(|object| protobuf::encode(object).expect("a built-in kind").to_vec())
+        .collect()
 }
 
 pub fn yaml(input: &[u8]) {
@@ -82,10 +93,14 @@ pub fn yaml_seeds() -> Vec<Vec<u8>> {
 
 /// The input as each type of patch, on a pod.
 pub fn patches(input: &[u8]) {
-    let Ok(document) = keelson_formats::json::parse_json(input, &Limits::default()).map(|parsed| parsed.value) else {
+    let Ok(document) =
+        keelson_formats::json::parse_json(input, &Limits::default()).map(|parsed| parsed.value)
+    else {
         return;
     };
-    let kind = apiserver_schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
+    let kind = apiserver_schema::builtin()
+        .kind("", "v1", "Pod")
+        .expect("a built-in kind");
     let [mut by_operations, mut merged, mut strategic] = [pod(), pod(), pod()];
     if patch::json_patch(&mut by_operations, &document).is_err() {
         assert_eq!(by_operations, pod(), "a patch that fails changes nothing");
@@ -94,7 +109,9 @@ pub fn patches(input: &[u8]) {
     if patch::strategic_merge(&mut strategic, &document, &kind).is_err() {
         assert_eq!(strategic, pod(), "a patch that fails changes nothing");
     }
-    [by_operations, merged, strategic].into_iter().for_each(check_stored);
+    [by_operations, merged, strategic]
+        .into_iter()
+        .for_each(check_stored);
 }
 
 pub fn patch_seeds() -> Vec<Vec<u8>> {

@@ -6,12 +6,19 @@ use serde_json::json;
 
 use crate::texts;
 
-/// A selector that is written out again must mean the same: that is how it reaches webhooks and extension API servers.
+/// A selector that is written out again must mean the same: that is how it reaches webhooks and
+/// extension API servers.
 pub fn selectors(input: &[u8]) {
-    let Ok(text) = std::str::from_utf8(input) else { return };
+    let Ok(text) = std::str::from_utf8(input) else {
+        return;
+    };
     if let Ok(selector) = label::parse(text) {
         let written = selector.to_string();
-        assert_eq!(label::parse(&written).map(|again| again.to_string()).ok(), Some(written), "{text:?}");
+        assert_eq!(
+            label::parse(&written).map(|again| again.to_string()).ok(),
+            Some(written),
+            "{text:?}"
+        );
     }
     if let Ok(selector) = field::parse(text)
         && let Some(name) = selector.required("metadata.name")
@@ -23,12 +30,19 @@ pub fn selectors(input: &[u8]) {
 }
 
 pub fn selector_seeds() -> Vec<Vec<u8>> {
-    texts(&["a.b/c=d,e!=f,!g,h in (i, j),k notin (),l>1,m<2,n", r"metadata.name==a\,b\=c\\,spec.nodeName!="])
+    texts(&[
+        "a.b/c=d,e!=f,!g,h in (i, j),k notin (),l>1,m<2,n",
+        r"metadata.name==a\,b\=c\\,spec.nodeName!=",
+    ])
 }
 
 pub fn cel(input: &[u8]) {
-    let Ok(text) = std::str::from_utf8(input) else { return };
-    let Ok(program) = Environment::new().json("object", Schema::DYN).compile(text) else { return };
+    let Ok(text) = std::str::from_utf8(input) else {
+        return;
+    };
+    let Ok(program) = Environment::new().json("object", Schema::DYN).compile(text) else {
+        return;
+    };
     program.estimate();
     let object = json!({ "n": 3, "f": 1.5, "s": "héllo world", "l": [1, 2, 3], "m": { "a": ["x", "y"], "b": null } });
     drop(program.run(&Scope::new().with(Value::json(&object))));

@@ -1,4 +1,5 @@
-//! SPDY frames, and what a joining machine sends. Both parsers are private to their binaries, so their files are included here.
+//! SPDY frames, and what a joining machine sends. Both parsers are private to their binaries, so
+//! their files are included here.
 
 // Only the parts of those files that read are used.
 #![allow(dead_code)]
@@ -43,7 +44,13 @@ pub fn spdy(input: &[u8]) {
 }
 
 pub fn spdy_seeds() -> Vec<Vec<u8>> {
-    let frames = [frame::reply(1, true), frame::reply(3, false), frame::pong(1), frame::fin(1), frame::reset(3, 1)];
+    let frames = [
+        frame::reply(1, true),
+        frame::reply(3, false),
+        frame::pong(1),
+        frame::fin(1),
+        frame::reset(3, 1),
+    ];
     vec![frames.concat()]
 }
 
@@ -58,7 +65,9 @@ pub fn join(input: &[u8]) {
 }
 
 pub fn join_seeds() -> Vec<Vec<u8>> {
-    let token = [line::ID, line::SECRET, line::AUTHORITY].map(|bytes| "a0".repeat(bytes)).join(".");
+    let token = [line::ID, line::SECRET, line::AUTHORITY]
+        .map(|bytes| "a0".repeat(bytes))
+        .join(".");
     let request = r#"{"protocol":3,"version":"0.1.0","id":"a0","secret":"a0","node":"n","address":"::1","now":1,"signing_request":"","slot":2}"#;
     texts(&[&token, request])
 }

@@ -14,7 +14,10 @@ pub struct Background {
 }
 
 impl Background {
-    pub fn start<Word: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: &[Word]) -> Result<Self> {
+    pub fn start<Word: AsRef<OsStr>>(
+        program: impl AsRef<OsStr>,
+        arguments: &[Word],
+    ) -> Result<Self> {
         let mut child = Command::new(program.as_ref())
             .args(arguments)
             .stdin(Stdio::null())
@@ -35,14 +38,21 @@ impl Background {
     }
 
     pub fn printed(&self) -> String {
-        self.printed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.printed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Waits until it has printed `text`; returns all that it printed.
     pub fn until(&self, text: &str) -> Result<String> {
         eventually(&format!("{text:?} is printed"), || {
             let printed = self.printed();
-            if printed.contains(text) { Ok(printed) } else { Err(printed.into()) }
+            if printed.contains(text) {
+                Ok(printed)
+            } else {
+                Err(printed.into())
+            }
         })
     }
 }
@@ -53,7 +63,10 @@ fn collect(mut source: impl Read + Send + 'static, printed: Arc<Mutex<String>>) 
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = source.read(&mut buffer) {
             let text = String::from_utf8_lossy(&buffer[..count]);
-            printed.lock().unwrap_or_else(PoisonError::into_inner).push_str(&text);
+            printed
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push_str(&text);
         }
     });
 }

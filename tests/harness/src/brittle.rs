@@ -18,13 +18,23 @@ impl Brittle {
     /// Each connection to `address` leads to `server`, and ends when that has sent so many bytes.
     pub fn start(address: &str, server: &str, bytes: u64) -> Result<Brittle> {
         let (listener, server) = (TcpListener::bind(address)?, server.to_owned());
-        let brittle = Brittle { address: address.to_owned(), is_over: Arc::default() };
+        let brittle = Brittle {
+            address: address.to_owned(),
+            is_over: Arc::default(),
+        };
         let is_over = brittle.is_over.clone();
         spawn(move || {
-            for near in listener.incoming().flatten().take_while(|_| !is_over.load(Ordering::Acquire)) {
-                let Ok(far) = TcpStream::connect(&server) else { continue };
+            for near in listener
+                .incoming()
+                .flatten()
+                .take_while(|_| !is_over.load(Ordering::Acquire))
+            {
+                let Ok(far) = TcpStream::connect(&server) else {
+                    continue;
+                };
                 let (near, far) = (Arc::new(near), Arc::new(far));
-                for (from, to, limit) in [(near.clone(), far.clone(), u64::MAX), (far, near, bytes)] {
+                for (from, to, limit) in [(near.clone(), far.clone(), u64::MAX), (far, near, bytes)]
+                {
                     spawn(move || {
                         let _ = copy(&mut (&*from).take(limit), &mut &*to);
                         to.shutdown(Shutdown::Both)

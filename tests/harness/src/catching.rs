@@ -11,8 +11,8 @@ thread_local! {
     static SAID: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Makes an error of a panic of this thread. It says what the panic would have printed, location and all, which would else
-/// stand apart from the rest of the failure.
+/// Makes an error of a panic of this thread. It says what the panic would have printed, location
+/// and all, which would else stand apart from the rest of the failure.
 pub fn catching<Seen>(work: impl FnOnce() -> Result<Seen>) -> Result<Seen> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -39,7 +39,12 @@ mod tests {
             assert_eq!(catching(|| Ok(3))?, 3);
             panic!("the outer one")
         });
-        let said = outer.map(|()| "nothing".to_owned()).unwrap_or_else(|error| error.to_string());
-        assert!(said.contains("catching.rs:") && said.ends_with("the outer one"), "{said}");
+        let said = outer
+            .map(|()| "nothing".to_owned())
+            .unwrap_or_else(|error| error.to_string());
+        assert!(
+            said.contains("catching.rs:") && said.ends_with("the outer one"),
+            "{said}"
+        );
     }
 }

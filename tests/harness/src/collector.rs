@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
-use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use tonic::transport::server::TcpIncoming;
@@ -25,15 +29,26 @@ pub struct Collector {
 
 impl Collector {
     pub fn start() -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()?;
         let seen = Seen::default();
         let service = TraceServiceServer::new(Receiver { seen: seen.clone() });
         let entered = runtime.enter();
         let incoming = TcpIncoming::bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
         let address = incoming.local_addr()?;
-        runtime.spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+        runtime.spawn(
+            tonic::transport::Server::builder()
+                .add_service(service)
+                .serve_with_incoming(incoming),
+        );
         drop(entered);
-        Ok(Self { address, seen, _runtime: runtime })
+        Ok(Self {
+            address,
+            seen,
+            _runtime: runtime,
+        })
     }
 
     /// What `--otlp-endpoint` takes.
@@ -61,8 +76,16 @@ impl TraceService for Receiver {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         for resource in request.into_inner().resource_spans {
             let service = service_name(&resource);
-            for span in resource.scope_spans.into_iter().flat_map(|scope| scope.spans) {
-                let trace = span.trace_id.iter().map(|byte| format!("{byte:02x}")).collect();
+            for span in resource
+                .scope_spans
+                .into_iter()
+                .flat_map(|scope| scope.spans)
+            {
+                let trace = span
+                    .trace_id
+                    .iter()
+                    .map(|byte| format!("{byte:02x}"))
+                    .collect();
                 seen.entry(trace).or_default().insert(service.clone());
             }
         }
@@ -71,9 +94,16 @@ impl TraceService for Receiver {
 }
 
 fn service_name(spans: &ResourceSpans) -> String {
-    let attributes = spans.resource.iter().flat_map(|resource| &resource.attributes);
+    let attributes = spans
+        .resource
+        .iter()
+        .flat_map(|resource| &resource.attributes);
     let mut names = attributes.filter(|attribute| attribute.key == "service.name");
-    match names.next().and_then(|attribute| attribute.value.as_ref()).and_then(|value| value.value.as_ref()) {
+    match names
+        .next()
+        .and_then(|attribute| attribute.value.as_ref())
+        .and_then(|value| value.value.as_ref())
+    {
         Some(Value::StringValue(name)) => name.clone(),
         _ => String::new(),
     }

@@ -38,7 +38,11 @@ pub fn program(name: &str) -> Result<PathBuf> {
 }
 
 /// Runs a binary to its end; any exit code is a response.
-pub fn run<Word: AsRef<OsStr>>(program: impl AsRef<OsStr>, arguments: &[Word], input: Option<&str>) -> Result<Output> {
+pub fn run<Word: AsRef<OsStr>>(
+    program: impl AsRef<OsStr>,
+    arguments: &[Word],
+    input: Option<&str>,
+) -> Result<Output> {
     run_within(TIMEOUT, program.as_ref(), arguments, input)
 }
 
@@ -52,12 +56,19 @@ fn run_within<Word: AsRef<OsStr>>(
         .args(arguments)
         // A cluster that this starts lets SIGUSR2 make its actors panic.
         .env("KEELSON_TEST_PANICS", "1")
-        .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
+        .stdin(if input.is_some() {
+            Stdio::piped()
+        } else {
+            Stdio::null()
+        })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
-    let (pid, input) = (Pid::from_raw(child.id().try_into()?), input.map(str::to_owned));
+    let (pid, input) = (
+        Pid::from_raw(child.id().try_into()?),
+        input.map(str::to_owned),
+    );
     let (sender, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
@@ -69,7 +80,10 @@ fn run_within<Word: AsRef<OsStr>>(
     let output = ended.recv_timeout(timeout).map_err(|_| {
         let _ = kill(pid, Signal::SIGKILL);
         let arguments: Vec<&OsStr> = arguments.iter().map(AsRef::as_ref).collect();
-        format!("{} was killed after {timeout:?}: {arguments:?}", program.display())
+        format!(
+            "{} was killed after {timeout:?}: {arguments:?}",
+            program.display()
+        )
     })??;
     Ok(Output {
         code: output.status.code().unwrap_or(-1),
@@ -84,7 +98,12 @@ mod tests {
 
     #[test]
     fn a_command_that_neither_reads_nor_ends_is_a_failure() {
-        let outcome = run_within(Duration::ZERO, "sleep".as_ref(), &["infinity"], Some(&"x".repeat(1 << 20)));
+        let outcome = run_within(
+            Duration::ZERO,
+            "sleep".as_ref(),
+            &["infinity"],
+            Some(&"x".repeat(1 << 20)),
+        );
         assert!(outcome.is_err_and(|error| error.to_string().contains("sleep was killed")));
     }
 }

@@ -13,5 +13,8 @@ pub fn kept_logs() -> Option<PathBuf> {
 
 /// Its path is short, since sockets lie below it.
 pub fn scratch_directory() -> Result<tempfile::TempDir> {
-    Ok(tempfile::Builder::new().prefix("e").rand_bytes(4).tempdir()?)
+    Ok(tempfile::Builder::new()
+        .prefix("e")
+        .rand_bytes(4)
+        .tempdir()?)
 }

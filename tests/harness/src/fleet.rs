@@ -1,7 +1,9 @@
-//! Several machines on one wire, as far as network, host name, control groups and files go. The wire leads nowhere else.
+//! Several machines on one wire, as far as network, host name, control groups and files go. The
+//! wire leads nowhere else.
 //!
-//! A machine is a set of namespaces with a `/run` and control groups of its own, and a directory. What runs on it runs in there:
-//! [`Machine::within`] does a test's work on it, with all that it starts.
+//! A machine is a set of namespaces with a `/run` and control groups of its own, and a directory.
+//! What runs on it runs in there: [`Machine::within`] does a test's work on it, with all that it
+//! starts.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -38,12 +40,32 @@ impl Namespaces {
     fn new(name: &str) -> Result<Namespaces> {
         // Scenarios that run side by side give their machines the same names.
         static MADE: AtomicUsize = AtomicUsize::new(0);
-        let group = format!("keelson-e2e-{}-{}-{name}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
-        let words = ["--net", "--uts", "--mount", "--propagation", "private", "sh", "-c", BOOT, name, &group];
+        let group = format!(
+            "keelson-e2e-{}-{}-{name}",
+            std::process::id(),
+            MADE.fetch_add(1, Ordering::Relaxed)
+        );
+        let words = [
+            "--net",
+            "--uts",
+            "--mount",
+            "--propagation",
+            "private",
+            "sh",
+            "-c",
+            BOOT,
+            name,
+            &group,
+        ];
         let holder = Background::start("unshare", &words)?;
         holder.until("ready")?;
         let link = format!("/proc/{}/ns/net", holder.pid());
-        Ok(Namespaces { network: std::fs::read_link(&link)?, _network: File::open(link)?, holder, group })
+        Ok(Namespaces {
+            network: std::fs::read_link(&link)?,
+            _network: File::open(link)?,
+            holder,
+            group,
+        })
     }
 
     fn namespace(&self, kind: &str) -> PathBuf {
@@ -52,14 +74,20 @@ impl Namespaces {
 
     fn within<Seen: Send>(&self, work: impl FnOnce() -> Result<Seen> + Send) -> Result<Seen> {
         let whole = || {
-            // A thread that shares its working directory with others may not go where other mounts are.
+            // A thread that shares its working directory with others may not go where other mounts
+            // are.
             unshare(CloneFlags::CLONE_FS)?;
             for kind in ["net", "uts", "mnt"] {
                 setns(File::open(self.namespace(kind))?, CloneFlags::empty())?;
             }
             work()
         };
-        std::thread::scope(|scope| scope.spawn(|| catching(whole)).join().expect("a caught panic ends no thread"))
+        std::thread::scope(|scope| {
+            scope
+                .spawn(|| catching(whole))
+                .join()
+                .expect("a caught panic ends no thread")
+        })
     }
 
     /// Ends everything in here at once, containers too.
@@ -68,9 +96,17 @@ impl Namespaces {
         eventually("all processes of a machine have ended", || {
             let mut left = 0;
             for entry in std::fs::read_dir("/proc")?.flatten() {
-                let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-                let is_here = std::fs::read_link(entry.path().join("ns/net")).is_ok_and(|own| own == self.network)
-                    || std::fs::read_to_string(entry.path().join("cgroup")).is_ok_and(|groups| groups.contains(&group));
+                let Some(pid) = entry
+                    .file_name()
+                    .to_str()
+                    .and_then(|name| name.parse::<i32>().ok())
+                else {
+                    continue;
+                };
+                let is_here = std::fs::read_link(entry.path().join("ns/net"))
+                    .is_ok_and(|own| own == self.network)
+                    || std::fs::read_to_string(entry.path().join("cgroup"))
+                        .is_ok_and(|groups| groups.contains(&group));
                 // A thread that does a test's work in here belongs to the test.
                 if is_here && pid != i32::try_from(std::process::id())? {
                     left += 1;
@@ -80,7 +116,11 @@ impl Namespaces {
             // With cgroup v1, a pod that was paused at that moment dies only when it thaws.
             let thaw = |group: &Path| drop(std::fs::write(group.join("freezer.state"), "THAWED"));
             visit_groups(&Path::new("/sys/fs/cgroup/freezer").join(&self.group), thaw);
-            if left == 0 { Ok(()) } else { Err(format!("{left} run").into()) }
+            if left == 0 {
+                Ok(())
+            } else {
+                Err(format!("{left} run").into())
+            }
         })
     }
 }
@@ -91,7 +131,11 @@ impl Drop for Namespaces {
             eprintln!("{}: {error}", self.group);
         }
         remove_groups(&Path::new("/sys/fs/cgroup").join(&self.group));
-        for hierarchy in std::fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
+        for hierarchy in std::fs::read_dir("/sys/fs/cgroup")
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             remove_groups(&hierarchy.path().join(&self.group));
         }
     }
@@ -103,7 +147,12 @@ fn remove_groups(top: &Path) {
 
 /// Acts on a cgroup, after those below it.
 fn visit_groups(group: &Path, action: fn(&Path)) {
-    for entry in std::fs::read_dir(group).into_iter().flatten().flatten().filter(|entry| entry.path().is_dir()) {
+    for entry in std::fs::read_dir(group)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.path().is_dir())
+    {
         visit_groups(&entry.path(), action);
     }
     action(group);
@@ -111,7 +160,11 @@ fn visit_groups(group: &Path, action: fn(&Path)) {
 
 pub fn ip(words: &str) -> Result<()> {
     let output = run("ip", &words.split_whitespace().collect::<Vec<_>>(), None)?;
-    if output.succeeded() { Ok(()) } else { Err(format!("ip {words}: {}", output.stderr).into()) }
+    if output.succeeded() {
+        Ok(())
+    } else {
+        Err(format!("ip {words}: {}", output.stderr).into())
+    }
 }
 
 pub struct Fleet {
@@ -127,11 +180,17 @@ impl Fleet {
             ip(&format!("addr add {WIRE}/24 dev wire"))?;
             ip("link set wire up")
         })?;
-        Ok(Fleet { wire, machines: AtomicU8::new(0) })
+        Ok(Fleet {
+            wire,
+            machines: AtomicU8::new(0),
+        })
     }
 
     /// For a server that all machines reach at [`WIRE`].
-    pub fn on_the_wire<Seen: Send>(&self, work: impl FnOnce() -> Result<Seen> + Send) -> Result<Seen> {
+    pub fn on_the_wire<Seen: Send>(
+        &self,
+        work: impl FnOnce() -> Result<Seen> + Send,
+    ) -> Result<Seen> {
         self.wire.within(work)
     }
 
@@ -142,7 +201,13 @@ impl Fleet {
         let cluster = Cluster::at(directory.path())?;
         let address = format!("198.18.0.{number}");
         let namespaces = Some(self.plug(name, &address)?);
-        Ok(Machine { name: name.to_owned(), address, cluster, namespaces, _directory: directory })
+        Ok(Machine {
+            name: name.to_owned(),
+            address,
+            cluster,
+            namespaces,
+            _directory: directory,
+        })
     }
 
     fn plug(&self, name: &str, address: &str) -> Result<Namespaces> {
@@ -151,7 +216,9 @@ impl Fleet {
         self.wire.within(|| {
             // The kernel may not have got round to that of the machine's last life.
             let _ = ip(&format!("link delete to-{name}"));
-            ip(&format!("link add to-{name} type veth peer name eth0 netns {pid}"))?;
+            ip(&format!(
+                "link add to-{name} type veth peer name eth0 netns {pid}"
+            ))?;
             ip(&format!("link set to-{name} master wire up"))
         })?;
         namespaces.within(|| {
@@ -162,10 +229,20 @@ impl Fleet {
         Ok(namespaces)
     }
 
-    /// Moves a machine from the wire to the bridge `lan` of a router, which has the first address of the subnet.
+    /// Moves a machine from the wire to the bridge `lan` of a router, which has the first address
+    /// of the subnet.
     pub fn put_behind(&self, router: &Machine, machine: &Machine, address: &str) -> Result<()> {
-        let (pid, name) = (router.namespaces.as_ref().ok_or("the router is off")?.holder.pid(), &machine.name);
-        self.wire.within(|| ip(&format!("link set to-{name} netns {pid}")))?;
+        let (pid, name) = (
+            router
+                .namespaces
+                .as_ref()
+                .ok_or("the router is off")?
+                .holder
+                .pid(),
+            &machine.name,
+        );
+        self.wire
+            .within(|| ip(&format!("link set to-{name} netns {pid}")))?;
         router.shell(&format!("ip link set to-{name} master lan up"))?;
         let (subnet, _) = address.rsplit_once('.').ok_or("an IPv4 address")?;
         machine
@@ -175,7 +252,8 @@ impl Fleet {
             .map(drop)
     }
 
-    /// The machine starts again after a [power cut](Machine::power_cut), with the files that it had.
+    /// The machine starts again after a [power cut](Machine::power_cut), with the files that it
+    /// had.
     pub fn boot(&self, machine: &mut Machine) -> Result<()> {
         machine.namespaces = Some(self.plug(&machine.name, &machine.address)?);
         Ok(())
@@ -194,7 +272,10 @@ pub struct Machine {
 
 impl Machine {
     pub fn within<Seen: Send>(&self, work: impl FnOnce() -> Result<Seen> + Send) -> Result<Seen> {
-        self.namespaces.as_ref().ok_or("the machine is off")?.within(work)
+        self.namespaces
+            .as_ref()
+            .ok_or("the machine is off")?
+            .within(work)
     }
 
     /// Runs a keelson subcommand on the machine and demands success; returns what it printed.
@@ -218,7 +299,8 @@ impl Machine {
         let root = self.cluster.root().display();
         self.shell(&format!("fsfreeze --freeze {root}"))?;
         let outcome = work();
-        self.shell(&format!("fsfreeze --unfreeze {root}")).and(outcome)
+        self.shell(&format!("fsfreeze --unfreeze {root}"))
+            .and(outcome)
     }
 
     /// With words that are separated by blanks, as the admin of this server.
@@ -226,10 +308,14 @@ impl Machine {
         self.within(|| self.cluster.kubectl()?.run(words))
     }
 
-    /// The line of shell for `keelson up ...` or `keelson join ...`. The machine asks nobody for names, and minds no full disk.
+    /// The line of shell for `keelson up ...` or `keelson join ...`. The machine asks nobody for
+    /// names, and minds no full disk.
     pub fn starting(&self, words: &str) -> Result<String> {
-        let (keelson, root, resolver) =
-            (super::program("keelson")?, self.cluster.root().display(), self.cluster.resolver());
+        let (keelson, root, resolver) = (
+            super::program("keelson")?,
+            self.cluster.root().display(),
+            self.cluster.resolver(),
+        );
         let [eviction, images] = super::MINDS_NO_FULL_DISK;
         Ok(format!(
             "'{}' {words} --root={root} --flag=nodeagent=--resolv-conf={1} --flag=nodeproxy=--resolv-conf={1} \
@@ -250,7 +336,9 @@ impl Machine {
     /// The command that this server prints for the next machine, from `join` on.
     pub fn invitation(&self, role: &str) -> Result<String> {
         let printed = self.keelson("token", &["create", "--role", role])?;
-        let command = printed.lines().find_map(|line| line.trim().strip_prefix("sudo keelson "));
+        let command = printed
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("sudo keelson "));
         Ok(command.ok_or("the command is printed")?.to_owned())
     }
 
@@ -262,12 +350,21 @@ impl Machine {
     /// it with `keelson("up", &[])`: [`Self::up`] gives flags to components that a witness lacks.
     pub fn join_as_witness(&self, through: &Machine) -> Result<String> {
         let (keelson, words) = (super::program("keelson")?, through.invitation("witness")?);
-        self.shell(&format!("'{}' {words} --root={}", keelson.display(), self.cluster.root().display()))
+        self.shell(&format!(
+            "'{}' {words} --root={}",
+            keelson.display(),
+            self.cluster.root().display()
+        ))
     }
 
     /// Sends a signal to the supervised processes whose names begin so.
     pub fn signal(&self, beginning: &str, signal: Signal) -> Result<()> {
-        for process in self.cluster.processes()?.iter().filter(|process| process.starts_with(beginning)) {
+        for process in self
+            .cluster
+            .processes()?
+            .iter()
+            .filter(|process| process.starts_with(beginning))
+        {
             // 0 is written down for one that is just being started.
             if let pid @ 1.. = self.cluster.pid_of(process)? {
                 kill(Pid::from_raw(pid), signal)?;
@@ -276,9 +373,12 @@ impl Machine {
         Ok(())
     }
 
-    /// Stops processes until [`Self::resume`], and with them the supervisor, which would replace them.
+    /// Stops processes until [`Self::resume`], and with them the supervisor, which would replace
+    /// them.
     pub fn suspend(&self, beginning: &str) -> Result<()> {
-        ["supervisor", beginning].iter().try_for_each(|name| self.signal(name, Signal::SIGSTOP))
+        ["supervisor", beginning]
+            .iter()
+            .try_for_each(|name| self.signal(name, Signal::SIGSTOP))
     }
 
     pub fn resume(&self) -> Result<()> {
@@ -294,7 +394,8 @@ impl Machine {
         .map(drop)
     }
 
-    /// Kills all that runs on it, for work that still borrows the machine. A [power cut](Machine::power_cut) has to follow.
+    /// Kills all that runs on it, for work that still borrows the machine. A [power
+    /// cut](Machine::power_cut) has to follow.
     pub fn halt(&self) -> Result<()> {
         self.namespaces.as_ref().ok_or("the machine is off")?.end()
     }
@@ -303,13 +404,18 @@ impl Machine {
     pub fn power_cut(&mut self) -> Result<()> {
         self.namespaces = None;
         let runtime = self.cluster.root().join("run");
-        if runtime.exists() { Ok(std::fs::remove_dir_all(runtime)?) } else { Ok(()) }
+        if runtime.exists() {
+            Ok(std::fs::remove_dir_all(runtime)?)
+        } else {
+            Ok(())
+        }
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // With its namespaces goes all that a cluster leaves but files, and those are in the directory.
+        // With its namespaces goes all that a cluster leaves but files, and those are in the
+        // directory.
         self.cluster.keep();
     }
 }

@@ -13,7 +13,10 @@ pub struct Reply {
 
 impl Reply {
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+        self.headers
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
     }
 }
 
@@ -38,7 +41,10 @@ pub fn begin<Stream: Read + Write>(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> Result<(Reply, Body<Stream>)> {
-    let mut request = format!("{method} {target} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
+    let mut request = format!(
+        "{method} {target} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n",
+        body.len()
+    );
     for (name, value) in headers {
         request.push_str(&format!("{name}: {value}\r\n"));
     }
@@ -53,18 +59,38 @@ pub fn begin<Stream: Read + Write>(
         reader.read_line(&mut line)?;
         Ok(line.trim_end().to_owned())
     };
-    let code = line()?.split(' ').nth(1).ok_or("a response has a code")?.parse()?;
-    let mut response = Reply { code, headers: Vec::new(), body: Vec::new() };
+    let code = line()?
+        .split(' ')
+        .nth(1)
+        .ok_or("a response has a code")?
+        .parse()?;
+    let mut response = Reply {
+        code,
+        headers: Vec::new(),
+        body: Vec::new(),
+    };
     while let Some((name, value)) = line()?.split_once(':') {
-        response.headers.push((name.to_lowercase(), value.trim().to_owned()));
+        response
+            .headers
+            .push((name.to_lowercase(), value.trim().to_owned()));
     }
     let has_chunks = response.header("transfer-encoding") == Some("chunked");
     let left = if has_chunks || method == "HEAD" {
         0
     } else {
-        response.header("content-length").ok_or("a response tells its length")?.parse()?
+        response
+            .header("content-length")
+            .ok_or("a response tells its length")?
+            .parse()?
     };
-    Ok((response, Body { reader, left, has_chunks }))
+    Ok((
+        response,
+        Body {
+            reader,
+            left,
+            has_chunks,
+        },
+    ))
 }
 
 pub struct Body<Stream> {

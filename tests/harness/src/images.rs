@@ -1,4 +1,5 @@
-//! Images made of what Debian installed: a binary, the libraries that it loads, and a configuration.
+//! Images made of what Debian installed: a binary, the libraries that it loads, and a
+//! configuration.
 
 use std::path::Path;
 
@@ -22,7 +23,8 @@ pub const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 impl Image {
     /// The archive that `docker save NAME` writes.
     pub fn as_docker_saves_it(&self, name: &str) -> Result<Vec<u8>> {
-        let manifest = json!([{ "Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"] }]);
+        let manifest =
+            json!([{ "Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"] }]);
         let mut archive = Root::new();
         archive.file("config.json", &self.configuration, 0o644)?;
         archive.file("layer.tar", &self.layer, 0o644)?;
@@ -44,7 +46,11 @@ impl Image {
             "config": { "mediaType": CONFIGURATION_TYPE, "digest": digest(&configuration), "size": configuration.len() },
             "layers": [{ "mediaType": LAYER_TYPE, "digest": digest(&layer), "size": layer.len() }],
         }))?;
-        Ok(Self { layer, configuration, manifest })
+        Ok(Self {
+            layer,
+            configuration,
+            manifest,
+        })
     }
 
     /// A tar of an OCI layout.
@@ -55,7 +61,11 @@ impl Image {
         }] });
         let mut archive = Root::new();
         for blob in [&self.layer, &self.configuration, &self.manifest] {
-            archive.file(&format!("blobs/{}", digest(blob).replace(':', "/")), blob, 0o644)?;
+            archive.file(
+                &format!("blobs/{}", digest(blob).replace(':', "/")),
+                blob,
+                0o644,
+            )?;
         }
         archive.file("index.json", index.to_string().as_bytes(), 0o644)?;
         archive.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#, 0o644)?;
@@ -64,7 +74,13 @@ impl Image {
 }
 
 pub fn digest(content: &[u8]) -> String {
-    format!("sha256:{}", Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+    format!(
+        "sha256:{}",
+        Sha256::digest(content)
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    )
 }
 
 /// The static busybox with its applets in /bin: a shell and the usual tools.
@@ -72,7 +88,10 @@ pub fn busybox() -> Result<Image> {
     let mut root = Root::new();
     root.busybox()?;
     root.skeleton()?;
-    Image::new(root.finish()?, json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }))
+    Image::new(
+        root.finish()?,
+        json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }),
+    )
 }
 
 /// Debian's busybox has no `flock`.
@@ -91,10 +110,19 @@ pub fn self_checking(text: &str) -> Result<Image> {
     root.skeleton()?;
     let own = text.repeat(10_000);
     root.file("own", own.as_bytes(), 0o644)?;
-    let line = |content: &[u8], path: &str| format!("{}  {path}\n", digest(content).trim_start_matches("sha256:"));
-    let checksums = line(own.as_bytes(), "/own") + &line(&std::fs::read("/bin/busybox")?, "/bin/busybox");
+    let line = |content: &[u8], path: &str| {
+        format!(
+            "{}  {path}\n",
+            digest(content).trim_start_matches("sha256:")
+        )
+    };
+    let checksums =
+        line(own.as_bytes(), "/own") + &line(&std::fs::read("/bin/busybox")?, "/bin/busybox");
     root.file("checksums", checksums.as_bytes(), 0o644)?;
-    Image::new(root.finish()?, json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }))
+    Image::new(
+        root.finish()?,
+        json!({ "Cmd": ["/bin/sh"], "Env": ["PATH=/bin"] }),
+    )
 }
 
 /// The binary [`peer`](../../bin/peer.rs) beside a busybox: it tells who responds, and whom it saw.
@@ -104,10 +132,14 @@ pub fn peer() -> Result<Image> {
     root.program(&program("peer")?, "bin/peer")?;
     root.file("bin/musl-find", &musl_find()?, 0o755)?;
     root.skeleton()?;
-    Image::new(root.finish()?, json!({ "Cmd": ["peer", "serve", "80"], "Env": ["PATH=/bin"] }))
+    Image::new(
+        root.finish()?,
+        json!({ "Cmd": ["peer", "serve", "80"], "Env": ["PATH=/bin"] }),
+    )
 }
 
-/// Does what `peer find` does, with the resolver that Alpine's images have: it asks in another way than glibc's.
+/// Does what `peer find` does, with the resolver that Alpine's images have: it asks in another way
+/// than glibc's.
 fn musl_find() -> Result<Vec<u8>> {
     const SOURCE: &str = "#include <netdb.h>
 #include <stdio.h>
@@ -121,8 +153,16 @@ int main(int count, char **words) {
 ";
     let directory = tempfile::tempdir()?;
     let made = directory.path().join("find").display().to_string();
-    let output = run("musl-gcc", &["-static", "-Os", "-o", &made, "-x", "c", "-"], Some(SOURCE))?;
-    if output.succeeded() { Ok(std::fs::read(made)?) } else { Err(format!("musl-gcc: {}", output.stderr).into()) }
+    let output = run(
+        "musl-gcc",
+        &["-static", "-Os", "-o", &made, "-x", "c", "-"],
+        Some(SOURCE),
+    )?;
+    if output.succeeded() {
+        Ok(std::fs::read(made)?)
+    } else {
+        Err(format!("musl-gcc: {}", output.stderr).into())
+    }
 }
 
 /// The tests' CSI driver.
@@ -147,28 +187,56 @@ pub fn redis() -> Result<Image> {
     let mut root = Root::new();
     root.busybox()?;
     for name in ["redis-server", "redis-cli"] {
-        root.program(&Path::new("/usr/bin").join(name), &format!("usr/bin/{name}"))?;
+        root.program(
+            &Path::new("/usr/bin").join(name),
+            &format!("usr/bin/{name}"),
+        )?;
     }
     root.skeleton()?;
-    Image::new(root.finish()?, json!({ "Cmd": ["redis-server"], "Env": ["PATH=/usr/bin:/bin"] }))
+    Image::new(
+        root.finish()?,
+        json!({ "Cmd": ["redis-server"], "Env": ["PATH=/usr/bin:/bin"] }),
+    )
 }
 
-/// Debian's PostgreSQL with its tools. Like the official image, it creates a database in an empty volume.
+/// Debian's PostgreSQL with its tools. Like the official image, it creates a database in an empty
+/// volume.
 pub fn postgres() -> Result<Image> {
-    let installed = std::fs::read_dir("/usr/lib/postgresql")?.flatten().map(|entry| entry.path());
-    let home = installed.filter(|home| home.join("bin/initdb").exists()).max().ok_or("PostgreSQL is not installed")?;
+    let installed = std::fs::read_dir("/usr/lib/postgresql")?
+        .flatten()
+        .map(|entry| entry.path());
+    let home = installed
+        .filter(|home| home.join("bin/initdb").exists())
+        .max()
+        .ok_or("PostgreSQL is not installed")?;
     let (home, mut root) = (home.to_string_lossy(), Root::new());
     root.busybox()?;
-    let tools =
-        ["postgres", "initdb", "psql", "pg_isready", "pgbench", "pg_amcheck", "pg_basebackup", "pg_dump", "pg_dumpall"]
-            .map(|name| format!("{home}/bin/{name}"));
-    for path in tools
-        .into_iter()
-        .chain(["plpgsql", "dict_snowball", "amcheck", "libpqwalreceiver"].map(|name| format!("{home}/lib/{name}.so")))
-    {
+    let tools = [
+        "postgres",
+        "initdb",
+        "psql",
+        "pg_isready",
+        "pgbench",
+        "pg_amcheck",
+        "pg_basebackup",
+        "pg_dump",
+        "pg_dumpall",
+    ]
+    .map(|name| format!("{home}/bin/{name}"));
+    for path in tools.into_iter().chain(
+        ["plpgsql", "dict_snowball", "amcheck", "libpqwalreceiver"]
+            .map(|name| format!("{home}/lib/{name}.so")),
+    ) {
         root.program(path.as_ref(), &path[1..])?;
     }
-    for path in run("find", &[&*home.replace("/lib/", "/share/"), "-type", "f"], None)?.stdout.lines() {
+    for path in run(
+        "find",
+        &[&*home.replace("/lib/", "/share/"), "-type", "f"],
+        None,
+    )?
+    .stdout
+    .lines()
+    {
         root.file(&path[1..], &std::fs::read(path)?, 0o644)?;
     }
     root.skeleton()?;
@@ -179,7 +247,12 @@ pub fn postgres() -> Result<Image> {
         fi
         exec postgres -k /tmp -h '*' -cjit=off "$@""#;
     let path = format!("PATH={home}/bin:/bin");
-    let variables = [&path, "PGDATA=/var/lib/postgresql/data/own", "PGHOST=/tmp", "PGUSER=postgres"];
+    let variables = [
+        &path,
+        "PGDATA=/var/lib/postgresql/data/own",
+        "PGHOST=/tmp",
+        "PGUSER=postgres",
+    ];
     let process = json!({ "Entrypoint": ["sh", "-ec", script, "sh"], "Env": variables, "User": "nobody", "StopSignal": "SIGINT" });
     Image::new(root.finish()?, process)
 }
@@ -196,7 +269,11 @@ pub fn nginx(greeting: &str) -> Result<Image> {
         fastcgi_temp_path /tmp/fastcgi;\n  uwsgi_temp_path /tmp/uwsgi;\n  scgi_temp_path /tmp/scgi;\n\
         server { listen 80; location / { root /usr/share/nginx/html; index index.html; } }\n}\n";
     root.file("etc/nginx/nginx.conf", configuration.as_bytes(), 0o644)?;
-    root.file("usr/share/nginx/html/index.html", format!("{greeting}\n").as_bytes(), 0o644)?;
+    root.file(
+        "usr/share/nginx/html/index.html",
+        format!("{greeting}\n").as_bytes(),
+        0o644,
+    )?;
     root.directory("var/log/nginx")?;
     root.directory("var/lib/nginx")?;
     Image::new(

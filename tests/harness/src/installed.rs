@@ -22,9 +22,16 @@ impl Installed {
     /// With a new containerd.
     pub fn new() -> Result<Self> {
         let installed = Self(scratch_directory()?);
-        PROGRAMS.iter().try_for_each(|name| installed.install(name))?;
-        installed
-            .install_as("containerd", run("sh", &["-c", "command -v containerd"], None)?.stdout.trim().as_ref())?;
+        PROGRAMS
+            .iter()
+            .try_for_each(|name| installed.install(name))?;
+        installed.install_as(
+            "containerd",
+            run("sh", &["-c", "command -v containerd"], None)?
+                .stdout
+                .trim()
+                .as_ref(),
+        )?;
         Ok(installed)
     }
 
@@ -36,15 +43,30 @@ impl Installed {
     /// for writing while another thread forks cannot be executed.
     pub fn install_as(&self, name: &str, file: &Path) -> Result<()> {
         let output = run("install", &[file, &self.0.path().join(name)], None)?;
-        if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+        if output.succeeded() {
+            Ok(())
+        } else {
+            Err(output.stderr.into())
+        }
     }
 
     /// Runs this `keelson` with words that are separated by blanks, and demands success.
     pub fn keelson(&self, machine: &Machine, words: &str) -> Result<String> {
-        let path = format!("PATH={}:{}", self.0.path().display(), std::env::var("PATH")?);
+        let path = format!(
+            "PATH={}:{}",
+            self.0.path().display(),
+            std::env::var("PATH")?
+        );
         let root = format!("KEELSON_ROOT={}", machine.cluster.root().display());
-        let words: Vec<&str> = [&path, &root, "keelson"].into_iter().chain(words.split_whitespace()).collect();
+        let words: Vec<&str> = [&path, &root, "keelson"]
+            .into_iter()
+            .chain(words.split_whitespace())
+            .collect();
         let output = machine.within(|| run("env", &words, None))?;
-        if output.succeeded() { Ok(output.stdout) } else { Err(format!("{}{}", output.stdout, output.stderr).into()) }
+        if output.succeeded() {
+            Ok(output.stdout)
+        } else {
+            Err(format!("{}{}", output.stdout, output.stderr).into())
+        }
     }
 }

@@ -24,16 +24,23 @@ impl JsonServer {
     pub const NAME: &str = "server.test";
 
     /// `response` gets the path and the body of a request. Its error becomes a 500.
-    pub fn start(response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
+    pub fn start(
+        response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static,
+    ) -> Result<Self> {
         Self::named(Self::NAME, response)
     }
 
     /// The same with a certificate for its address, as a webhook's URL needs it.
-    pub fn start_at_address(response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
+    pub fn start_at_address(
+        response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static,
+    ) -> Result<Self> {
         Self::named("127.0.0.1", response)
     }
 
-    fn named(name: &str, response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static) -> Result<Self> {
+    fn named(
+        name: &str,
+        response: impl Fn(&str, &Value) -> Result<Value> + Send + 'static,
+    ) -> Result<Self> {
         let identity = rcgen::generate_simple_self_signed([name.to_owned()])?;
         let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
         let tls = ServerConfig::builder_with_provider(crypto::aws_lc_rs::default_provider().into())
@@ -48,21 +55,38 @@ impl JsonServer {
                 let _ = serve(stream, tls.clone(), &response);
             }
         });
-        Ok(Self { address, ca: BASE64_STANDARD.encode(identity.cert.pem()) })
+        Ok(Self {
+            address,
+            ca: BASE64_STANDARD.encode(identity.cert.pem()),
+        })
     }
 }
 
-fn serve(stream: TcpStream, tls: Arc<ServerConfig>, response: impl Fn(&str, &Value) -> Result<Value>) -> Result<()> {
+fn serve(
+    stream: TcpStream,
+    tls: Arc<ServerConfig>,
+    response: impl Fn(&str, &Value) -> Result<Value>,
+) -> Result<()> {
     let mut stream = BufReader::new(StreamOwned::new(ServerConnection::new(tls)?, stream));
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head)? > 0 {}
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).ok_or("it tells no length")?;
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "))
+        .ok_or("it tells no length")?;
     let mut body = vec![0; length.parse()?];
     stream.read_exact(&mut body)?;
-    let (code, body) = match response(head.split(' ').nth(1).unwrap_or_default(), &serde_json::from_slice(&body)?) {
+    let (code, body) = match response(
+        head.split(' ').nth(1).unwrap_or_default(),
+        &serde_json::from_slice(&body)?,
+    ) {
         Ok(body) => ("200 OK", body.to_string()),
         Err(error) => ("500 Internal Server Error", error.to_string()),
     };
-    write!(stream.get_mut(), "HTTP/1.1 {code}\r\ncontent-length: {}\r\n\r\n{body}", body.len())?;
+    write!(
+        stream.get_mut(),
+        "HTTP/1.1 {code}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )?;
     Ok(stream.get_mut().flush()?)
 }

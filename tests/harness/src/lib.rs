@@ -38,7 +38,8 @@ pub use disk::{Disk, FileSystem};
 pub use fleet::{Fleet, Machine, WIRE, WIRE_MAC};
 pub use http::exchange;
 pub use images::{
-    Image, busybox, csi_driver, device_driver, digest, nginx, peer, postgres, redis, self_checking, with_flock,
+    Image, busybox, csi_driver, device_driver, digest, nginx, peer, postgres, redis, self_checking,
+    with_flock,
 };
 pub use installed::{Installed, PROGRAMS};
 pub use json_server::JsonServer;
@@ -59,5 +60,9 @@ pub type Result<T> = std::result::Result<T, Failure>;
 
 /// Fails with this text unless the condition holds.
 pub fn require(condition: bool, otherwise: impl ToString) -> Result<()> {
-    if condition { Ok(()) } else { Err(otherwise.to_string().into()) }
+    if condition {
+        Ok(())
+    } else {
+        Err(otherwise.to_string().into())
+    }
 }

@@ -13,7 +13,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy)]
 pub enum Attempt {
-    /// A TCP handshake, given up after this time. What becomes of the connection afterwards does not count.
+    /// A TCP handshake, given up after this time. What becomes of the connection afterwards does
+    /// not count.
     Connect(Duration),
     /// `GET /`, which has to get 200.
     Request,
@@ -39,7 +40,8 @@ impl Attempt {
         let mut stream = match self {
             Attempt::Connect(timeout) => {
                 return match TcpStream::connect_timeout(&target, timeout) {
-                    // Only an established connection is reset. A handshake that gets a reset is refused.
+                    // Only an established connection is reset. A handshake that gets a reset is
+                    // refused.
                     Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error.into()),
                     _ => Ok(()),
                 };
@@ -50,17 +52,25 @@ impl Attempt {
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
-        if response.split(' ').nth(1) == Some("200") { Ok(()) } else { Err(format!("response {response:?}").into()) }
+        if response.split(' ').nth(1) == Some("200") {
+            Ok(())
+        } else {
+            Err(format!("response {response:?}").into())
+        }
     }
 }
 
 impl Load {
-    /// One client for each target, in the caller's network namespace. Counting begins when all targets respond.
+    /// One client for each target, in the caller's network namespace. Counting begins when all
+    /// targets respond.
     pub fn start(targets: &[SocketAddr], attempt: Attempt) -> Result<Load> {
         for target in targets {
             eventually(&format!("{target} responds"), || attempt.make(*target))?;
         }
-        let (counts, is_stopped) = (Arc::<Mutex<Counts>>::default(), Arc::<AtomicBool>::default());
+        let (counts, is_stopped) = (
+            Arc::<Mutex<Counts>>::default(),
+            Arc::<AtomicBool>::default(),
+        );
         let client = |&target: &SocketAddr| {
             let (counts, is_stopped) = (counts.clone(), is_stopped.clone());
             std::thread::spawn(move || {
@@ -78,7 +88,11 @@ impl Load {
                 }
             })
         };
-        Ok(Load { threads: targets.iter().map(client).collect(), counts, is_stopped })
+        Ok(Load {
+            threads: targets.iter().map(client).collect(),
+            counts,
+            is_stopped,
+        })
     }
 
     /// Waits until some more attempts have succeeded, and stops.
@@ -86,7 +100,11 @@ impl Load {
         let enough = lock(&self.counts).succeeded + 20;
         eventually("the clients get responses", || {
             let counts = lock(&self.counts).clone();
-            if counts.succeeded >= enough { Ok(counts) } else { Err(format!("{:?}", counts.failures.last()).into()) }
+            if counts.succeeded >= enough {
+                Ok(counts)
+            } else {
+                Err(format!("{:?}", counts.failures.last()).into())
+            }
         })
     }
 }
@@ -94,7 +112,9 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        self.threads
+            .drain(..)
+            .for_each(|thread| drop(thread.join()));
     }
 }
 

@@ -21,10 +21,16 @@ impl Pebble {
             "certificate": file("pebble.crt"), "privateKey": file("pebble.key"), "httpPort": 80, "tlsPort": 443 });
         std::fs::write(file("pebble.crt"), own.cert.pem())?;
         std::fs::write(file("pebble.key"), own.signing_key.serialize_pem())?;
-        std::fs::write(file("pebble.json"), json!({ "pebble": settings }).to_string())?;
+        std::fs::write(
+            file("pebble.json"),
+            json!({ "pebble": settings }).to_string(),
+        )?;
 
         let resolver = format!("{address}:8053");
-        let names = Background::start(program("peer")?, &["names", &resolver, &format!("{host}={host_address}")])?;
+        let names = Background::start(
+            program("peer")?,
+            &["names", &resolver, &format!("{host}={host_address}")],
+        )?;
         let pebble = format!(
             "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config {} -dnsserver {resolver}",
             file("pebble.json")
@@ -37,9 +43,17 @@ impl Pebble {
         );
         eventually("pebble runs", || {
             let output = run("curl", &fetch.split(' ').collect::<Vec<_>>(), None)?;
-            if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+            if output.succeeded() {
+                Ok(())
+            } else {
+                Err(output.stderr.into())
+            }
         })?;
-        Ok(Self { address: address.to_owned(), _processes: [names, pebble], directory })
+        Ok(Self {
+            address: address.to_owned(),
+            _processes: [names, pebble],
+            directory,
+        })
     }
 
     /// The file of the root of the certificates that it issues.

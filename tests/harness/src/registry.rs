@@ -45,8 +45,14 @@ impl Registry {
             .stderr(log)
             .spawn()
             .map_err(|error| format!("cannot start docker-registry: {error}"))?;
-        let registry = Self { address, process, directory: directory.to_owned() };
-        eventually("the registry responds", || registry.demand("GET", "/v2/", &[], &[], 200).map(drop))?;
+        let registry = Self {
+            address,
+            process,
+            directory: directory.to_owned(),
+        };
+        eventually("the registry responds", || {
+            registry.demand("GET", "/v2/", &[], &[], 200).map(drop)
+        })?;
         Ok(registry)
     }
 
@@ -57,12 +63,24 @@ impl Registry {
     /// Pushes an image as `<address>/<name>:<tag>` and returns that reference.
     pub fn push(&self, image: &Image, name: &str, tag: &str) -> Result<String> {
         for blob in [&image.layer, &image.configuration] {
-            let upload = self.demand("POST", &format!("/v2/{name}/blobs/uploads/"), &[], &[], 202)?;
-            let location = upload.header("location").ok_or("an upload has a location")?;
-            let path = location.find("/v2/").map(|at| &location[at..]).ok_or("an upload's location has a path")?;
+            let upload =
+                self.demand("POST", &format!("/v2/{name}/blobs/uploads/"), &[], &[], 202)?;
+            let location = upload
+                .header("location")
+                .ok_or("an upload has a location")?;
+            let path = location
+                .find("/v2/")
+                .map(|at| &location[at..])
+                .ok_or("an upload's location has a path")?;
             let separator = if path.contains('?') { '&' } else { '?' };
             let target = format!("{path}{separator}digest={}", digest(blob));
-            self.demand("PUT", &target, &[("Content-Type", "application/octet-stream")], blob, 201)?;
+            self.demand(
+                "PUT",
+                &target,
+                &[("Content-Type", "application/octet-stream")],
+                blob,
+                201,
+            )?;
         }
         self.demand(
             "PUT",
@@ -75,15 +93,35 @@ impl Registry {
     }
 
     /// One request, and the response if it has this code.
-    fn demand(&self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8], code: u16) -> Result<Reply> {
+    fn demand(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+        code: u16,
+    ) -> Result<Reply> {
         let credentials = format!("Basic {}", STANDARD.encode(format!("{USER}:{PASSWORD}")));
-        let own = [("Host", self.address.as_str()), ("Authorization", &credentials)];
-        let response = exchange(TcpStream::connect(&self.address)?, method, target, &[&own, headers].concat(), body)?;
+        let own = [
+            ("Host", self.address.as_str()),
+            ("Authorization", &credentials),
+        ];
+        let response = exchange(
+            TcpStream::connect(&self.address)?,
+            method,
+            target,
+            &[&own, headers].concat(),
+            body,
+        )?;
         if response.code == code {
             return Ok(response);
         }
         let said = String::from_utf8_lossy(&response.body);
-        Err(format!("the registry responded to {method} {target} with {}: {said}", response.code).into())
+        Err(format!(
+            "the registry responded to {method} {target} with {}: {said}",
+            response.code
+        )
+        .into())
     }
 }
 

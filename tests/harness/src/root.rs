@@ -14,7 +14,10 @@ pub struct Root {
 
 impl Root {
     pub fn new() -> Self {
-        Self { archive: tar::Builder::new(Vec::new()), made: BTreeSet::new() }
+        Self {
+            archive: tar::Builder::new(Vec::new()),
+            made: BTreeSet::new(),
+        }
     }
 
     fn header(kind: tar::EntryType, mode: u32) -> tar::Header {
@@ -29,10 +32,15 @@ impl Root {
         for part in Path::new(path).components() {
             whole.push(part);
             if self.made.insert(whole.clone()) {
-                let mode = if whole.ends_with("tmp") { 0o1777 } else { 0o755 };
+                let mode = if whole.ends_with("tmp") {
+                    0o1777
+                } else {
+                    0o755
+                };
                 let mut header = Self::header(tar::EntryType::Directory, mode);
                 header.set_size(0);
-                self.archive.append_data(&mut header, &whole, std::io::empty())?;
+                self.archive
+                    .append_data(&mut header, &whole, std::io::empty())?;
             }
         }
         Ok(())
@@ -62,17 +70,25 @@ impl Root {
     /// busybox with a link for each of its applets.
     pub fn busybox(&mut self) -> Result<()> {
         self.file("bin/busybox", &fs::read("/bin/busybox")?, 0o755)?;
-        for applet in run("/bin/busybox", &["--list"], None)?.stdout.lines().filter(|applet| *applet != "busybox") {
+        for applet in run("/bin/busybox", &["--list"], None)?
+            .stdout
+            .lines()
+            .filter(|applet| *applet != "busybox")
+        {
             self.link(&format!("bin/{applet}"), "busybox")?;
         }
         Ok(())
     }
 
-    /// A binary of this machine at a path of its own, with every library that the loader would load for it.
+    /// A binary of this machine at a path of its own, with every library that the loader would load
+    /// for it.
     pub fn program(&mut self, path: &Path, location: &str) -> Result<()> {
         self.file(location, &fs::read(path)?, 0o755)?;
         let listed = run("ldd", &[path], None)?.stdout;
-        for library in listed.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/'))) {
+        for library in listed
+            .lines()
+            .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')))
+        {
             self.copy(Path::new(library))?;
         }
         Ok(())
@@ -82,7 +98,11 @@ impl Root {
     fn copy(&mut self, path: &Path) -> Result<()> {
         let location = path.strip_prefix("/")?;
         if self.made.insert(location.to_owned()) {
-            self.file(location.to_str().ok_or("library paths are text")?, &fs::read(path)?, 0o755)?;
+            self.file(
+                location.to_str().ok_or("library paths are text")?,
+                &fs::read(path)?,
+                0o755,
+            )?;
         }
         Ok(())
     }
@@ -92,7 +112,11 @@ impl Root {
         for directory in ["tmp", "run", "proc", "sys", "dev", "root", "etc"] {
             self.directory(directory)?;
         }
-        self.file("etc/passwd", b"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n", 0o644)?;
+        self.file(
+            "etc/passwd",
+            b"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n",
+            0o644,
+        )?;
         self.file("etc/group", b"root:x:0:\nnogroup:x:65534:\n", 0o644)
     }
 

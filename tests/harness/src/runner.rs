@@ -26,22 +26,39 @@ enum Run<World> {
 impl<World> Scenario<World> {
     /// Leaves the shared world as it is for others, and so runs beside them.
     pub const fn beside(name: &'static str, run: fn(&World) -> Result<()>) -> Self {
-        Self { name, is_slow: false, run: Run::Beside(run) }
+        Self {
+            name,
+            is_slow: false,
+            run: Run::Beside(run),
+        }
     }
 
-    /// Disturbs the shared world, and so runs when all that stand before it have ended, and before all that follow.
+    /// Disturbs the shared world, and so runs when all that stand before it have ended, and before
+    /// all that follow.
     pub const fn alone(name: &'static str, run: fn(&mut World) -> Result<()>) -> Self {
-        Self { name, is_slow: false, run: Run::Alone(run) }
+        Self {
+            name,
+            is_slow: false,
+            run: Run::Alone(run),
+        }
     }
 
     /// Makes a world of its own, and so runs beside whatever happens in the shared one.
     pub const fn apart(name: &'static str, run: fn() -> Result<()>) -> Self {
-        Self { name, is_slow: false, run: Run::Apart(run) }
+        Self {
+            name,
+            is_slow: false,
+            run: Run::Apart(run),
+        }
     }
 
-    /// A repetition, a search for a planted bug or a slow variant of another scenario, which is left to `deploy/test all`.
+    /// A repetition, a search for a planted bug or a slow variant of another scenario, which is
+    /// left to `deploy/test all`.
     pub const fn slow(self) -> Self {
-        Self { is_slow: true, ..self }
+        Self {
+            is_slow: true,
+            ..self
+        }
     }
 
     pub fn runs_apart(&self) -> bool {
@@ -58,8 +75,9 @@ pub fn is_named(names: &[&str], name: &str, word: &str) -> bool {
     name == word || (name.contains(word) && !names.contains(&word))
 }
 
-/// Runs the scenarios that the words name (all, without words), and prints the sum in one line. Those that make their own worlds
-/// come last, one at a time: `deploy/test` runs them side by side, each in a sandbox.
+/// Runs the scenarios that the words name (all, without words), and prints the sum in one line.
+/// Those that make their own worlds come last, one at a time: `deploy/test` runs them side by side,
+/// each in a sandbox.
 pub fn run_all<World: Sync>(
     world: &mut World,
     scenarios: Vec<Scenario<World>>,
@@ -68,18 +86,34 @@ pub fn run_all<World: Sync>(
 ) -> ExitCode {
     let (start, all) = (Instant::now(), scenarios.len());
     let names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name).collect();
-    let is_wanted =
-        |scenario: &Scenario<World>| words.is_empty() || words.iter().any(|word| is_named(&names, scenario.name, word));
-    let (apart, shared): (Vec<_>, Vec<_>) = scenarios.into_iter().filter(is_wanted).partition(Scenario::runs_apart);
+    let is_wanted = |scenario: &Scenario<World>| {
+        words.is_empty()
+            || words
+                .iter()
+                .any(|word| is_named(&names, scenario.name, word))
+    };
+    let (apart, shared): (Vec<_>, Vec<_>) = scenarios
+        .into_iter()
+        .filter(is_wanted)
+        .partition(Scenario::runs_apart);
     let sum = Sum::default();
     for step in shared.chunk_by(|one, next| !one.runs_alone() && !next.runs_alone()) {
-        if let [Scenario { name, run: Run::Alone(run), .. }] = step {
+        if let [
+            Scenario {
+                name,
+                run: Run::Alone(run),
+                ..
+            },
+        ] = step
+        {
             let outcome = Outcome::of(|| run(world));
             sum.add(name, outcome, || on_failure(world));
         } else {
             side_by_side(SIDE_BY_SIDE, step, |scenario| {
                 if let Run::Beside(run) = scenario.run {
-                    sum.add(scenario.name, Outcome::of(|| run(world)), || on_failure(world));
+                    sum.add(scenario.name, Outcome::of(|| run(world)), || {
+                        on_failure(world)
+                    });
                 }
             });
         }
@@ -95,7 +129,11 @@ pub fn run_all<World: Sync>(
         all - passed - failed,
         start.elapsed().as_secs_f32()
     );
-    if failed == 0 && passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failed == 0 && passed > 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Each of the threads takes the next item that nobody has begun. The results are in no order.
@@ -105,11 +143,17 @@ pub fn side_by_side<Item: Sync, Done: Send>(
     work: impl Fn(&Item) -> Done + Sync,
 ) -> Vec<Done> {
     let next = AtomicUsize::new(0);
-    let take_turns =
-        || std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed))).map(&work).collect::<Vec<_>>();
+    let take_turns = || {
+        std::iter::from_fn(|| items.get(next.fetch_add(1, Ordering::Relaxed)))
+            .map(&work)
+            .collect::<Vec<_>>()
+    };
     thread::scope(|scope| {
         let threads: Vec<_> = (0..threads).map(|_| scope.spawn(take_turns)).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("the work catches its panics")).collect()
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("the work catches its panics"))
+            .collect()
     })
 }
 
@@ -122,7 +166,10 @@ impl Outcome {
     fn of(run: impl FnOnce() -> Result<()>) -> Self {
         let start = Instant::now();
         let result = catching(run);
-        Self { result, seconds: start.elapsed().as_secs_f32() }
+        Self {
+            result,
+            seconds: start.elapsed().as_secs_f32(),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Bugs that can be planted, to show that the simulation finds them.
 //!
-//! Each changes the controllers' requests, or what they are told, as the mistake in their code would. So the controllers carry no
-//! switches for them.
+//! Each changes the controllers' requests, or what they are told, as the mistake in their code
+//! would. So the controllers carry no switches for them.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -27,7 +27,8 @@ pub enum Bug {
 }
 
 impl Bug {
-    /// The resource whose writes get all faults. With faults spread over all writes, it takes some 200 seeds to find the bug.
+    /// The resource whose writes get all faults. With faults spread over all writes, it takes some
+    /// 200 seeds to find the bug.
     pub fn needs_faults_at(self) -> Option<&'static str> {
         matches!(self, Bug::BlindStatus).then_some("poddisruptionbudgets")
     }
@@ -50,17 +51,25 @@ pub static PLANTED: OnceLock<Bug> = OnceLock::new();
 /// `is_stale`: the process's watch of the call's resource is behind.
 pub fn change_call(call: &mut CallRequest, is_stale: bool) {
     static SKIPPED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let (verb, Some(bug), Some(target)) = (call.verb(), PLANTED.get(), &mut call.target) else { return };
+    let (verb, Some(bug), Some(target)) = (call.verb(), PLANTED.get(), &mut call.target) else {
+        return;
+    };
     let mut body: Value = serde_json::from_slice(&call.body).unwrap_or_default();
     match (bug, verb, target.resource.as_str()) {
         (Bug::ForceDelete, Verb::Delete, "pods") => body["gracePeriodSeconds"] = json!(0),
-        (Bug::CountBeforeRelease, Verb::Patch, "pods") if SKIPPED.lock().insert(target.name.clone()) => {
+        (Bug::CountBeforeRelease, Verb::Patch, "pods")
+            if SKIPPED.lock().insert(target.name.clone()) =>
+        {
             body = json!({})
         }
         (Bug::BlindStatus, Verb::Patch | Verb::Update, "poddisruptionbudgets") => {
-            body["metadata"].as_object_mut().map(|metadata| metadata.remove("resourceVersion"));
+            body["metadata"]
+                .as_object_mut()
+                .map(|metadata| metadata.remove("resourceVersion"));
         }
-        (Bug::OwnerFromCache, Verb::Get, "secrets") if is_stale => return target.name.push_str("-not-cached"),
+        (Bug::OwnerFromCache, Verb::Get, "secrets") if is_stale => {
+            return target.name.push_str("-not-cached");
+        }
         (Bug::NoFencing, ..) => return call.guard = None,
         _ => return,
     }
@@ -69,8 +78,10 @@ pub fn change_call(call: &mut CallRequest, is_stale: bool) {
 
 /// The first response of a watch that asked for the present state.
 pub fn change_list(resource: &str, list: &mut WatchResponse) {
-    let mut objects = (0..list.events.len()).filter(|index| list.events[*index].r#type().as_str_name() == "ADDED");
-    if let (Some(Bug::StaleList), "nodes", Some(first)) = (PLANTED.get(), resource, objects.next()) {
+    let mut objects = (0..list.events.len())
+        .filter(|index| list.events[*index].r#type().as_str_name() == "ADDED");
+    if let (Some(Bug::StaleList), "nodes", Some(first)) = (PLANTED.get(), resource, objects.next())
+    {
         list.events.remove(first);
     }
 }

@@ -1,7 +1,8 @@
 //! Time and chance, replaced below all code by defining the C library's functions here.
 //!
-//! So `Instant`, timestamps, timers, UIDs, generated names and the order of hash maps are all simulated, and no component has to
-//! know. Time stands still while anything can run, and jumps when the runtime would sleep. There is one thread.
+//! So `Instant`, timestamps, timers, UIDs, generated names and the order of hash maps are all
+//! simulated, and no component has to know. Time stands still while anything can run, and jumps
+//! when the runtime would sleep. There is one thread.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -28,15 +29,28 @@ pub fn now() -> Duration {
 unsafe extern "C" fn clock_gettime(_clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let now = now();
     // SAFETY: the caller gives a buffer for a timespec.
-    unsafe { time.write(libc::timespec { tv_sec: (EPOCH + now.as_secs()) as _, tv_nsec: now.subsec_nanos().into() }) };
+    unsafe {
+        time.write(libc::timespec {
+            tv_sec: (EPOCH + now.as_secs()) as _,
+            tv_nsec: now.subsec_nanos().into(),
+        })
+    };
     0
 }
 
-/// Where the runtime sleeps until its next timer. Nothing here has a socket, so there is never an event.
+/// Where the runtime sleeps until its next timer. Nothing here has a socket, so there is never an
+/// event.
 #[unsafe(no_mangle)]
-extern "C" fn epoll_wait(_epoll: c_int, _events: *mut c_void, _room: c_int, milliseconds: c_int) -> c_int {
+extern "C" fn epoll_wait(
+    _epoll: c_int,
+    _events: *mut c_void,
+    _room: c_int,
+    milliseconds: c_int,
+) -> c_int {
     // Without any timer, nothing would ever happen again.
-    let Ok(milliseconds) = u64::try_from(milliseconds) else { std::process::abort() };
+    let Ok(milliseconds) = u64::try_from(milliseconds) else {
+        std::process::abort()
+    };
     NANOSECONDS.fetch_add(milliseconds * 1_000_000, Relaxed);
     0
 }
@@ -67,17 +81,26 @@ pub fn reseed(seed: u64) {
     rand::rng().reseed().expect("getrandom does not fail");
 }
 
-/// Runs `work` in a copy of this process, while this one stands still. So every seed starts from the same running cluster, and
-/// none pays for starting it.
+/// Runs `work` in a copy of this process, while this one stands still. So every seed starts from
+/// the same running cluster, and none pays for starting it.
 pub async fn in_copy(work: impl Future<Output = String>) -> Result<String, String> {
     let (mut reader, mut writer) = std::io::pipe().map_err(|error| error.to_string())?;
     // SAFETY: the process has one thread, so the copy is whole.
     let child = unsafe { libc::fork() };
     if child == 0 {
         // SAFETY: the structure outlives the call.
-        unsafe { libc::setrlimit(libc::RLIMIT_CPU, &libc::rlimit { rlim_cur: CPU_LIMIT, rlim_max: CPU_LIMIT }) };
+        unsafe {
+            libc::setrlimit(
+                libc::RLIMIT_CPU,
+                &libc::rlimit {
+                    rlim_cur: CPU_LIMIT,
+                    rlim_max: CPU_LIMIT,
+                },
+            )
+        };
         let written = writer.write_all(work.await.as_bytes());
-        // SAFETY: it takes a plain number. Nothing that is shared with the original may be cleaned up.
+        // SAFETY: it takes a plain number. Nothing that is shared with the original may be cleaned
+        // up.
         unsafe { libc::_exit(written.is_err().into()) };
     }
     if child < 0 {
@@ -85,13 +108,17 @@ pub async fn in_copy(work: impl Future<Output = String>) -> Result<String, Strin
     }
     drop(writer);
     let (mut output, mut status) = (String::new(), 0);
-    reader.read_to_string(&mut output).map_err(|error| error.to_string())?;
+    reader
+        .read_to_string(&mut output)
+        .map_err(|error| error.to_string())?;
     // SAFETY: the status outlives the call.
     unsafe { libc::waitpid(child, &mut status, 0) };
     if status == 0 {
         Ok(output)
     } else {
-        Err(format!("the run crashed or used up its CPU time (wait status {status})"))
+        Err(format!(
+            "the run crashed or used up its CPU time (wait status {status})"
+        ))
     }
 }
 

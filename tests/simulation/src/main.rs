@@ -8,9 +8,9 @@
 //! | Nodes | [`nodes`] |
 //! | The user | [`scenarios`] |
 //!
-//! A seed chooses a scenario and its faults. [`invariants`] are checked after every write, and at the end the cluster must settle in
-//! the state ([`outcome`]) that the same scenario has without faults. [`bugs`] can be planted. With the same binary, a seed always
-//! gives the same run.
+//! A seed chooses a scenario and its faults. [`invariants`] are checked after every write, and at
+//! the end the cluster must settle in the state ([`outcome`]) that the same scenario has without
+//! faults. [`bugs`] can be planted. With the same binary, a seed always gives the same run.
 
 mod bugs;
 mod faults;
@@ -40,7 +40,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(20 * 60);
 /// A cluster in which nothing is written for so long, after its last fault, has settled.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// What a run tells the original process. It has no hash map: making one there would change the order in those of later runs.
+/// What a run tells the original process. It has no hash map: making one there would change the
+/// order in those of later runs.
 type Report = (Digest, Vec<String>, Counts);
 type Digest = u64;
 type Counts = BTreeMap<String, u64>;
@@ -77,7 +78,12 @@ fn main() -> ExitCode {
         print(panic);
         record::violate(panic.to_string());
     }));
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime")
+    };
     let failures = actix::System::with_tokio_rt(runtime).block_on(Box::pin(async {
         checked(start_cluster()).await?;
         run_seeds(&options).await
@@ -103,14 +109,23 @@ async fn start_cluster() {
 /// Returns how many have failed.
 async fn run_seeds(options: &Options) -> Result<u64, String> {
     let scenario_of = |seed: u64| scenarios::ALL[(seed % scenarios::ALL.len() as u64) as usize];
-    let is_wanted = |seed: &u64| options.scenario.as_ref().is_none_or(|name| name == scenario_of(*seed).0);
+    let is_wanted = |seed: &u64| {
+        options
+            .scenario
+            .as_ref()
+            .is_none_or(|name| name == scenario_of(*seed).0)
+    };
     let (mut undisturbed, mut totals) = (BTreeMap::new(), Counts::new());
     let mut failures = 0;
-    for seed in (options.seed..).filter(is_wanted).take(options.seeds as usize) {
+    for seed in (options.seed..)
+        .filter(is_wanted)
+        .take(options.seeds as usize)
+    {
         let scenario @ (name, _) = scenario_of(seed);
         if !undisturbed.contains_key(name) {
-            let (_, summary, _) =
-                run_in_copy(run_undisturbed(scenario)).await.map_err(|error| format!("{name}: {error}"))?;
+            let (_, summary, _) = run_in_copy(run_undisturbed(scenario))
+                .await
+                .map_err(|error| format!("{name}: {error}"))?;
             undisturbed.insert(name, summary);
         }
         *totals.entry("seeds".to_owned()).or_default() += 1;
@@ -126,7 +141,10 @@ async fn run_seeds(options: &Options) -> Result<u64, String> {
                 println!(
                     "seed {seed} ({name}): FAILED: {violation}\n    to replay it, add --trace and give --seed {seed} --seeds 1"
                 );
-                if options.bug.is_some_and(|bug| violation.contains(bug.symptom())) {
+                if options
+                    .bug
+                    .is_some_and(|bug| violation.contains(bug.symptom()))
+                {
                     break;
                 }
             }
@@ -137,14 +155,20 @@ async fn run_seeds(options: &Options) -> Result<u64, String> {
 }
 
 async fn run_in_copy(run: impl Future<Output = Result<Report, String>>) -> Result<Report, String> {
-    let report = machine::in_copy(async { serde_json::to_string(&run.await).expect("it is plain data") }).await?;
+    let report =
+        machine::in_copy(async { serde_json::to_string(&run.await).expect("it is plain data") })
+            .await?;
     serde_json::from_str(&report).map_err(|error| error.to_string())?
 }
 
 async fn run_undisturbed((_, scenario): Scenario) -> Result<Report, String> {
     checked(scenario()).await?;
     checked(settle(|| machine::now() > store::last_change() + 6 * QUIET)).await?;
-    Ok((record::digest(), store::read(outcome::summary), Counts::new()))
+    Ok((
+        record::digest(),
+        store::read(outcome::summary),
+        Counts::new(),
+    ))
 }
 
 async fn run_seed(
@@ -154,7 +178,11 @@ async fn run_seed(
     expected: &[String],
 ) -> Result<Report, String> {
     record::IS_TRACING.store(options.trace, Ordering::Relaxed);
-    options.bug.inspect(|bug| bugs::PLANTED.set(*bug).expect("one is planted, in a copy of its own"));
+    options.bug.inspect(|bug| {
+        bugs::PLANTED
+            .set(*bug)
+            .expect("one is planted, in a copy of its own")
+    });
     machine::reseed(seed);
     faults::begin(options.fault);
     let (began, revision) = (machine::now(), store::revision());
@@ -162,10 +190,15 @@ async fn run_seed(
     faults::end();
     *scenarios::AWAITED.lock() = "the cluster settles as without faults";
     let settled = checked(settle(|| store::read(outcome::summary) == expected)).await;
-    settled.map_err(|violation| violation + &outcome::difference(expected, &store::read(outcome::summary)))?;
+    settled.map_err(|violation| {
+        violation + &outcome::difference(expected, &store::read(outcome::summary))
+    })?;
     let mut counts = faults::injected();
     counts.insert("writes".to_owned(), (store::revision() - revision) as u64);
-    counts.insert("simulated seconds".to_owned(), (machine::now() - began).as_secs());
+    counts.insert(
+        "simulated seconds".to_owned(),
+        (machine::now() - began).as_secs(),
+    );
     Ok((record::digest(), Vec::new(), counts))
 }
 

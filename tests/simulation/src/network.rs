@@ -1,4 +1,5 @@
-//! The real controllers and the real scheduler as processes, and the network between them and the API servers, where faults strike.
+//! The real controllers and the real scheduler as processes, and the network between them and the
+//! API servers, where faults strike.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,9 @@ use std::time::Duration;
 use clap::Parser as _;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use keelson_grpc::api::api_server::{Api, ApiServer};
-use keelson_grpc::api::{CallRequest, CallResponse, Verb, WatchEvent, WatchRequest, WatchResponse, watch_event};
+use keelson_grpc::api::{
+    CallRequest, CallResponse, Verb, WatchEvent, WatchRequest, WatchResponse, watch_event,
+};
 use keelson_process::{Process, Shutdown};
 use parking_lot::Mutex;
 use rand::seq::IteratorRandom as _;
@@ -56,18 +59,33 @@ struct State {
 
 pub fn start() {
     keelson_client::connect_through(Box::new(|endpoint| {
-        let number: usize = endpoint.uri().port_u16().expect("the port is the process's number").into();
+        let number: usize = endpoint
+            .uri()
+            .port_u16()
+            .expect("the port is the process's number")
+            .into();
         let service = ApiServer::new(LINKS.lock()[number].clone());
-        servers::connect(endpoint, Arc::new(move |request| service.clone().call(request)))
+        servers::connect(
+            endpoint,
+            Arc::new(move |request| service.clone().call(request)),
+        )
     }));
     start_process(CONTROLLERS);
     start_process(SCHEDULER);
 }
 
 fn start_process(component: &'static str) -> Link {
-    let state = State { server: rand::random_range(0..SERVERS), ..State::default() };
+    let state = State {
+        server: rand::random_range(0..SERVERS),
+        ..State::default()
+    };
     let number = LINKS.lock().len();
-    let link = Link { component, number, shutdown: Shutdown::new(), state: Arc::new(Mutex::new(state)) };
+    let link = Link {
+        component,
+        number,
+        shutdown: Shutdown::new(),
+        state: Arc::new(Mutex::new(state)),
+    };
     LINKS.lock().push(link.clone());
     let kubeconfig = json!({
         "current-context": "only",
@@ -75,19 +93,34 @@ fn start_process(component: &'static str) -> Link {
         "clusters": [{ "name": "only", "cluster": { "server": format!("http://simulated:{number}") } }],
         "users": [{ "name": "only", "user": {} }],
     });
-    let flags = format!("{component} --kubeconfig={} {COMMON_FLAGS}", machine::file(&kubeconfig.to_string()));
-    let (started, process) = (link.clone(), Process::on_this_thread(component, link.shutdown.clone()));
+    let flags = format!(
+        "{component} --kubeconfig={} {COMMON_FLAGS}",
+        machine::file(&kubeconfig.to_string())
+    );
+    let (started, process) = (
+        link.clone(),
+        Process::on_this_thread(component, link.shutdown.clone()),
+    );
     let life = async move || {
         started.trace(|| "starts".to_owned());
         let ended = if component == CONTROLLERS {
-            let options = controllers::Options::parse_from(flags.split(' ').chain(CONTROLLER_FLAGS.split(' ')));
-            Box::pin(controllers::run(options, process)).await.map_err(|error| error.to_string())
+            let options = controllers::Options::parse_from(
+                flags.split(' ').chain(CONTROLLER_FLAGS.split(' ')),
+            );
+            Box::pin(controllers::run(options, process))
+                .await
+                .map_err(|error| error.to_string())
         } else {
             let options = scheduler::Options::parse_from(flags.split(' '));
-            Box::pin(scheduler::run(options, process)).await.map_err(|error| error.to_string())
+            Box::pin(scheduler::run(options, process))
+                .await
+                .map_err(|error| error.to_string())
         };
         if !started.shutdown.has_begun() || started.shutdown.failure().is_some() {
-            record::violate(format!("{component} has ended by itself: {ended:?} {:?}", started.shutdown.failure()));
+            record::violate(format!(
+                "{component} has ended by itself: {ended:?} {:?}",
+                started.shutdown.failure()
+            ));
         }
     };
     // A component's future cannot be sent, and so is made where it runs.
@@ -98,7 +131,9 @@ fn start_process(component: &'static str) -> Link {
 /// The user is about to write.
 pub fn before_users_write(resource: &str) {
     let links = LINKS.lock().clone();
-    let alive = links.iter().filter(|link| link.component == CONTROLLERS && !link.shutdown.has_begun());
+    let alive = links
+        .iter()
+        .filter(|link| link.component == CONTROLLERS && !link.shutdown.has_begun());
     let link = alive.choose(&mut rand::rng());
     if let Some((link, fault)) = link.zip(faults::at_users_write(resource)) {
         link.disturb_view(fault, resource);
@@ -106,8 +141,12 @@ pub fn before_users_write(resource: &str) {
 }
 
 fn holder(component: &str) -> String {
-    store::read(|objects| objects.named("Lease", component).map(|lease| lease.text("spec.holderIdentity").to_owned()))
-        .unwrap_or_default()
+    store::read(|objects| {
+        objects
+            .named("Lease", component)
+            .map(|lease| lease.text("spec.holderIdentity").to_owned())
+    })
+    .unwrap_or_default()
 }
 
 fn lost() -> Status {
@@ -139,10 +178,15 @@ impl Link {
             Fault::StaleWatch | Fault::UnseenEvents => {
                 let (resource, until) = (faults::victim(written), faults::lasting(1..30));
                 self.trace(|| format!("sees no {resource} until {until:.3?}"));
-                state.held.insert(resource, (until, fault == Fault::UnseenEvents));
+                state
+                    .held
+                    .insert(resource, (until, fault == Fault::UnseenEvents));
             }
             Fault::StaleServer => {
-                *servers::get(rand::random_range(0..SERVERS)).1.lags_until.lock() = faults::lasting(1..10)
+                *servers::get(rand::random_range(0..SERVERS))
+                    .1
+                    .lags_until
+                    .lock() = faults::lasting(1..10)
             }
             Fault::TimeTravel => {
                 let (link, other) = (self.clone(), (state.server + 1) % SERVERS);
@@ -152,21 +196,29 @@ impl Link {
                     link.trace(|| format!("reconnects to server {other}"));
                     let mut state = link.state.lock();
                     state.server = other;
-                    state.connection.take().inspect(|connection| connection.begin());
+                    state
+                        .connection
+                        .take()
+                        .inspect(|connection| connection.begin());
                 });
             }
             _ => {}
         }
     }
 
-    /// Afterwards one of the two is killed. If that is the new one, the old one leads again, with the caches that it has kept.
+    /// Afterwards one of the two is killed. If that is the new one, the old one leads again, with
+    /// the caches that it has kept.
     fn hang_until_replaced(&self) {
         if std::mem::replace(&mut self.state.lock().believes_it_leads, true) {
             return;
         }
         let wakes = faults::lasting(16..22);
         self.state.lock().hangs_until = wakes;
-        let (old, new, over) = (self.clone(), start_process(self.component), faults::lasting(25..35));
+        let (old, new, over) = (
+            self.clone(),
+            start_process(self.component),
+            faults::lasting(25..35),
+        );
         tokio::spawn(async move {
             machine::sleep_until(over).await;
             old.state.lock().believes_it_leads = false;
@@ -185,24 +237,41 @@ impl Link {
         let until = self.state.lock().hangs_until;
         machine::sleep_until(until).await;
         machine::sleep(1..5).await;
-        if self.shutdown.has_begun() { Err(lost()) } else { Ok(()) }
+        if self.shutdown.has_begun() {
+            Err(lost())
+        } else {
+            Ok(())
+        }
     }
 
     async fn deliver(&self, mut call: CallRequest) -> CallResponse {
-        let resource = call.target.as_ref().map(|target| target.resource.clone()).unwrap_or_default();
-        let is_replaced = call.guard.as_ref().is_some_and(|guard| guard.holder != holder(&guard.name));
+        let resource = call
+            .target
+            .as_ref()
+            .map(|target| target.resource.clone())
+            .unwrap_or_default();
+        let is_replaced = call
+            .guard
+            .as_ref()
+            .is_some_and(|guard| guard.holder != holder(&guard.name));
         let (server, held) = {
             let state = self.state.lock();
             (state.server, state.held.get(&resource).copied())
         };
-        bugs::change_call(&mut call, held.is_some_and(|(until, _)| until > machine::now()));
+        bugs::change_call(
+            &mut call,
+            held.is_some_and(|(until, _)| until > machine::now()),
+        );
         let user = format!("system:{}", self.component);
         let response = servers::get(server).0.call((&user, ""), call.clone()).await;
         if resource != "leases" {
             self.trace(|| format!("{} {}", response.code, servers::describe(&call)));
         }
         if is_replaced && response.code == 201 {
-            record::violate(format!("a leader that was replaced has written: {}", servers::describe(&call)));
+            record::violate(format!(
+                "a leader that was replaced has written: {}",
+                servers::describe(&call)
+            ));
         }
         response
     }
@@ -210,7 +279,9 @@ impl Link {
     /// Holds a response back for as long as a fault says. True: the watch has expired meanwhile.
     async fn hold(&self, resource: &str) -> bool {
         let held = self.state.lock().held.get(resource).copied();
-        let Some((until, expires)) = held.filter(|(until, _)| *until > machine::now()) else { return false };
+        let Some((until, expires)) = held.filter(|(until, _)| *until > machine::now()) else {
+            return false;
+        };
         machine::sleep_until(until).await;
         expires
     }
@@ -220,16 +291,29 @@ impl Link {
 impl Api for Link {
     async fn call(&self, call: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let call = call.into_inner();
-        let resource = call.target.as_ref().map(|target| target.resource.clone()).unwrap_or_default();
+        let resource = call
+            .target
+            .as_ref()
+            .map(|target| target.resource.clone())
+            .unwrap_or_default();
         let is_write = !matches!(call.verb(), Verb::Get | Verb::List);
-        let is_vain_renewal =
-            resource == "leases" && call.verb() == Verb::Update && self.state.lock().believes_it_leads;
+        let is_vain_renewal = resource == "leases"
+            && call.verb() == Verb::Update
+            && self.state.lock().believes_it_leads;
         // Nothing depends on Events, and they would be half of all writes.
         if is_vain_renewal || (is_write && resource == "events") {
-            return Ok(Response::new(CallResponse { code: 200, body: call.body, warnings: Vec::new() }));
+            return Ok(Response::new(CallResponse {
+                code: 200,
+                body: call.body,
+                warnings: Vec::new(),
+            }));
         }
         self.travel().await?;
-        let fault = if is_write && resource != "leases" { faults::at_write(&resource) } else { None };
+        let fault = if is_write && resource != "leases" {
+            faults::at_write(&resource)
+        } else {
+            None
+        };
         match fault {
             Some(Fault::CrashBefore) => {
                 self.crash();
@@ -263,15 +347,31 @@ impl Api for Link {
 
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
-    async fn watch(&self, watch: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(
+        &self,
+        watch: Request<WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         self.travel().await?;
         let watch = watch.into_inner();
-        let resource = watch.target.as_ref().map(|target| target.resource.clone()).unwrap_or_default();
+        let resource = watch
+            .target
+            .as_ref()
+            .map(|target| target.resource.clone())
+            .unwrap_or_default();
         let (server, connection) = {
             let mut state = self.state.lock();
-            (state.server, state.connection.get_or_insert_with(|| self.shutdown.child()).clone())
+            (
+                state.server,
+                state
+                    .connection
+                    .get_or_insert_with(|| self.shutdown.child())
+                    .clone(),
+            )
         };
-        let (user, is_list) = (format!("system:{}", self.component), watch.send_initial_events);
+        let (user, is_list) = (
+            format!("system:{}", self.component),
+            watch.send_initial_events,
+        );
         let events = servers::get(server).0.watch((&user, ""), watch).await;
         let beginning = Some((self.clone(), resource, events, is_list));
         let shown = stream::unfold(beginning, |watch| async move {
@@ -286,13 +386,18 @@ impl Api for Link {
             }
             Some((Ok(response), Some((link, resource, events, false))))
         });
-        Ok(Response::new(shown.take_until(connection.begun_owned()).boxed()))
+        Ok(Response::new(
+            shown.take_until(connection.begun_owned()).boxed(),
+        ))
     }
 }
 
 fn expired() -> WatchResponse {
     let status = json!({ "kind": "Status", "status": "Failure", "reason": "Expired", "code": 410 });
     WatchResponse {
-        events: vec![WatchEvent { r#type: watch_event::Type::Error.into(), object: status.to_string().into() }],
+        events: vec![WatchEvent {
+            r#type: watch_event::Type::Error.into(),
+            object: status.to_string().into(),
+        }],
     }
 }

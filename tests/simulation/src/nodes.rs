@@ -1,7 +1,8 @@
-//! Nodes that run no containers, but report of pods what an agent would, each after a time of chance.
+//! Nodes that run no containers, but report of pods what an agent would, each after a time of
+//! chance.
 //!
-//! The image says what a pod does: `task` succeeds, `flaky` fails once for each owner, `large` needs a node for itself, and all others
-//! serve until they are deleted.
+//! The image says what a pod does: `task` succeeds, `flaky` fails once for each owner, `large`
+//! needs a node for itself, and all others serve until they are deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,14 +36,22 @@ pub async fn set_reachable(node: &str, is_reachable: bool) {
     };
     let ready = json!({ "type": "Ready", "status": if is_reachable { "True" } else { "False" } });
     let patch = json!({ "status": { "conditions": [ready] } });
-    request(node, Verb::Patch, target("nodes", "", &format!("{node}/status")), patch, &[]).await;
+    request(
+        node,
+        Verb::Patch,
+        target("nodes", "", &format!("{node}/status")),
+        patch,
+        &[],
+    )
+    .await;
 }
 
 /// Takes up every pod that is bound.
 pub async fn run() {
     let mut known = BTreeSet::new();
     loop {
-        let is_new = |pod: &&Arc<Value>| !pod.text("spec.nodeName").is_empty() && !known.contains(pod.uid());
+        let is_new =
+            |pod: &&Arc<Value>| !pod.text("spec.nodeName").is_empty() && !known.contains(pod.uid());
         let pod = store::until(|objects| objects.all("Pod").find(is_new).cloned()).await;
         known.insert(pod.uid().to_owned());
         tokio::spawn(live(pod));
@@ -51,7 +60,10 @@ pub async fn run() {
 
 async fn live(pod: Arc<Value>) {
     let is_unwanted = |objects: &crate::objects::Objects| {
-        objects.with_uid("Pod", pod.uid()).is_none_or(|pod| pod.is_terminating()).then_some(())
+        objects
+            .with_uid("Pod", pod.uid())
+            .is_none_or(|pod| pod.is_terminating())
+            .then_some(())
     };
     act(&pod, 10..500).await;
     if store::read(is_unwanted).is_none() {
@@ -60,7 +72,11 @@ async fn live(pod: Arc<Value>) {
             if matches!(pod.image(), "task" | "flaky") {
                 act(&pod, 100..3000).await;
                 RUNNING.lock().remove(pod.uid());
-                let owner = pod.owners().first().map_or("", |owner| owner.text("uid")).to_owned();
+                let owner = pod
+                    .owners()
+                    .first()
+                    .map_or("", |owner| owner.text("uid"))
+                    .to_owned();
                 let fails = pod.image() == "flaky" && HAVE_FAILED.lock().insert(owner);
                 report(&pod, if fails { "Failed" } else { "Succeeded" }).await;
             }
@@ -71,13 +87,24 @@ async fn live(pod: Arc<Value>) {
     store::until(is_unwanted).await;
     act(&pod, 10..3000).await;
     RUNNING.lock().remove(pod.uid());
-    let Some(left) = store::read(|objects| objects.with_uid("Pod", pod.uid()).cloned()) else { return };
-    if !left.items("metadata.finalizers").is_empty() && matches!(left.text("status.phase"), "Pending" | "Running") {
+    let Some(left) = store::read(|objects| objects.with_uid("Pod", pod.uid()).cloned()) else {
+        return;
+    };
+    if !left.items("metadata.finalizers").is_empty()
+        && matches!(left.text("status.phase"), "Pending" | "Running")
+    {
         report(&pod, "Failed").await;
     }
     let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid() } });
     let node = pod.text("spec.nodeName");
-    request(node, Verb::Delete, target("pods", pod.namespace(), pod.name()), options, &[404, 409]).await;
+    request(
+        node,
+        Verb::Delete,
+        target("pods", pod.namespace(), pod.name()),
+        options,
+        &[404, 409],
+    )
+    .await;
 }
 
 /// Waits until the pod's node is reachable, and then for as long as its next step takes.
@@ -92,10 +119,14 @@ async fn act(pod: &Value, milliseconds: std::ops::Range<u64>) {
 fn start(pod: &Arc<Value>) -> bool {
     let mut running = RUNNING.lock();
     if running.values().any(|other| other.name() == pod.name()) {
-        record::violate(format!("two pods of one ordinal run at once: {}", pod.name()));
+        record::violate(format!(
+            "two pods of one ordinal run at once: {}",
+            pod.name()
+        ));
     }
-    let is_in_the_way =
-        |other: &Arc<Value>| other.at("spec.nodeName") == pod.at("spec.nodeName") && other.image() == "large";
+    let is_in_the_way = |other: &Arc<Value>| {
+        other.at("spec.nodeName") == pod.at("spec.nodeName") && other.image() == "large"
+    };
     if pod.image() == "large" && running.values().any(is_in_the_way) {
         return false;
     }
@@ -104,7 +135,8 @@ fn start(pod: &Arc<Value>) -> bool {
 }
 
 async fn report(pod: &Value, phase: &str) {
-    let ready = json!({ "type": "Ready", "status": if phase == "Running" { "True" } else { "False" } });
+    let ready =
+        json!({ "type": "Ready", "status": if phase == "Running" { "True" } else { "False" } });
     let mut status = json!({ "phase": phase, "conditions": [ready] });
     if phase == "Running" {
         let number = store::revision();
@@ -114,5 +146,12 @@ async fn report(pod: &Value, phase: &str) {
     let patch = json!({ "metadata": { "uid": pod.uid() }, "status": status });
     let subresource = target("pods", pod.namespace(), &format!("{}/status", pod.name()));
     // The pod is gone, or another one has its name.
-    request(pod.text("spec.nodeName"), Verb::Patch, subresource, patch, &[404, 409, 422]).await;
+    request(
+        pod.text("spec.nodeName"),
+        Verb::Patch,
+        subresource,
+        patch,
+        &[404, 409, 422],
+    )
+    .await;
 }

@@ -13,11 +13,16 @@ pub struct Objects(BTreeMap<String, BTreeMap<(String, String), Arc<Value>>>);
 
 impl Objects {
     pub fn insert(&mut self, object: &Arc<Value>) {
-        self.0.entry(object.kind().to_owned()).or_default().insert(key(object), object.clone());
+        self.0
+            .entry(object.kind().to_owned())
+            .or_default()
+            .insert(key(object), object.clone());
     }
 
     pub fn remove(&mut self, object: &Value) {
-        self.0.get_mut(object.kind()).map(|of_kind| of_kind.remove(&key(object)));
+        self.0
+            .get_mut(object.kind())
+            .map(|of_kind| of_kind.remove(&key(object)));
     }
 
     pub fn all(&self, kind: &str) -> impl Iterator<Item = &Arc<Value>> + use<'_> {
@@ -76,7 +81,9 @@ pub trait Object {
     }
 
     fn label(&self, name: &str) -> &str {
-        self.at("metadata.labels")[name].as_str().unwrap_or_default()
+        self.at("metadata.labels")[name]
+            .as_str()
+            .unwrap_or_default()
     }
 
     fn owners(&self) -> &[Value] {
@@ -88,7 +95,9 @@ pub trait Object {
     }
 
     fn has_condition(&self, kind: &str) -> bool {
-        self.items("status.conditions").iter().any(|one| one["type"] == kind && one["status"] == "True")
+        self.items("status.conditions")
+            .iter()
+            .any(|one| one["type"] == kind && one["status"] == "True")
     }
 
     /// Returns true if this pod is ready and not terminating.

@@ -1,4 +1,5 @@
-//! What has happened in this run: its trace, its first violation, and a digest by which a replay is compared.
+//! What has happened in this run: its trace, its first violation, and a digest by which a replay is
+//! compared.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
@@ -35,6 +36,9 @@ pub fn violate(what: String) {
 
 pub async fn violation() -> String {
     let mut violation = VIOLATION.subscribe();
-    let first = violation.wait_for(Option::is_some).await.expect("the sender is static");
+    let first = violation
+        .wait_for(Option::is_some)
+        .await
+        .expect("the sender is static");
     first.clone().unwrap_or_default()
 }

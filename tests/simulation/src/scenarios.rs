@@ -24,7 +24,12 @@ pub const ALL: [Scenario; 8] = [
 ];
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
-const WITHOUT_NAMESPACE: [&str; 4] = ["nodes", "namespaces", "persistentvolumes", "scheduling.k8s.io/priorityclasses"];
+const WITHOUT_NAMESPACE: [&str; 4] = [
+    "nodes",
+    "namespaces",
+    "persistentvolumes",
+    "scheduling.k8s.io/priorityclasses",
+];
 
 /// What the user is waiting for.
 pub static AWAITED: Mutex<&str> = Mutex::new("");
@@ -34,14 +39,36 @@ pub async fn prepare() {
     for node in NODES {
         create("nodes", nodes::manifest(node)).await;
     }
-    let is_usable = |node: &Value| node.items("spec.taints").is_empty() && !node.text("spec.podCIDR").is_empty();
-    until("the nodes can be used", |objects| objects.all("Node").all(|node| is_usable(node))).await;
+    let is_usable = |node: &Value| {
+        node.items("spec.taints").is_empty() && !node.text("spec.podCIDR").is_empty()
+    };
+    until("the nodes can be used", |objects| {
+        objects.all("Node").all(|node| is_usable(node))
+    })
+    .await;
 }
 
-async fn write(verb: Verb, resource: &str, (namespace, name): (&str, &str), body: Value, accepted: &[i32]) -> Value {
+async fn write(
+    verb: Verb,
+    resource: &str,
+    (namespace, name): (&str, &str),
+    body: Value,
+    accepted: &[i32],
+) -> Value {
     network::before_users_write(resource.rsplit('/').next().unwrap_or_default());
-    let namespace = if WITHOUT_NAMESPACE.contains(&resource) { "" } else { namespace };
-    request("user", verb, target(resource, namespace, name), body, accepted).await
+    let namespace = if WITHOUT_NAMESPACE.contains(&resource) {
+        ""
+    } else {
+        namespace
+    };
+    request(
+        "user",
+        verb,
+        target(resource, namespace, name),
+        body,
+        accepted,
+    )
+    .await
 }
 
 async fn create(resource: &str, object: Value) -> Value {
@@ -53,7 +80,14 @@ async fn patch(resource: &str, name: &str, patch: Value) {
 }
 
 async fn delete(resource: &str, name: &str, propagation: &str) {
-    write(Verb::Delete, resource, (NAMESPACE, name), json!({ "propagationPolicy": propagation }), &[]).await;
+    write(
+        Verb::Delete,
+        resource,
+        (NAMESPACE, name),
+        json!({ "propagationPolicy": propagation }),
+        &[],
+    )
+    .await;
 }
 
 async fn until(what: &'static str, holds: impl Fn(&Objects) -> bool) {
@@ -63,7 +97,11 @@ async fn until(what: &'static str, holds: impl Fn(&Objects) -> bool) {
 
 /// Exactly so many pods of the app are there, and all serve with this image.
 fn serve(objects: &Objects, app: &str, image: &str, count: usize) -> bool {
-    let pods = || objects.pods_of(app).filter(|pod| pod.text("status.phase") != "Failed");
+    let pods = || {
+        objects
+            .pods_of(app)
+            .filter(|pod| pod.text("status.phase") != "Failed")
+    };
     pods().count() == count && pods().all(|pod| pod.is_serving() && pod.image() == image)
 }
 
@@ -89,35 +127,64 @@ fn job(name: &str, image: &str, completions: usize) -> Value {
 
 async fn rollout() {
     let spec = json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }] });
-    create("services", json!({ "metadata": { "name": "web" }, "spec": spec })).await;
+    create(
+        "services",
+        json!({ "metadata": { "name": "web" }, "spec": spec }),
+    )
+    .await;
     create("apps/deployments", workload("web", "v1", 1)).await;
     until("web serves", |objects| serve(objects, "web", "v1", 1)).await;
     patch("apps/deployments", "web", new_image("v2")).await;
     // So soon that its controller may never see it.
-    let young = store::until(|objects| objects.pods_of("web").find(|pod| pod.image() == "v2").cloned()).await;
+    let young = store::until(|objects| {
+        objects
+            .pods_of("web")
+            .find(|pod| pod.image() == "v2")
+            .cloned()
+    })
+    .await;
     delete("pods", young.name(), "Background").await;
     machine::sleep(1..1500).await;
-    patch("apps/deployments", "web", json!({ "spec": { "replicas": 2 } })).await;
-    until("web is rolled out", |objects| serve(objects, "web", "v2", 2)).await;
+    patch(
+        "apps/deployments",
+        "web",
+        json!({ "spec": { "replicas": 2 } }),
+    )
+    .await;
+    until("web is rolled out", |objects| {
+        serve(objects, "web", "v2", 2)
+    })
+    .await;
 }
 
 async fn stateful_set() {
     let (size, modes) = (json!({ "storage": "1Gi" }), json!(["ReadWriteOnce"]));
     for name in ["disk-1", "disk-2"] {
-        let spec = json!({ "capacity": size, "accessModes": modes, "hostPath": { "path": "/data" } });
-        create("persistentvolumes", json!({ "metadata": { "name": name }, "spec": spec })).await;
+        let spec =
+            json!({ "capacity": size, "accessModes": modes, "hostPath": { "path": "/data" } });
+        create(
+            "persistentvolumes",
+            json!({ "metadata": { "name": name }, "spec": spec }),
+        )
+        .await;
     }
     let mut set = workload("db", "v1", 2);
-    let claim = json!({ "accessModes": modes, "resources": { "requests": size }, "storageClassName": "" });
-    set["spec"]["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
+    let claim =
+        json!({ "accessModes": modes, "resources": { "requests": size }, "storageClassName": "" });
+    set["spec"]["volumeClaimTemplates"] =
+        json!([{ "metadata": { "name": "data" }, "spec": claim }]);
     set["spec"]["template"]["spec"]["tolerations"] = json!([{ "key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 2 }]);
     create("apps/statefulsets", set).await;
     until("db serves", |objects| serve(objects, "db", "v1", 2)).await;
 
     let first = store::until(|objects| objects.named("Pod", "db-0").cloned()).await;
     nodes::set_reachable(first.text("spec.nodeName"), false).await;
-    until("db-0 is evicted", |objects| objects.with_uid("Pod", first.uid()).is_none_or(|pod| pod.is_terminating()))
-        .await;
+    until("db-0 is evicted", |objects| {
+        objects
+            .with_uid("Pod", first.uid())
+            .is_none_or(|pod| pod.is_terminating())
+    })
+    .await;
     machine::sleep(1000..8000).await;
     nodes::set_reachable(first.text("spec.nodeName"), true).await;
     patch("apps/statefulsets", "db", new_image("v2")).await;
@@ -130,9 +197,15 @@ async fn jobs() {
     indexed["spec"]["completionMode"] = json!("Indexed");
     indexed["spec"]["ttlSecondsAfterFinished"] = json!(1);
     create("batch/jobs", indexed).await;
-    let is_complete =
-        |objects: &Objects| objects.named("Job", "batch").is_some_and(|job| job.has_condition("Complete"));
-    until("both Jobs are done", |objects| is_complete(objects) && objects.named("Job", "indexed").is_none()).await;
+    let is_complete = |objects: &Objects| {
+        objects
+            .named("Job", "batch")
+            .is_some_and(|job| job.has_condition("Complete"))
+    };
+    until("both Jobs are done", |objects| {
+        is_complete(objects) && objects.named("Job", "indexed").is_none()
+    })
+    .await;
 }
 
 async fn drain() {
@@ -140,7 +213,11 @@ async fn drain() {
     let is_steady = |objects: &Objects| serve(objects, "quorum", "v1", 3);
     until("quorum serves", is_steady).await;
     let spec = json!({ "minAvailable": 2, "selector": { "matchLabels": { "app": "quorum" } } });
-    create("policy/poddisruptionbudgets", json!({ "metadata": { "name": "quorum" }, "spec": spec })).await;
+    create(
+        "policy/poddisruptionbudgets",
+        json!({ "metadata": { "name": "quorum" }, "spec": spec }),
+    )
+    .await;
     *AWAITED.lock() = "all pods are evicted";
     let pods: Vec<_> = store::read(|objects| objects.pods_of("quorum").cloned().collect());
     join_all(pods.iter().map(|pod| async move {
@@ -186,7 +263,12 @@ async fn owners() {
     dependent("orphan", &[&leaving]).await;
     machine::sleep(1..2000).await;
 
-    patch("configmaps", "adopted", json!({ "metadata": { "ownerReferences": references(&[&lasting]) } })).await;
+    patch(
+        "configmaps",
+        "adopted",
+        json!({ "metadata": { "ownerReferences": references(&[&lasting]) } }),
+    )
+    .await;
     delete("secrets", "replaced", "Background").await;
     let successor = owner("replaced").await;
     dependent("of-successor", &[&successor]).await;
@@ -201,7 +283,9 @@ async fn owners() {
 
 async fn addresses() {
     let mut daemons = workload("daemon", "v1", 0);
-    daemons["spec"].as_object_mut().map(|spec| spec.remove("replicas"));
+    daemons["spec"]
+        .as_object_mut()
+        .map(|spec| spec.remove("replicas"));
     daemons["spec"]["template"]["spec"]["nodeSelector"] = json!({ "pool": "new" });
     create("apps/daemonsets", daemons).await;
     let join = |name: &'static str| async move {
@@ -211,45 +295,84 @@ async fn addresses() {
         create("nodes", node).await;
     };
     join_all(["node-4", "node-5"].map(join)).await;
-    let service = |name| json!({ "metadata": { "name": name }, "spec": { "ports": [{ "port": 80 }] } });
+    let service =
+        |name| json!({ "metadata": { "name": name }, "spec": { "ports": [{ "port": 80 }] } });
     join_all(["a", "b", "c", "d"].map(|name| create("services", service(name)))).await;
     delete("nodes", "node-4", "Background").await;
     delete("services", "a", "Background").await;
     join_all(["node-6", "node-7"].map(join)).await;
     create("services", service("e")).await;
-    until("each new node has its daemon", |objects| serve(objects, "daemon", "v1", 3)).await;
+    until("each new node has its daemon", |objects| {
+        serve(objects, "daemon", "v1", 3)
+    })
+    .await;
 }
 
 async fn namespace() {
     let mut template = job("tick", "task", 1);
     template["metadata"] = json!({});
-    let spec = json!({ "schedule": "* * * * *", "concurrencyPolicy": "Forbid", "jobTemplate": template });
+    let spec =
+        json!({ "schedule": "* * * * *", "concurrencyPolicy": "Forbid", "jobTemplate": template });
     create("namespaces", json!({ "metadata": { "name": "team" } })).await;
     let cron = json!({ "metadata": { "name": "tick" }, "spec": spec });
     write(Verb::Create, "batch/cronjobs", ("team", ""), cron, &[]).await;
-    write(Verb::Create, "apps/deployments", ("team", ""), workload("app", "v1", 1), &[]).await;
-    until("the CronJob has a pod", |objects| objects.pods_of("tick").next().is_some()).await;
+    write(
+        Verb::Create,
+        "apps/deployments",
+        ("team", ""),
+        workload("app", "v1", 1),
+        &[],
+    )
+    .await;
+    until("the CronJob has a pod", |objects| {
+        objects.pods_of("tick").next().is_some()
+    })
+    .await;
     machine::sleep(1..4000).await;
     delete("namespaces", "team", "Background").await;
-    until("the namespace is gone", |objects| objects.named("Namespace", "team").is_none()).await;
+    until("the namespace is gone", |objects| {
+        objects.named("Namespace", "team").is_none()
+    })
+    .await;
     // What is left of the deletion must not reach the next namespace of that name.
     create("namespaces", json!({ "metadata": { "name": "team" } })).await;
-    write(Verb::Create, "configmaps", ("team", ""), json!({ "metadata": { "name": "of-the-next-team" } }), &[]).await;
+    write(
+        Verb::Create,
+        "configmaps",
+        ("team", ""),
+        json!({ "metadata": { "name": "of-the-next-team" } }),
+        &[],
+    )
+    .await;
 }
 
 async fn preemption() {
     let large = |app: &str, replicas| {
         let mut set = workload(app, "large", replicas);
-        set["spec"]["template"]["spec"]["containers"][0]["resources"] = json!({ "requests": { "cpu": "1500m" } });
+        set["spec"]["template"]["spec"]["containers"][0]["resources"] =
+            json!({ "requests": { "cpu": "1500m" } });
         set
     };
-    create("scheduling.k8s.io/priorityclasses", json!({ "metadata": { "name": "urgent" }, "value": 1000 })).await;
+    create(
+        "scheduling.k8s.io/priorityclasses",
+        json!({ "metadata": { "name": "urgent" }, "value": 1000 }),
+    )
+    .await;
     create("apps/replicasets", large("filler", NODES.len())).await;
-    until("all nodes are full", |objects| serve(objects, "filler", "large", NODES.len())).await;
+    until("all nodes are full", |objects| {
+        serve(objects, "filler", "large", NODES.len())
+    })
+    .await;
     let mut urgent = large("urgent", 1);
     urgent["spec"]["template"]["spec"]["priorityClassName"] = json!("urgent");
     create("apps/replicasets", urgent).await;
-    until("the urgent pod serves", |objects| serve(objects, "urgent", "large", 1)).await;
+    until("the urgent pod serves", |objects| {
+        serve(objects, "urgent", "large", 1)
+    })
+    .await;
     delete("apps/replicasets", "urgent", "Foreground").await;
-    until("all nodes are filled again", |objects| serve(objects, "filler", "large", NODES.len())).await;
+    until("all nodes are filled again", |objects| {
+        serve(objects, "filler", "large", NODES.len())
+    })
+    .await;
 }

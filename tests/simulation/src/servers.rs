@@ -1,4 +1,5 @@
-//! Two real API servers on the simulated store, and the connections in memory that lead to them and from them.
+//! Two real API servers on the simulated store, and the connections in memory that lead to them and
+//! from them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -29,19 +30,29 @@ pub async fn start() {
     let mut running = Vec::new();
     for _ in 0..SERVERS {
         let member = Member::default();
-        let (calls, watch) = (StoreServer::new(member.clone()), WatchServer::new(member.clone()));
-        let store: Handler = Arc::new(move |request| match request.uri().path().split('/').nth(1) {
-            Some(store_server::SERVICE_NAME) => calls.clone().call(request),
-            Some(watch_server::SERVICE_NAME) => watch.clone().call(request),
-            // The list of members, which a server would poll for.
-            _ => std::future::pending().boxed(),
-        });
+        let (calls, watch) = (
+            StoreServer::new(member.clone()),
+            WatchServer::new(member.clone()),
+        );
+        let store: Handler =
+            Arc::new(
+                move |request| match request.uri().path().split('/').nth(1) {
+                    Some(store_server::SERVICE_NAME) => calls.clone().call(request),
+                    Some(watch_server::SERVICE_NAME) => watch.clone().call(request),
+                    // The list of members, which a server would poll for.
+                    _ => std::future::pending().boxed(),
+                },
+            );
         let flags = "apiserver --etcd-servers=http://store --advertise-address=127.0.0.1 --client-ca-file=/dev/null \
             --tls-cert-file=/dev/null --tls-private-key-file=/dev/null --service-cluster-ip-range=10.96.0.0/28";
         let options = apiserver::Options::parse_from(flags.split(' '));
         let process = Process::on_this_thread("apiserver", Shutdown::new());
-        let server =
-            Server::start(&options, &process, Box::new(move |endpoint| connect(endpoint, store.clone()))).await;
+        let server = Server::start(
+            &options,
+            &process,
+            Box::new(move |endpoint| connect(endpoint, store.clone())),
+        )
+        .await;
         running.push((server.expect("an API server starts"), member));
     }
     assert!(RUNNING.set(running).is_ok(), "they are started once");
@@ -60,7 +71,10 @@ pub fn connect(endpoint: &Endpoint, handler: Handler) -> Channel {
         let ((near, far), handler) = (tokio::io::duplex(1 << 20), handler.clone());
         let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         server.max_concurrent_streams(None).auto_date_header(false);
-        tokio::spawn(server.serve_connection(TokioIo::new(far), hyper::service::service_fn(move |call| handler(call))));
+        tokio::spawn(server.serve_connection(
+            TokioIo::new(far),
+            hyper::service::service_fn(move |call| handler(call)),
+        ));
         std::future::ready(Ok::<_, std::io::Error>(TokioIo::new(near)))
     }))
 }
@@ -71,24 +85,60 @@ pub fn target(resource: &str, namespace: &str, name: &str) -> Target {
     let (name, subresource) = name.split_once('/').unwrap_or((name, ""));
     let [group, version, resource, subresource, namespace, name] =
         [group, "v1", resource, subresource, namespace, name].map(str::to_owned);
-    Target { group, version, resource, subresource, namespace, name }
+    Target {
+        group,
+        version,
+        resource,
+        subresource,
+        namespace,
+        name,
+    }
 }
 
 pub fn describe(call: &CallRequest) -> String {
-    let Target { resource, name, subresource, .. } = call.target.clone().unwrap_or_default();
-    let body: String = String::from_utf8_lossy(&call.body).chars().take(400).collect();
+    let Target {
+        resource,
+        name,
+        subresource,
+        ..
+    } = call.target.clone().unwrap_or_default();
+    let body: String = String::from_utf8_lossy(&call.body)
+        .chars()
+        .take(400)
+        .collect();
     format!("{:?} {resource} {name} {subresource} {body}", call.verb())
 }
 
-/// A request of an administrator, to any server, and again until it succeeds or its code is among the `accepted`.
-pub async fn request(who: &str, verb: Verb, target: Target, body: Value, accepted: &[i32]) -> Value {
-    let content_type = if verb == Verb::Patch { "application/strategic-merge-patch+json" } else { "" }.to_owned();
+/// A request of an administrator, to any server, and again until it succeeds or its code is among
+/// the `accepted`.
+pub async fn request(
+    who: &str,
+    verb: Verb,
+    target: Target,
+    body: Value,
+    accepted: &[i32],
+) -> Value {
+    let content_type = if verb == Verb::Patch {
+        "application/strategic-merge-patch+json"
+    } else {
+        ""
+    }
+    .to_owned();
     let body = Bytes::from(body.to_string());
-    let call = CallRequest { verb: verb.into(), target: Some(target), body, content_type, ..CallRequest::default() };
+    let call = CallRequest {
+        verb: verb.into(),
+        target: Some(target),
+        body,
+        content_type,
+        ..CallRequest::default()
+    };
     let mut last = Bytes::new();
     for _ in 0..ATTEMPTS {
         let index = rand::random_range(0..SERVERS);
-        let response = get(index).0.call(("admin", "system:masters"), call.clone()).await;
+        let response = get(index)
+            .0
+            .call(("admin", "system:masters"), call.clone())
+            .await;
         record::trace(|| format!("{who}: {} {}", response.code, describe(&call)));
         if response.code < 300 || accepted.contains(&response.code) {
             return serde_json::from_slice(&response.body).unwrap_or_default();
@@ -96,6 +146,10 @@ pub async fn request(who: &str, verb: Verb, target: Target, body: Value, accepte
         last = response.body;
         machine::sleep(500..1500).await;
     }
-    record::violate(format!("{} keeps failing: {}", describe(&call), String::from_utf8_lossy(&last)));
+    record::violate(format!(
+        "{} keeps failing: {}",
+        describe(&call),
+        String::from_utf8_lossy(&last)
+    ));
     Value::Null
 }

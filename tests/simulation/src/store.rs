@@ -1,4 +1,5 @@
-//! The store: as much of etcd's API as API servers use, in memory. Raft has a simulation of its own, in `raftstore`.
+//! The store: as much of etcd's API as API servers use, in memory. Raft has a simulation of its
+//! own, in `raftstore`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -9,12 +10,14 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use keelson_grpc::etcdserverpb::compare::TargetUnion;
 use keelson_grpc::etcdserverpb::watch_request::RequestUnion;
 use keelson_grpc::etcdserverpb::{
-    self as etcd, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
-    request_op, response_op, watch_server,
+    self as etcd, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+    WatchRequest, WatchResponse, request_op, response_op, watch_server,
 };
 use keelson_grpc::mvccpb::event::EventType;
 use keelson_grpc::mvccpb::{Event, KeyValue};
-use keelson_grpc::store::{Answer, PipelineRequest, PipelineResponse, ReadIndexResponse, answer, call, store_server};
+use keelson_grpc::store::{
+    Answer, PipelineRequest, PipelineResponse, ReadIndexResponse, answer, call, store_server,
+};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -62,7 +65,10 @@ pub fn revision() -> i64 {
 }
 
 fn header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+    Some(ResponseHeader {
+        revision,
+        ..ResponseHeader::default()
+    })
 }
 
 impl State {
@@ -71,21 +77,40 @@ impl State {
     }
 
     fn range(&self, RangeRequest { key, range_end, .. }: RangeRequest) -> RangeResponse {
-        let from = self.pairs.range(key.clone()..).take_while(|(found, _)| **found == key || **found < range_end);
+        let from = self
+            .pairs
+            .range(key.clone()..)
+            .take_while(|(found, _)| **found == key || **found < range_end);
         let kvs: Vec<KeyValue> = from.map(|(_, (pair, _))| pair.clone()).collect();
-        RangeResponse { header: header(self.revision()), count: kvs.len() as i64, kvs, more: false }
+        RangeResponse {
+            header: header(self.revision()),
+            count: kvs.len() as i64,
+            kvs,
+            more: false,
+        }
     }
 
     fn transact(&mut self, request: TxnRequest) -> TxnResponse {
         let succeeded = request.compare.iter().all(|compare| {
-            let present = self.pairs.get(&compare.key).map_or(0, |(pair, _)| pair.mod_revision);
+            let present = self
+                .pairs
+                .get(&compare.key)
+                .map_or(0, |(pair, _)| pair.mod_revision);
             compare.target_union == Some(TargetUnion::ModRevision(present))
         });
         let (mut responses, mut writes) = (Vec::new(), Vec::new());
-        for operation in if succeeded { request.success } else { request.failure } {
+        for operation in if succeeded {
+            request.success
+        } else {
+            request.failure
+        } {
             match operation.request {
-                Some(request_op::Request::RequestPut(put)) => writes.push((put.key, Some(put.value))),
-                Some(request_op::Request::RequestDeleteRange(delete)) => writes.push((delete.key, None)),
+                Some(request_op::Request::RequestPut(put)) => {
+                    writes.push((put.key, Some(put.value)))
+                }
+                Some(request_op::Request::RequestDeleteRange(delete)) => {
+                    writes.push((delete.key, None))
+                }
                 Some(request_op::Request::RequestRange(range)) => {
                     let response = Some(response_op::Response::ResponseRange(self.range(range)));
                     responses.push(etcd::ResponseOp { response });
@@ -97,7 +122,11 @@ impl State {
         if !writes.is_empty() {
             self.commit(writes);
         }
-        TxnResponse { header: header(self.revision()), succeeded, responses }
+        TxnResponse {
+            header: header(self.revision()),
+            succeeded,
+            responses,
+        }
     }
 
     fn commit(&mut self, writes: Vec<(Bytes, Option<Bytes>)>) {
@@ -106,7 +135,9 @@ impl State {
             record::absorb((&key, &value));
             let (before, old) = self.pairs.remove(&key).unzip();
             old.iter().for_each(|old| self.objects.remove(old));
-            let new = value.as_ref().map(|json| Arc::new(serde_json::from_slice::<Value>(json).unwrap_or_default()));
+            let new = value
+                .as_ref()
+                .map(|json| Arc::new(serde_json::from_slice::<Value>(json).unwrap_or_default()));
             let pair = KeyValue {
                 key: key.clone(),
                 value: value.unwrap_or_default(),
@@ -118,16 +149,30 @@ impl State {
                 self.objects.insert(new);
                 self.pairs.insert(key, (pair.clone(), new.clone()));
             }
-            let kind = if new.is_some() { EventType::Put } else { EventType::Delete };
-            events.push(Event { r#type: kind.into(), kv: Some(pair), prev_kv: None });
+            let kind = if new.is_some() {
+                EventType::Put
+            } else {
+                EventType::Delete
+            };
+            events.push(Event {
+                r#type: kind.into(),
+                kv: Some(pair),
+                prev_kv: None,
+            });
             changes.push((old, new));
         }
         self.history.push(events);
         for (old, new) in changes {
-            if new.as_ref().or(old.as_ref()).is_some_and(|object| !matches!(object.kind(), "Lease" | "")) {
+            if new
+                .as_ref()
+                .or(old.as_ref())
+                .is_some_and(|object| !matches!(object.kind(), "Lease" | ""))
+            {
                 self.last_change = machine::now();
             }
-            self.invariants.check(&self.objects, old.as_deref(), new.as_deref()).unwrap_or_else(record::violate);
+            self.invariants
+                .check(&self.objects, old.as_deref(), new.as_deref())
+                .unwrap_or_else(record::violate);
         }
         CHANGED.send_replace(());
     }
@@ -152,18 +197,27 @@ impl store_server::Store for Member {
             let mut state = STATE.lock();
             let response = match call.request {
                 Some(call::Request::Txn(request)) => answer::Response::Txn(state.transact(request)),
-                Some(call::Request::Range(request)) => answer::Response::Range(state.range(request)),
+                Some(call::Request::Range(request)) => {
+                    answer::Response::Range(state.range(request))
+                }
                 Some(call::Request::ReadIndex(_)) => {
-                    answer::Response::ReadIndex(ReadIndexResponse { header: header(state.revision()) })
+                    answer::Response::ReadIndex(ReadIndexResponse {
+                        header: header(state.revision()),
+                    })
                 }
                 other => panic!("the simulated store does not know {other:?}"),
             };
-            Answer { id: call.id, response: Some(response) }
+            Answer {
+                id: call.id,
+                response: Some(response),
+            }
         };
         let responses = calls.into_inner().then(move |batch| async move {
             // So that the transactions of two servers can overtake each other.
             machine::sleep(1..4).await;
-            Ok(PipelineResponse { answers: batch?.calls.into_iter().map(respond).collect() })
+            Ok(PipelineResponse {
+                answers: batch?.calls.into_iter().map(respond).collect(),
+            })
         });
         Ok(Response::new(responses.boxed()))
     }
@@ -173,14 +227,25 @@ impl store_server::Store for Member {
 impl watch_server::Watch for Member {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
-    /// One watch on everything. Every revision has an event, so requests for progress need no response.
-    async fn watch(&self, requests: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
+    /// One watch on everything. Every revision has an event, so requests for progress need no
+    /// response.
+    async fn watch(
+        &self,
+        requests: Request<Streaming<WatchRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let mut requests = requests.into_inner();
-        let Some(RequestUnion::CreateRequest(create)) = requests.message().await?.and_then(|first| first.request_union)
+        let Some(RequestUnion::CreateRequest(create)) = requests
+            .message()
+            .await?
+            .and_then(|first| first.request_union)
         else {
             return Err(Status::invalid_argument("a watch begins with its creation"));
         };
-        let created = WatchResponse { header: header(revision()), created: true, ..WatchResponse::default() };
+        let created = WatchResponse {
+            header: header(revision()),
+            created: true,
+            ..WatchResponse::default()
+        };
         let beginning = (create.start_revision, self.clone(), requests);
         let changes = stream::unfold(beginning, |(next, member, requests)| async move {
             let mut changed = CHANGED.subscribe();
@@ -191,9 +256,15 @@ impl watch_server::Watch for Member {
             machine::sleep_until(until).await;
             let state = STATE.lock();
             let events = state.history[next as usize - 2..].concat();
-            let response = WatchResponse { header: header(state.revision()), events, ..WatchResponse::default() };
+            let response = WatchResponse {
+                header: header(state.revision()),
+                events,
+                ..WatchResponse::default()
+            };
             Some((Ok(response), (state.revision() + 1, member, requests)))
         });
-        Ok(Response::new(stream::iter([Ok(created)]).chain(changes).boxed()))
+        Ok(Response::new(
+            stream::iter([Ok(created)]).chain(changes).boxed(),
+        ))
     }
 }

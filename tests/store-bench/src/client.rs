@@ -15,7 +15,11 @@ use crate::{Failure, Result};
 const CALLS_PER_CONNECTION: usize = 64;
 
 /// One call on a connection of its own.
-pub async fn ask<Reply: Message + Default>(address: SocketAddr, path: &str, frame: &[u8]) -> Result<Reply> {
+pub async fn ask<Reply: Message + Default>(
+    address: SocketAddr,
+    path: &str,
+    frame: &[u8],
+) -> Result<Reply> {
     ask_on(&mut Connection::open(address).await?, address, path, frame).await
 }
 
@@ -45,7 +49,10 @@ pub struct Times {
 impl Times {
     pub fn new(mut times: Vec<u32>, elapsed: Duration) -> Self {
         times.sort_unstable();
-        Self { sorted: times, elapsed }
+        Self {
+            sorted: times,
+            elapsed,
+        }
     }
 
     pub fn rate(&self) -> f64 {
@@ -54,8 +61,11 @@ impl Times {
 
     /// Milliseconds below which this part of the calls was.
     pub fn at(&self, part: f64) -> f64 {
-        let index = ((self.sorted.len() as f64 * part) as usize).min(self.sorted.len().saturating_sub(1));
-        self.sorted.get(index).map_or(0.0, |time| f64::from(*time) / 1e3)
+        let index =
+            ((self.sorted.len() as f64 * part) as usize).min(self.sorted.len().saturating_sub(1));
+        self.sorted
+            .get(index)
+            .map_or(0.0, |time| f64::from(*time) / 1e3)
     }
 }
 
@@ -66,7 +76,8 @@ pub enum Until {
     Calls(u64),
 }
 
-/// So many clients, each with one call at a time. `number` makes the calls' numbers from their order.
+/// So many clients, each with one call at a time. `number` makes the calls' numbers from their
+/// order.
 pub async fn load(
     address: SocketAddr,
     template: Template,
@@ -79,7 +90,13 @@ pub async fn load(
     for _ in 0..clients.div_ceil(CALLS_PER_CONNECTION) {
         connections.push(Connection::open(address).await?);
     }
-    let turns = Rc::new(Turns { template, until, number, next: std::cell::Cell::new(0), started: Instant::now() });
+    let turns = Rc::new(Turns {
+        template,
+        until,
+        number,
+        next: std::cell::Cell::new(0),
+        started: Instant::now(),
+    });
     let local = tokio::task::LocalSet::new();
     let mut tasks = Vec::new();
     for (at, connection) in connections.into_iter().enumerate() {
@@ -131,7 +148,10 @@ async fn clients_of(
     let mut times = Vec::new();
     let begin = |connection: &mut Connection, open: &mut Open| {
         if let Some(message) = turns.take() {
-            open.insert(connection.begin(&headers, &message, true), (Instant::now(), false));
+            open.insert(
+                connection.begin(&headers, &message, true),
+                (Instant::now(), false),
+            );
         }
     };
     for _ in 0..clients {

@@ -15,7 +15,12 @@ const EVERY: Duration = Duration::from_millis(10);
 
 async fn put(address: SocketAddr, number: u64) -> Result<()> {
     let template = messages::put(256);
-    ask::<keelson_grpc::etcdserverpb::PutResponse>(address, template.path, &template.stamped(number)).await?;
+    ask::<keelson_grpc::etcdserverpb::PutResponse>(
+        address,
+        template.path,
+        &template.stamped(number),
+    )
+    .await?;
     Ok(())
 }
 
@@ -30,8 +35,13 @@ struct Outage {
 async fn outage(cluster: &mut Cluster, leader: usize) -> Result<Outage> {
     let killed = Instant::now();
     cluster.members[leader].kill();
-    let survivors: Vec<SocketAddr> =
-        cluster.members.iter().enumerate().filter(|(at, _)| *at != leader).map(|(_, member)| member.address).collect();
+    let survivors: Vec<SocketAddr> = cluster
+        .members
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| *at != leader)
+        .map(|(_, member)| member.address)
+        .collect();
     let mut asked = FuturesUnordered::new();
     let mut turns = tokio::time::interval(EVERY);
     let mut number = 0;
@@ -62,7 +72,8 @@ async fn outage(cluster: &mut Cluster, leader: usize) -> Result<Outage> {
     }
 }
 
-/// Both times of so many kills: to the first acknowledged put, and to the response of puts that were begun at the kill.
+/// Both times of so many kills: to the first acknowledged put, and to the response of puts that
+/// were begun at the kill.
 pub async fn measure(cluster: &mut Cluster, kills: usize) -> Result<(Times, Times)> {
     let started = Instant::now();
     let (mut first, mut begun) = (Vec::new(), Vec::new());
@@ -73,5 +84,8 @@ pub async fn measure(cluster: &mut Cluster, kills: usize) -> Result<(Times, Time
         begun.push(outage.begun.as_micros() as u32);
         cluster.members[leader].start()?;
     }
-    Ok((Times::new(first, started.elapsed()), Times::new(begun, started.elapsed())))
+    Ok((
+        Times::new(first, started.elapsed()),
+        Times::new(begun, started.elapsed()),
+    ))
 }

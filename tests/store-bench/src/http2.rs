@@ -1,9 +1,11 @@
-//! gRPC calls on HTTP/2 with as little as possible, so that the machine is the servers': frames are put together and
-//! taken apart in two buffers, headers are encoded once, and many calls share one write and one read.
+//! gRPC calls on HTTP/2 with as little as possible, so that the machine is the servers': frames are
+//! put together and taken apart in two buffers, headers are encoded once, and many calls share one
+//! write and one read.
 //!
-//! As other clients do, it spells a call's headers out once a connection and names them by their positions in the server's
-//! table from then on. Headers of responses are not looked at. A call went well if a whole message came before its end: a gRPC server that refuses sends none (gRPC over HTTP/2,
-//! "Trailers-Only").
+//! As other clients do, it spells a call's headers out once a connection and names them by their
+//! positions in the server's table from then on. Headers of responses are not looked at. A call
+//! went well if a whole message came before its end: a gRPC server that refuses sends none (gRPC
+//! over HTTP/2, "Trailers-Only").
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -77,7 +79,9 @@ impl Headers {
         block.push(0x40);
         string(&mut block, "te");
         string(&mut block, "trailers");
-        Self { spelled_out: block.into() }
+        Self {
+            spelled_out: block.into(),
+        }
     }
 }
 
@@ -118,7 +122,10 @@ impl Connection {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let mut out = BytesMut::from(PREFACE);
-        let settings = [(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, WINDOW)];
+        let settings = [
+            (setting::ENABLE_PUSH, 0),
+            (setting::INITIAL_WINDOW_SIZE, WINDOW),
+        ];
         frame(&mut out, settings.len() * 6, kind::SETTINGS, 0, 0);
         for (name, value) in settings {
             out.put_u16(name);
@@ -140,21 +147,33 @@ impl Connection {
         })
     }
 
-    /// Begins a call with this message, the last one of this side or not; it is sent when something is waited for.
+    /// Begins a call with this message, the last one of this side or not; it is sent when something
+    /// is waited for.
     pub fn begin(&mut self, headers: &Headers, message: &[u8], is_last: bool) -> u32 {
         let id = self.next_stream;
         self.next_stream += 2;
-        let is_known = self.remembered.as_ref().is_some_and(|known| Rc::ptr_eq(known, &headers.spelled_out));
+        let is_known = self
+            .remembered
+            .as_ref()
+            .is_some_and(|known| Rc::ptr_eq(known, &headers.spelled_out));
         if !is_known {
             self.remembered = Some(headers.spelled_out.clone());
         }
-        let block = if is_known { AGAIN } else { &headers.spelled_out };
+        let block = if is_known {
+            AGAIN
+        } else {
+            &headers.spelled_out
+        };
         let mut call = BytesMut::with_capacity(2 * HEAD + block.len() + message.len());
         frame(&mut call, block.len(), kind::HEADERS, flag::END_HEADERS, id);
         call.extend_from_slice(block);
         let mut parts = message.chunks(MAX_FRAME).peekable();
         while let Some(part) = parts.next() {
-            let flags = if is_last && parts.peek().is_none() { flag::END_STREAM } else { 0 };
+            let flags = if is_last && parts.peek().is_none() {
+                flag::END_STREAM
+            } else {
+                0
+            };
             frame(&mut call, part.len(), kind::DATA, flags, id);
             call.extend_from_slice(part);
         }
@@ -220,7 +239,9 @@ impl Connection {
                 self.window += i64::from(u32::from_be_bytes(payload.try_into()?) & WINDOW);
                 self.let_out();
             }
-            kind::RST_STREAM => return Err(format!("the server broke off a call: {payload:?}").into()),
+            kind::RST_STREAM => {
+                return Err(format!("the server broke off a call: {payload:?}").into());
+            }
             kind::GOAWAY => return Err(format!("the server goes away: {payload:?}").into()),
             _ => {}
         }
@@ -240,12 +261,14 @@ impl Connection {
         let part = self.parts.entry(stream).or_default();
         part.extend_from_slice(payload);
         while part.len() >= MESSAGE_HEAD {
-            let length = MESSAGE_HEAD + u32::from_be_bytes([part[1], part[2], part[3], part[4]]) as usize;
+            let length =
+                MESSAGE_HEAD + u32::from_be_bytes([part[1], part[2], part[3], part[4]]) as usize;
             if part.len() < length {
                 break;
             }
             let rest = part.split_off(length);
-            self.events.push_back(Event::Message(stream, std::mem::replace(part, rest)));
+            self.events
+                .push_back(Event::Message(stream, std::mem::replace(part, rest)));
         }
     }
 }

@@ -3,8 +3,8 @@
 //!     store-bench [--rows put,read,range,txn,watch,members,data,failover] [--servers raftstore,etcd] [--seconds 3]
 //!     store-bench --rows put --only "1 client"
 //!
-//! Client and servers share the machine, so each rate stands beside the CPU time that the servers took for an
-//! operation: that does not depend on who had the CPUs. It asserts nothing.
+//! Client and servers share the machine, so each rate stands beside the CPU time that the servers
+//! took for an operation: that does not depend on who had the CPUs. It asserts nothing.
 
 mod client;
 mod failover;
@@ -23,7 +23,8 @@ type Result<T> = std::result::Result<T, Failure>;
 
 #[derive(Parser)]
 pub struct Options {
-    /// Groups of rows: put, read, range, txn, watch, members (three of them), data (a million puts), failover
+    /// Groups of rows: put, read, range, txn, watch, members (three of them), data (a million
+    /// puts), failover
     #[arg(long, value_delimiter = ',', default_values = ["put", "read", "range", "txn", "watch", "members", "data", "failover"])]
     rows: Vec<String>,
     /// Of groups of calls, only the rows whose title has this in it
@@ -49,7 +50,11 @@ pub struct Options {
 fn main() -> Result<()> {
     let options = Options::parse();
     // One thread: the client must leave the CPUs to the servers.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    println!("| row | server | rate | median | p99 | server's processor time | |\n|---|---|---|---|---|---|---|");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    println!(
+        "| row | server | rate | median | p99 | server's processor time | |\n|---|---|---|---|---|---|---|"
+    );
     runtime.block_on(rows::measure(&options))
 }

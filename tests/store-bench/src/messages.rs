@@ -34,8 +34,15 @@ impl Template {
         let frame = framed(message);
         let zero = key(0);
         let is_key = |at: &usize| frame[*at..].starts_with(zero.as_bytes());
-        let indices = (0..frame.len()).filter(is_key).map(|at| at + KEY.len()).collect();
-        Self { path, frame, indices }
+        let indices = (0..frame.len())
+            .filter(is_key)
+            .map(|at| at + KEY.len())
+            .collect();
+        Self {
+            path,
+            frame,
+            indices,
+        }
     }
 
     pub fn stamped(&self, number: u64) -> Bytes {
@@ -52,15 +59,26 @@ impl Template {
 }
 
 pub fn put_request(key: String, value: Vec<u8>) -> etcd::PutRequest {
-    etcd::PutRequest { key: key.into(), value: value.into(), ..Default::default() }
+    etcd::PutRequest {
+        key: key.into(),
+        value: value.into(),
+        ..Default::default()
+    }
 }
 
 pub fn put(value: usize) -> Template {
-    Template::new("/etcdserverpb.KV/Put", &put_request(key(0), vec![b'v'; value]))
+    Template::new(
+        "/etcdserverpb.KV/Put",
+        &put_request(key(0), vec![b'v'; value]),
+    )
 }
 
 pub fn read(serializable: bool) -> Template {
-    let request = etcd::RangeRequest { key: key(0).into(), serializable, ..Default::default() };
+    let request = etcd::RangeRequest {
+        key: key(0).into(),
+        serializable,
+        ..Default::default()
+    };
     Template::new("/etcdserverpb.KV/Range", &request)
 }
 
@@ -68,7 +86,12 @@ pub fn read(serializable: bool) -> Template {
 pub fn thousand() -> Template {
     // The character after the last '-'.
     let range_end = "/registry/configmaps/default/object.".into();
-    let request = etcd::RangeRequest { key: key(0).into(), range_end, limit: 1_000, ..Default::default() };
+    let request = etcd::RangeRequest {
+        key: key(0).into(),
+        range_end,
+        limit: 1_000,
+        ..Default::default()
+    };
     Template::new("/etcdserverpb.KV/Range", &request)
 }
 
@@ -81,11 +104,19 @@ pub fn create(value: usize) -> Template {
         target_union: Some(etcd::compare::TargetUnion::ModRevision(0)),
         ..Default::default()
     };
-    let operation = |request| etcd::RequestOp { request: Some(request) };
-    let range = etcd::RangeRequest { key: key(0).into(), ..Default::default() };
+    let operation = |request| etcd::RequestOp {
+        request: Some(request),
+    };
+    let range = etcd::RangeRequest {
+        key: key(0).into(),
+        ..Default::default()
+    };
     let request = etcd::TxnRequest {
         compare: vec![compare],
-        success: vec![operation(Operation::RequestPut(put_request(key(0), vec![b'v'; value])))],
+        success: vec![operation(Operation::RequestPut(put_request(
+            key(0),
+            vec![b'v'; value],
+        )))],
         failure: vec![operation(Operation::RequestRange(range))],
     };
     Template::new("/etcdserverpb.KV/Txn", &request)
@@ -100,7 +131,9 @@ mod tests {
         let frame = create(8).stamped(123);
         let request = etcd::TxnRequest::decode(&frame[5..]).expect("a request");
         assert_eq!(request.compare[0].key, key(123));
-        let Some(Operation::RequestPut(put)) = &request.success[0].request else { panic!("a put") };
+        let Some(Operation::RequestPut(put)) = &request.success[0].request else {
+            panic!("a put")
+        };
         assert_eq!(put.key, key(123));
         let range = etcd::RangeRequest::decode(&thousand().stamped(5)[5..]).expect("a range");
         assert!(range.key < range.range_end);

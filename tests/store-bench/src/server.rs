@@ -36,12 +36,17 @@ pub fn binary(server: &str) -> Result<PathBuf> {
 
 impl Cluster {
     pub async fn start(binary: &Path, count: usize, directory: &Path) -> Result<Self> {
-        let directory = tempfile::Builder::new().prefix("store-bench-").tempdir_in(directory)?;
+        let directory = tempfile::Builder::new()
+            .prefix("store-bench-")
+            .tempdir_in(directory)?;
         // All are held until all are chosen.
-        let listeners: Vec<TcpListener> =
-            (0..2 * count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-        let addresses: Vec<SocketAddr> =
-            listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>()?;
+        let listeners: Vec<TcpListener> = (0..2 * count)
+            .map(|_| TcpListener::bind("127.0.0.1:0"))
+            .collect::<std::io::Result<_>>()?;
+        let addresses: Vec<SocketAddr> = listeners
+            .iter()
+            .map(TcpListener::local_addr)
+            .collect::<std::io::Result<_>>()?;
         drop(listeners);
         let founders = (0..count).map(|at| format!("member{at}=http://{}", addresses[count + at]));
         let founders = founders.collect::<Vec<_>>().join(",");
@@ -54,7 +59,10 @@ impl Cluster {
             founders: founders.clone(),
             process: None,
         });
-        let mut cluster = Self { members: members.collect(), directory };
+        let mut cluster = Self {
+            members: members.collect(),
+            directory,
+        };
         for member in &mut cluster.members {
             member.start()?;
         }
@@ -80,15 +88,29 @@ impl Cluster {
     }
 
     fn sum(&self, of: impl Fn(u32) -> u64) -> u64 {
-        self.members.iter().filter_map(|member| member.process.as_ref()).map(|process| of(process.id())).sum()
+        self.members
+            .iter()
+            .filter_map(|member| member.process.as_ref())
+            .map(|process| of(process.id()))
+            .sum()
     }
 
     /// Returns the total CPU time of all members, in microseconds.
     pub fn cpu_time(&self) -> u64 {
         self.sum(|id| {
             let text = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-            let fields: Vec<&str> = text.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-            let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
+            let fields: Vec<&str> = text
+                .rsplit(')')
+                .next()
+                .unwrap_or_default()
+                .split_whitespace()
+                .collect();
+            let ticks = |at: usize| {
+                fields
+                    .get(at)
+                    .and_then(|field| field.parse::<u64>().ok())
+                    .unwrap_or(0)
+            };
             // utime and stime, a hundred a second.
             (ticks(11) + ticks(12)) * 10_000
         })
@@ -98,9 +120,16 @@ impl Cluster {
     pub fn memory(&self) -> (u64, u64) {
         let of = |name: &str| {
             let all = self.sum(|id| {
-                let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
-                let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or("0");
-                line.trim().trim_end_matches(" kB").parse::<u64>().unwrap_or(0)
+                let status =
+                    std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
+                let line = status
+                    .lines()
+                    .find_map(|line| line.strip_prefix(name))
+                    .unwrap_or("0");
+                line.trim()
+                    .trim_end_matches(" kB")
+                    .parse::<u64>()
+                    .unwrap_or(0)
             });
             all / 1024 / self.members.len() as u64
         };
@@ -115,7 +144,9 @@ impl Cluster {
 
 fn size(path: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt as _;
-    let Ok(entries) = std::fs::read_dir(path) else { return 0 };
+    let Ok(entries) = std::fs::read_dir(path) else {
+        return 0;
+    };
     let sizes = entries.flatten().map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => size(&entry.path()),
         Ok(metadata) => metadata.blocks() * 512,
@@ -131,9 +162,24 @@ impl Member {
         let process = Command::new(&self.binary)
             .args(["--name", &self.name, "--data-dir"])
             .arg(&self.data)
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &self.founders, "--quota-backend-bytes", "8000000000"])
+            .args([
+                "--listen-client-urls",
+                &client,
+                "--advertise-client-urls",
+                &client,
+            ])
+            .args([
+                "--listen-peer-urls",
+                &peer,
+                "--initial-advertise-peer-urls",
+                &peer,
+            ])
+            .args([
+                "--initial-cluster",
+                &self.founders,
+                "--quota-backend-bytes",
+                "8000000000",
+            ])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -153,8 +199,13 @@ impl Member {
     }
 
     pub fn terminate(&mut self) -> Result<()> {
-        let Some(mut process) = self.process.take() else { return Ok(()) };
-        nix::sys::signal::kill(nix::unistd::Pid::from_raw(process.id() as i32), nix::sys::signal::Signal::SIGTERM)?;
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
+        nix::sys::signal::kill(
+            nix::unistd::Pid::from_raw(process.id() as i32),
+            nix::sys::signal::Signal::SIGTERM,
+        )?;
         process.wait()?;
         Ok(())
     }
@@ -162,7 +213,8 @@ impl Member {
     /// None: it knows of no leader.
     async fn sees_itself_lead(&self) -> Result<Option<bool>> {
         let frame = framed(&etcd::StatusRequest::default());
-        let asked = ask::<etcd::StatusResponse>(self.address, "/etcdserverpb.Maintenance/Status", &frame);
+        let asked =
+            ask::<etcd::StatusResponse>(self.address, "/etcdserverpb.Maintenance/Status", &frame);
         let status = tokio::time::timeout(Duration::from_secs(1), asked).await??;
         let own = status.header.map(|header| header.member_id);
         Ok((status.leader != 0).then(|| own == Some(status.leader)))

@@ -22,7 +22,8 @@ struct Heard {
     clock: Instant,
     /// Microseconds from sending a put to hearing of it.
     times: RefCell<Vec<u32>>,
-    /// How many have not heard yet of what they wait for: to be created, then the put that is on its way.
+    /// How many have not heard yet of what they wait for: to be created, then the put that is on
+    /// its way.
     missing: Cell<usize>,
     complete: Notify,
 }
@@ -43,7 +44,9 @@ impl Heard {
         for event in response.events {
             let sent: [u8; 8] = event.kv.ok_or("an event without a key")?.value[..8].try_into()?;
             let now = self.clock.elapsed().as_micros() as u64;
-            self.times.borrow_mut().push(now.saturating_sub(u64::from_be_bytes(sent)) as u32);
+            self.times
+                .borrow_mut()
+                .push(now.saturating_sub(u64::from_be_bytes(sent)) as u32);
             self.one();
         }
         Ok(())
@@ -51,9 +54,14 @@ impl Heard {
 }
 
 async fn watch(address: SocketAddr, watchers: usize, heard: Rc<Heard>) -> Result<()> {
-    let create =
-        etcd::WatchCreateRequest { key: "/registry/".into(), range_end: "/registry0".into(), ..Default::default() };
-    let request = etcd::WatchRequest { request_union: Some(etcd::watch_request::RequestUnion::CreateRequest(create)) };
+    let create = etcd::WatchCreateRequest {
+        key: "/registry/".into(),
+        range_end: "/registry0".into(),
+        ..Default::default()
+    };
+    let request = etcd::WatchRequest {
+        request_union: Some(etcd::watch_request::RequestUnion::CreateRequest(create)),
+    };
     let mut connection = Connection::open(address).await?;
     let headers = Headers::new(address, "/etcdserverpb.Watch/Watch");
     for _ in 0..watchers {
@@ -78,7 +86,13 @@ pub async fn measure(address: SocketAddr, watchers: usize, length: Duration) -> 
     let local = tokio::task::LocalSet::new();
     let tasks: Vec<_> = (0..watchers)
         .step_by(PER_CONNECTION)
-        .map(|first| local.spawn_local(watch(address, PER_CONNECTION.min(watchers - first), heard.clone())))
+        .map(|first| {
+            local.spawn_local(watch(
+                address,
+                PER_CONNECTION.min(watchers - first),
+                heard.clone(),
+            ))
+        })
         .collect();
     let puts = async {
         let mut writer = Connection::open(address).await?;
@@ -91,7 +105,8 @@ pub async fn measure(address: SocketAddr, watchers: usize, length: Duration) -> 
             let mut value = vec![0; 256];
             value[..8].copy_from_slice(&(heard.clock.elapsed().as_micros() as u64).to_be_bytes());
             let frame = framed(&put_request(key(number), value));
-            ask_on::<etcd::PutResponse>(&mut writer, address, "/etcdserverpb.KV/Put", &frame).await?;
+            ask_on::<etcd::PutResponse>(&mut writer, address, "/etcdserverpb.KV/Put", &frame)
+                .await?;
             heard.complete.notified().await;
         }
         Ok::<_, Failure>(Times::new(heard.times.take(), started.elapsed()))

@@ -1,4 +1,5 @@
-//! How all tests wait for a condition. The limit only ends a test that would never end; no test is about time.
+//! How all tests wait for a condition. The limit only ends a test that would never end; no test is
+//! about time.
 
 #![forbid(unsafe_code)]
 
@@ -37,7 +38,10 @@ impl<Found, Error: Display> Outcome for Result<Found, Error> {
 }
 
 /// Panics after [`LIMIT`].
-pub async fn eventually<Seen: Outcome>(what: &str, mut poll: impl AsyncFnMut() -> Seen) -> Seen::Found {
+pub async fn eventually<Seen: Outcome>(
+    what: &str,
+    mut poll: impl AsyncFnMut() -> Seen,
+) -> Seen::Found {
     let start = Instant::now();
     loop {
         let polled = Instant::now();

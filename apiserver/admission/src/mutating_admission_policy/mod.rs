@@ -62,19 +62,33 @@ async fn invoke(
 ) -> Result<(), StatusError> {
     let (policy, binding) = (&invocation.policy, &invocation.binding);
     let object_to = |message: String| {
-        let objection = Objection { policy: policy.name.clone(), binding: Some(binding.name.clone()), message };
+        let objection = Objection {
+            policy: policy.name.clone(),
+            binding: Some(binding.name.clone()),
+            message,
+        };
         (objection, Reason::Invalid)
     };
     for parameter in &invocation.parameters {
         let parameters = &parameter.value()?;
-        let id = format!("{}/{}/{}/{}", policy.name, binding.name, meta::namespace(parameters), meta::name(parameters));
+        let id = format!(
+            "{}/{}/{}/{}",
+            policy.name,
+            binding.name,
+            meta::namespace(parameters),
+            meta::name(parameters)
+        );
         if !attributes.rounds.wants(NAME, &id) {
             continue;
         }
         let holds = {
             let asked = Asked::new(attributes, &invocation.kind).await?;
             let hold = |input: &Input<'_>| {
-                policy.conditions.hold(&mut Run::new(input, policy.variables.iter(), MATCH_CONDITIONS_BUDGET))
+                policy.conditions.hold(&mut Run::new(
+                    input,
+                    policy.variables.iter(),
+                    MATCH_CONDITIONS_BUDGET,
+                ))
             };
             asked.evaluate(parameters, hold).await
         };
@@ -95,7 +109,9 @@ async fn invoke(
             }
         }
         let has_changed = before != *attributes.object;
-        attributes.rounds.called(NAME, &id, has_changed, policy.rules.is_repeatable);
+        attributes
+            .rounds
+            .called(NAME, &id, has_changed, policy.rules.is_repeatable);
     }
     Ok(())
 }
@@ -111,7 +127,16 @@ async fn change(
     let changed = {
         let asked = Asked::new(attributes, kind).await?;
         let variables = &invocation.policy.variables;
-        asked.evaluate(parameters, |input| mutate(mutation, variables, input, schema_node_of(kind, subresource))).await
+        asked
+            .evaluate(parameters, |input| {
+                mutate(
+                    mutation,
+                    variables,
+                    input,
+                    schema_node_of(kind, subresource),
+                )
+            })
+            .await
     };
     let mut changed = match changed {
         Ok(changed) => changed,
@@ -127,19 +152,35 @@ async fn change(
 }
 
 /// The first objection is the message, and all are causes.
-fn refuse(attributes: &Attributes<'_>, objections: &[(Objection, Reason)]) -> Result<(), StatusError> {
-    let Some((first, reason)) = objections.first() else { return Ok(()) };
+fn refuse(
+    attributes: &Attributes<'_>,
+    objections: &[(Objection, Reason)],
+) -> Result<(), StatusError> {
+    let Some((first, reason)) = objections.first() else {
+        return Ok(());
+    };
     let mut status = forbidden(attributes, "").into_status();
     status.message = told(first);
     status.reason = *reason;
-    let causes = objections.iter().map(|(objection, _)| Cause { message: told(objection), ..Cause::default() });
+    let causes = objections.iter().map(|(objection, _)| Cause {
+        message: told(objection),
+        ..Cause::default()
+    });
     status.details.get_or_insert_default().causes.extend(causes);
     Err(status.into())
 }
 
-fn told(Objection { policy, binding, message }: &Objection) -> String {
+fn told(
+    Objection {
+        policy,
+        binding,
+        message,
+    }: &Objection,
+) -> String {
     match binding {
-        Some(binding) => format!("policy '{policy}' with binding '{binding}' denied request: {message}"),
+        Some(binding) => {
+            format!("policy '{policy}' with binding '{binding}' denied request: {message}")
+        }
         None => format!("policy {policy:?} denied request: {message}"),
     }
 }

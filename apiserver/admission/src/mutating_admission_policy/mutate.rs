@@ -30,9 +30,16 @@ impl Rules for Mutations {
         let mutation = |mutation: &Json| {
             let patch_type = mutation.text("patchType");
             let is_json_patch = patch_type == "JSONPatch";
-            let field = if is_json_patch { "jsonPatch" } else { "applyConfiguration" };
+            let field = if is_json_patch {
+                "jsonPatch"
+            } else {
+                "applyConfiguration"
+            };
             let text = mutation.sub(field).text("expression").trim();
-            Mutation { expression: compiler.compile(text, &[result_of(patch_type)]), is_json_patch }
+            Mutation {
+                expression: compiler.compile(text, &[result_of(patch_type)]),
+                is_json_patch,
+            }
         };
         Mutations {
             mutations: spec.items("mutations").iter().map(mutation).collect(),
@@ -52,7 +59,9 @@ pub fn mutate(
     schema_node: SchemaNode<'_>,
 ) -> Result<Json, String> {
     let mut run = Run::new(input, variables.iter(), RUNTIME_BUDGET);
-    let value = run.evaluate(&mutation.expression).map_err(|exhausted| exhausted.to_string())??;
+    let value = run
+        .evaluate(&mutation.expression)
+        .map_err(|exhausted| exhausted.to_string())??;
     let mut wrong = Vec::new();
     check_names(&value, None, &mut wrong);
     if !wrong.is_empty() {
@@ -67,7 +76,8 @@ pub fn mutate(
             Err(error) => Err(format!("JSON Patch: {error}")),
         };
     }
-    overlay(schema_node, input.object, &value).map_err(|misfit| format!("error applying patch: {misfit}"))
+    overlay(schema_node, input.object, &value)
+        .map_err(|misfit| format!("error applying patch: {misfit}"))
 }
 
 /// `Object.spec.template{}` can only stand in the field `template` of an `Object.spec{}`.
@@ -75,7 +85,10 @@ fn check_names(value: &Value<'_>, path: Option<&str>, wrong: &mut Vec<String>) {
     match value {
         // Each operation of a JSON patch has a value of its own.
         Value::Struct(record) if &*record.name == "JSONPatch" => {
-            record.fields.iter().for_each(|(_, value)| check_names(value, None, wrong));
+            record
+                .fields
+                .iter()
+                .for_each(|(_, value)| check_names(value, None, wrong));
         }
         Value::Struct(record) => {
             let path = path.unwrap_or(&record.name);
@@ -89,9 +102,13 @@ fn check_names(value: &Value<'_>, path: Option<&str>, wrong: &mut Vec<String>) {
                 check_names(value, Some(&format!("{path}.{name}")), wrong);
             }
         }
-        Value::List(List::Made(items)) => items.iter().for_each(|item| check_names(item, path, wrong)),
+        Value::List(List::Made(items)) => {
+            items.iter().for_each(|item| check_names(item, path, wrong))
+        }
         Value::Map(keelson_cel::Map::Made(entries)) => {
-            entries.iter().for_each(|(_, value)| check_names(value, path, wrong));
+            entries
+                .iter()
+                .for_each(|(_, value)| check_names(value, path, wrong));
         }
         _ => {}
     }
@@ -104,12 +121,24 @@ mod tests {
     use super::*;
 
     fn mutated(patch_type: &str, expression: &str, object: &Json) -> Result<Json, String> {
-        let field = if patch_type == "JSONPatch" { "jsonPatch" } else { "applyConfiguration" };
-        let spec = json!({"mutations": [{"patchType": patch_type, field: {"expression": expression}}]});
+        let field = if patch_type == "JSONPatch" {
+            "jsonPatch"
+        } else {
+            "applyConfiguration"
+        };
+        let spec =
+            json!({"mutations": [{"patchType": patch_type, field: {"expression": expression}}]});
         let variables = Variables::default();
-        let names = Names { patches: true, authorizer: true, params: false };
+        let names = Names {
+            patches: true,
+            authorizer: true,
+            params: false,
+        };
         let rules = Mutations::compile(&spec, names, &variables);
-        let input = Input { object, ..Input::default() };
+        let input = Input {
+            object,
+            ..Input::default()
+        };
         let deployment = apiserver_schema::builtin().kind("apps", "v1", "Deployment");
         mutate(&rules.mutations[0], &variables, &input, deployment.into())
     }
@@ -129,10 +158,19 @@ mod tests {
                  path from root Object type"
                 .to_owned())
         );
-        let atomic = "Object{spec: Object.spec{selector: Object.spec.selector{matchLabels: {'l': 'v'}}}}";
+        let atomic =
+            "Object{spec: Object.spec{selector: Object.spec.selector{matchLabels: {'l': 'v'}}}}";
         let told = applied(atomic).unwrap_err();
-        assert!(told.starts_with("error applying patch: invalid ApplyConfiguration: may not mutate atomic"), "{told}");
-        assert_eq!(applied("'tea'"), Err("compilation error: must evaluate to Object but got string".to_owned()));
+        assert!(
+            told.starts_with(
+                "error applying patch: invalid ApplyConfiguration: may not mutate atomic"
+            ),
+            "{told}"
+        );
+        assert_eq!(
+            applied("'tea'"),
+            Err("compilation error: must evaluate to Object but got string".to_owned())
+        );
     }
 
     #[test]
@@ -140,8 +178,13 @@ mod tests {
         let object = json!({"spec": {"replicas": 2}});
         let patched = |expression: &str| mutated("JSONPatch", expression, &object);
         let replace = "JSONPatch{op: 'replace', path: '/spec/replicas', value: 5}";
-        assert_eq!(patched(&format!("[{replace}]")), Ok(json!({"spec": {"replicas": 5}})));
-        let test = |value: u8| format!("[JSONPatch{{op: 'test', path: '/spec/replicas', value: {value}}}, {replace}]");
+        assert_eq!(
+            patched(&format!("[{replace}]")),
+            Ok(json!({"spec": {"replicas": 5}}))
+        );
+        let test = |value: u8| {
+            format!("[JSONPatch{{op: 'test', path: '/spec/replicas', value: {value}}}, {replace}]")
+        };
         assert_eq!(patched(&test(2)), Ok(json!({"spec": {"replicas": 5}})));
         assert_eq!(patched(&test(3)), Ok(object.clone()));
         let whole = "[JSONPatch{op: 'add', path: '/spec/template', value: Object.spec.template{spec: \
@@ -151,6 +194,9 @@ mod tests {
             Ok(json!({"spec": {"hostNetwork": true}}))
         );
         let told = patched("[JSONPatch{op: 'remove', path: '/spec/none'}]").unwrap_err();
-        assert!(told.starts_with("JSON Patch: remove operation does not apply"), "{told}");
+        assert!(
+            told.starts_with("JSON Patch: remove operation does not apply"),
+            "{told}"
+        );
     }
 }

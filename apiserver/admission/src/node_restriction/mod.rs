@@ -1,5 +1,6 @@
-//! NodeRestriction: a node's agent writes only its own Node, Lease and CSINode and the pods that run on it, and gets tokens only
-//! for those pods. The rules are upstream's (`plugin/pkg/admission/noderestriction`), and more for local volumes, their snapshots and
+//! NodeRestriction: a node's agent writes only its own Node, Lease and CSINode and the pods that
+//! run on it, and gets tokens only for those pods. The rules are upstream's
+//! (`plugin/pkg/admission/noderestriction`), and more for local volumes, their snapshots and
 //! WireGuard keys.
 
 mod certificates;
@@ -20,7 +21,10 @@ use serde_json::Value;
 use super::forbidden;
 
 const LEASES: &str = "kube-node-lease";
-const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
+const NODE_SIGNERS: [&str; 2] = [
+    "kubernetes.io/kubelet-serving",
+    "kubernetes.io/kube-apiserver-client-kubelet",
+];
 
 pub struct NodeRestriction;
 
@@ -34,9 +38,17 @@ impl Plugin for NodeRestriction {
         operation != Operation::Connect
             && matches!(
                 (kind.group.as_ref(), kind.resource.as_ref()),
-                ("", "pods" | "nodes" | "persistentvolumeclaims" | "persistentvolumes" | "serviceaccounts")
-                    | ("certificates.k8s.io", "certificatesigningrequests" | "podcertificaterequests")
-                    | ("coordination.k8s.io", "leases")
+                (
+                    "",
+                    "pods"
+                        | "nodes"
+                        | "persistentvolumeclaims"
+                        | "persistentvolumes"
+                        | "serviceaccounts"
+                ) | (
+                    "certificates.k8s.io",
+                    "certificatesigningrequests" | "podcertificaterequests"
+                ) | ("coordination.k8s.io", "leases")
                     | ("resource.k8s.io", "resourceslices")
                     | ("snapshot.storage.k8s.io", "volumesnapshotcontents")
                     | ("storage.k8s.io", "csinodes")
@@ -44,11 +56,16 @@ impl Plugin for NodeRestriction {
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
-        let Some(node) = attributes.user.node() else { return Ok(()) };
+        let Some(node) = attributes.user.node() else {
+            return Ok(());
+        };
         if node.is_empty() {
             return Err(forbidden(
                 attributes,
-                format!("could not determine node from user {:?}", attributes.user.name),
+                format!(
+                    "could not determine node from user {:?}",
+                    attributes.user.name
+                ),
             ));
         }
         match (attributes.kind.resource.as_ref(), attributes.subresource) {
@@ -57,7 +74,11 @@ impl Plugin for NodeRestriction {
             ("serviceaccounts", "token") => tokens::admit(attributes, node).await,
             (resource, _) => {
                 check(attributes, node).map_err(|why| forbidden(attributes, why))?;
-                if resource == "nodes" { keys::admit(attributes, node).await } else { Ok(()) }
+                if resource == "nodes" {
+                    keys::admit(attributes, node).await
+                } else {
+                    Ok(())
+                }
             }
         }
     }
@@ -65,26 +86,44 @@ impl Plugin for NodeRestriction {
 
 /// The rules that need no other object.
 fn check(attributes: &Attributes<'_>, node: &str) -> Result<(), String> {
-    let Attributes { operation, subresource, name, old_object, .. } = *attributes;
+    let Attributes {
+        operation,
+        subresource,
+        name,
+        old_object,
+        ..
+    } = *attributes;
     let (object, old) = (&*attributes.object, old_object.unwrap_or(&Value::Null));
-    let not_its_own = |what: &str| Err(format!("can only access {what} with the same name as the requesting node"));
+    let not_its_own = |what: &str| {
+        Err(format!(
+            "can only access {what} with the same name as the requesting node"
+        ))
+    };
     match attributes.kind.resource.as_ref() {
-        "nodes" if name != node => Err(format!("node {node:?} is not allowed to modify node {name:?}")),
+        "nodes" if name != node => Err(format!(
+            "node {node:?} is not allowed to modify node {name:?}"
+        )),
         "nodes" if operation != Operation::Delete => nodes::check(object, old_object, node),
-        "leases" if attributes.namespace != LEASES => {
-            Err(format!("can only access leases in the {LEASES:?} system namespace"))
-        }
+        "leases" if attributes.namespace != LEASES => Err(format!(
+            "can only access leases in the {LEASES:?} system namespace"
+        )),
         "leases" if name != node => not_its_own("node lease"),
         "csinodes" if name != node => not_its_own("CSINode"),
-        "persistentvolumeclaims" if subresource != "status" => Err("may only update PVC status".to_owned()),
+        "persistentvolumeclaims" if subresource != "status" => {
+            Err("may only update PVC status".to_owned())
+        }
         "persistentvolumeclaims" => storage::check_claim(object, old, node),
         "persistentvolumes" => storage::check_volume(object, old, node),
         "volumesnapshotcontents" => storage::check_snapshot_content(object, old, subresource, node),
         "resourceslices" if old_object.unwrap_or(object).sub("spec").text("nodeName") != node => {
             let verb = operation.name().to_lowercase();
-            Err(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node"))
+            Err(format!(
+                "can only {verb} ResourceSlice with the same NodeName as the requesting node"
+            ))
         }
-        "certificatesigningrequests" if operation == Operation::Create => check_signing_request(object, node),
+        "certificatesigningrequests" if operation == Operation::Create => {
+            check_signing_request(object, node)
+        }
         _ => Ok(()),
     }
 }
@@ -93,10 +132,13 @@ fn check_signing_request(object: &Value, node: &str) -> Result<(), String> {
     if !NODE_SIGNERS.contains(&object.sub("spec").text("signerName")) {
         return Ok(());
     }
-    let request = SigningRequest::of(object).map_err(|why| format!("unable to parse csr: {why}"))?;
+    let request =
+        SigningRequest::of(object).map_err(|why| format!("unable to parse csr: {why}"))?;
     match request.common_names == [format!("system:node:{node}")] {
         true => Ok(()),
-        false => Err(format!("can only create a node CSR with CN=system:node:{node}")),
+        false => Err(format!(
+            "can only create a node CSR with CN=system:node:{node}"
+        )),
     }
 }
 
@@ -107,6 +149,11 @@ async fn existing(
     namespace: &str,
     name: &str,
 ) -> Result<Value, StatusError> {
-    let entry = attributes.cluster.find("", resource, namespace, name).await?;
-    entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", resource), name))?.value()
+    let entry = attributes
+        .cluster
+        .find("", resource, namespace, name)
+        .await?;
+    entry
+        .ok_or_else(|| StatusError::not_found(&GroupResource::new("", resource), name))?
+        .value()
 }

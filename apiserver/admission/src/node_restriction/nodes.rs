@@ -25,23 +25,42 @@ const OWN_LABEL_NAMESPACES: &[&str] = &["kubelet.kubernetes.io", "node.kubernete
 pub(super) fn check(new: &Value, old: Option<&Value>, node: &str) -> Result<(), String> {
     let before = old.unwrap_or(&Value::Null);
     let differs = |path: &[&str]| !same(new.at(path), before.at(path));
-    if new.sub("spec").present("configSource") && (old.is_none() || differs(&["spec", "configSource"])) {
-        let what = if old.is_none() { "create pods with a" } else { "update configSource to a new" };
-        return Err(format!("node {node:?} is not allowed to {what} non-nil configSource"));
+    if new.sub("spec").present("configSource")
+        && (old.is_none() || differs(&["spec", "configSource"]))
+    {
+        let what = if old.is_none() {
+            "create pods with a"
+        } else {
+            "update configSource to a new"
+        };
+        return Err(format!(
+            "node {node:?} is not allowed to {what} non-nil configSource"
+        ));
     }
-    // With an owner that does not exist, a node has itself deleted and registers again without its taints (CVE-2025-5187).
+    // With an owner that does not exist, a node has itself deleted and registers again without its
+    // taints (CVE-2025-5187).
     for path in [["spec", "taints"], ["metadata", "ownerReferences"]] {
         if old.is_some() && differs(&path) {
-            return Err(format!("node {node:?} is not allowed to modify {}", path[1]));
+            return Err(format!(
+                "node {node:?} is not allowed to modify {}",
+                path[1]
+            ));
         }
     }
     let labels = ["metadata", "labels"];
-    let foreign: Vec<String> =
-        changed_labels(new.at(&labels), before.at(&labels)).filter(|key| !may_label(key)).collect();
+    let foreign: Vec<String> = changed_labels(new.at(&labels), before.at(&labels))
+        .filter(|key| !may_label(key))
+        .collect();
     match old {
         _ if foreign.is_empty() => Ok(()),
-        None => Err(format!("node {node:?} is not allowed to set the following labels: {}", foreign.join(", "))),
-        Some(_) => Err(format!("is not allowed to modify labels: {}", foreign.join(", "))),
+        None => Err(format!(
+            "node {node:?} is not allowed to set the following labels: {}",
+            foreign.join(", ")
+        )),
+        Some(_) => Err(format!(
+            "is not allowed to modify labels: {}",
+            foreign.join(", ")
+        )),
     }
 }
 
@@ -58,7 +77,9 @@ fn changed_labels(new: &Value, old: &Value) -> impl Iterator<Item = String> {
 }
 
 fn may_label(key: &str) -> bool {
-    let Some((namespace, _)) = key.split_once('/') else { return true };
+    let Some((namespace, _)) = key.split_once('/') else {
+        return true;
+    };
     let within = |domain: &str| namespace == domain || namespace.ends_with(&format!(".{domain}"));
     if !within("kubernetes.io") && !within("k8s.io") {
         return true;
@@ -86,7 +107,8 @@ mod tests {
         ] {
             assert_eq!(may_label(key), allowed, "{key}");
         }
-        let changed: Vec<String> = changed_labels(&json!({"a": "1", "b": "2"}), &json!({"b": "1", "c": "3"})).collect();
+        let changed: Vec<String> =
+            changed_labels(&json!({"a": "1", "b": "2"}), &json!({"b": "1", "c": "3"})).collect();
         assert_eq!(changed, ["a", "b", "c"]);
     }
 }

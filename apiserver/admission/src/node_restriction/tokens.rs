@@ -1,4 +1,5 @@
-//! The tokens that an agent may request: bound to a pod of its node, and for an audience that this pod asks for.
+//! The tokens that an agent may request: bound to a pod of its node, and for an audience that this
+//! pod asks for.
 
 use apiserver_auth::request_info::RequestInfo;
 use apiserver_cluster::Cluster;
@@ -19,10 +20,16 @@ pub(super) async fn admit(attributes: &Attributes<'_>, node: &str) -> Result<(),
     let reference = attributes.object.at(&["spec", "boundObjectRef"]);
     let (name, uid) = (reference.text("name"), reference.text("uid"));
     if reference.text("apiVersion") != "v1" || reference.text("kind") != "Pod" || name.is_empty() {
-        return Err(forbidden(attributes, "node requested token not bound to a pod"));
+        return Err(forbidden(
+            attributes,
+            "node requested token not bound to a pod",
+        ));
     }
     if uid.is_empty() {
-        return Err(forbidden(attributes, "node requested token with a pod binding without a uid"));
+        return Err(forbidden(
+            attributes,
+            "node requested token with a pod binding without a uid",
+        ));
     }
     let pod = existing(attributes, "pods", attributes.namespace, name).await?;
     if meta::uid(&pod) != uid {
@@ -32,27 +39,47 @@ pub(super) async fn admit(attributes: &Attributes<'_>, node: &str) -> Result<(),
         return Err(forbidden(attributes, why));
     }
     if pod.sub("spec").text("nodeName") != node {
-        return Err(forbidden(attributes, "node requested token bound to a pod scheduled on a different node"));
+        return Err(forbidden(
+            attributes,
+            "node requested token bound to a pod scheduled on a different node",
+        ));
     }
     admit_audience(attributes, &pod).await
 }
 
 async fn admit_audience(attributes: &Attributes<'_>, pod: &Value) -> Result<(), StatusError> {
     let requested: Vec<&str> = attributes.object.sub("spec").strings("audiences").collect();
-    // A request without audiences has been given the API's own by now, and a pod asks for those with the empty audience.
-    let is_default = requested.is_empty() || requested == attributes.cluster.settings().api_audiences;
+    // A request without audiences has been given the API's own by now, and a pod asks for those
+    // with the empty audience.
+    let is_default =
+        requested.is_empty() || requested == attributes.cluster.settings().api_audiences;
     let spellings: Vec<&str> = match requested[..] {
         [only] if is_default => vec!["", only],
         _ if is_default => vec![""],
         [only] => vec![only],
-        _ => return Err(forbidden(attributes, "node may only request 0 or 1 audiences")),
+        _ => {
+            return Err(forbidden(
+                attributes,
+                "node may only request 0 or 1 audiences",
+            ));
+        }
     };
     if pod_asks_for(attributes.cluster, pod, &spellings).await? {
         return Ok(());
     }
     for resource in spellings.iter().copied() {
-        let info = RequestInfo { verb: AUDIENCE_VERB, resource, subresource: "", ..attributes.request.info() };
-        if attributes.cluster.evaluate(attributes.user, &info).await.is_allowed() {
+        let info = RequestInfo {
+            verb: AUDIENCE_VERB,
+            resource,
+            subresource: "",
+            ..attributes.request.info()
+        };
+        if attributes
+            .cluster
+            .evaluate(attributes.user, &info)
+            .await
+            .is_allowed()
+        {
             return Ok(());
         }
     }
@@ -63,23 +90,56 @@ async fn admit_audience(attributes: &Attributes<'_>, pod: &Value) -> Result<(), 
     Err(forbidden(attributes, why))
 }
 
-/// Returns true if the pod requests a token for one of the audiences: in a projected volume, or through the `tokenRequests` of the CSI driver of one of its volumes.
-async fn pod_asks_for(cluster: &Cluster, pod: &Value, audiences: &[&str]) -> Result<bool, StatusError> {
-    let is_asked = |request: &Value| request.is_object() && audiences.contains(&request.text("audience"));
+/// Returns true if the pod requests a token for one of the audiences: in a projected volume, or
+/// through the `tokenRequests` of the CSI driver of one of its volumes.
+async fn pod_asks_for(
+    cluster: &Cluster,
+    pod: &Value,
+    audiences: &[&str],
+) -> Result<bool, StatusError> {
+    let is_asked =
+        |request: &Value| request.is_object() && audiences.contains(&request.text("audience"));
     let volumes = pod.sub("spec").items("volumes");
     let projects = |source: &Value| is_asked(source.sub("serviceAccountToken"));
-    if volumes.iter().any(|volume| volume.sub("projected").items("sources").iter().any(projects)) {
+    if volumes.iter().any(|volume| {
+        volume
+            .sub("projected")
+            .items("sources")
+            .iter()
+            .any(projects)
+    }) {
         return Ok(true);
     }
     for volume in volumes {
         let source = match references::claim(pod, volume) {
             Some(claim) => {
-                let claim = spec_of(cluster, "", "persistentvolumeclaims", meta::namespace(pod), &claim).await?;
-                spec_of(cluster, "", "persistentvolumes", "", claim.text("volumeName")).await?
+                let claim = spec_of(
+                    cluster,
+                    "",
+                    "persistentvolumeclaims",
+                    meta::namespace(pod),
+                    &claim,
+                )
+                .await?;
+                spec_of(
+                    cluster,
+                    "",
+                    "persistentvolumes",
+                    "",
+                    claim.text("volumeName"),
+                )
+                .await?
             }
             None => volume.clone(),
         };
-        let driver = spec_of(cluster, "storage.k8s.io", "csidrivers", "", source.sub("csi").text("driver")).await?;
+        let driver = spec_of(
+            cluster,
+            "storage.k8s.io",
+            "csidrivers",
+            "",
+            source.sub("csi").text("driver"),
+        )
+        .await?;
         if driver.items("tokenRequests").iter().any(is_asked) {
             return Ok(true);
         }

@@ -41,8 +41,13 @@ const SAFE_SYSCTLS: [(&str, i64); 14] = [
     ("net.ipv4.tcp_syncookies", 0),
     ("net.ipv4.tcp_wmem", 32),
 ];
-const SE_LINUX_TYPES: [(&str, i64); 5] =
-    [("", 0), ("container_engine_t", 31), ("container_init_t", 0), ("container_kvm_t", 0), ("container_t", 0)];
+const SE_LINUX_TYPES: [(&str, i64); 5] = [
+    ("", 0),
+    ("container_engine_t", 31),
+    ("container_init_t", 0),
+    ("container_kvm_t", 0),
+    ("container_t", 0),
+];
 
 const HANDLERS: [&[&str]; 5] = [
     &["livenessProbe"],
@@ -53,12 +58,14 @@ const HANDLERS: [&[&str]; 5] = [
 ];
 
 fn is_listed(list: &[(&str, i64)], name: &str, version: Version) -> bool {
-    list.iter().any(|(listed, since)| *listed == name && version.is_since(*since))
+    list.iter()
+        .any(|(listed, since)| *listed == name && version.is_since(*since))
 }
 
 /// The type of an AppArmor or seccomp profile that is set and confines nothing.
 fn unconfined(profile: &Value) -> Vec<String> {
-    let is_wrong = !profile.is_null() && !matches!(profile.text("type"), "RuntimeDefault" | "Localhost");
+    let is_wrong =
+        !profile.is_null() && !matches!(profile.text("type"), "RuntimeDefault" | "Localhost");
     Vec::from_iter(is_wrong.then(|| profile.text("type").to_owned()))
 }
 
@@ -67,7 +74,9 @@ pub fn app_armor(pod: &Pod<'_>, _: Version) -> Option<Violation> {
         .metadata
         .entries("annotations")
         .filter(|(key, _)| key.starts_with("container.apparmor.security.beta.kubernetes.io/"))
-        .filter(|(_, profile)| !matches!(*profile, "" | "runtime/default") && !profile.starts_with("localhost/"))
+        .filter(|(_, profile)| {
+            !matches!(*profile, "" | "runtime/default") && !profile.starts_with("localhost/")
+        })
         .map(|(key, profile)| format!("{key}={profile:?}"))
         .collect();
     let (mut who, mut values) = (Vec::new(), Vec::new());
@@ -84,60 +93,116 @@ pub fn app_armor(pod: &Pod<'_>, _: Version) -> Option<Violation> {
         1 => "forbidden AppArmor profile",
         _ => "forbidden AppArmor profiles",
     };
-    violation(reason, format!("{} must not set AppArmor profile type to {}", who.join(" and "), quoted(values)))
+    violation(
+        reason,
+        format!(
+            "{} must not set AppArmor profile type to {}",
+            who.join(" and "),
+            quoted(values)
+        ),
+    )
 }
 
 /// What is said of the containers that add other capabilities than these.
 pub fn added_beyond(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let found = pod.containers_with(|container| {
-        let added = container.at(&["securityContext", "capabilities"]).strings("add");
-        added.filter(|name| !allowed.contains(name)).map(str::to_owned).collect()
+        let added = container
+            .at(&["securityContext", "capabilities"])
+            .strings("add");
+        added
+            .filter(|name| !allowed.contains(name))
+            .map(str::to_owned)
+            .collect()
     })?;
-    Some(format!("{} must not include {} in securityContext.capabilities.add", found.who(), quoted(&found.values)))
+    Some(format!(
+        "{} must not include {} in securityContext.capabilities.add",
+        found.who(),
+        quoted(&found.values)
+    ))
 }
 
 pub fn capabilities(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    violation("non-default capabilities", added_beyond(pod, &DEFAULT_CAPABILITIES)?)
+    violation(
+        "non-default capabilities",
+        added_beyond(pod, &DEFAULT_CAPABILITIES)?,
+    )
 }
 
 pub fn host_namespaces(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    let shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter().filter(|field| pod.spec.flag(field) == Some(true));
+    let shared = ["hostNetwork", "hostPID", "hostIPC"]
+        .into_iter()
+        .filter(|field| pod.spec.flag(field) == Some(true));
     let shared: Vec<String> = shared.map(|field| format!("{field}=true")).collect();
-    (!shared.is_empty()).then(|| Violation { reason: "host namespaces", detail: shared.join(", ") })
+    (!shared.is_empty()).then(|| Violation {
+        reason: "host namespaces",
+        detail: shared.join(", "),
+    })
 }
 
 pub fn host_paths(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    let volumes = pod.spec.items("volumes").iter().filter(|volume| volume.present("hostPath"));
+    let volumes = pod
+        .spec
+        .items("volumes")
+        .iter()
+        .filter(|volume| volume.present("hostPath"));
     let names: Vec<&str> = volumes.map(|volume| volume.text("name")).collect();
-    (!names.is_empty()).then(|| Violation { reason: "hostPath volumes", detail: named("volume", &names) })
+    (!names.is_empty()).then(|| Violation {
+        reason: "hostPath volumes",
+        detail: named("volume", &names),
+    })
 }
 
 pub fn host_ports(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     let found = pod.containers_with(|container| {
-        let ports = container.items("ports").iter().filter_map(|port| port.int("hostPort"));
-        ports.filter(|port| *port != 0).map(|port| port.to_string()).collect()
+        let ports = container
+            .items("ports")
+            .iter()
+            .filter_map(|port| port.int("hostPort"));
+        ports
+            .filter(|port| *port != 0)
+            .map(|port| port.to_string())
+            .collect()
     })?;
-    let (who, noun) = (users("container", &found.containers), counted("hostPort", found.values.len()));
-    violation("hostPort", format!("{who} {noun} {}", Vec::from_iter(found.values).join(", ")))
+    let (who, noun) = (
+        users("container", &found.containers),
+        counted("hostPort", found.values.len()),
+    );
+    violation(
+        "hostPort",
+        format!("{who} {noun} {}", Vec::from_iter(found.values).join(", ")),
+    )
 }
 
 /// The node would send requests to any address that the pod names.
 pub fn probed_hosts(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     const REASON: &str = "probe or lifecycle host";
     let mut found = pod.containers_with(|container| {
-        let actions = HANDLERS.iter().flat_map(|path| ["httpGet", "tcpSocket"].map(|way| container.at(path).sub(way)));
-        actions.map(|action| action.text("host")).filter(|host| !host.is_empty()).map(str::to_owned).collect()
+        let actions = HANDLERS
+            .iter()
+            .flat_map(|path| ["httpGet", "tcpSocket"].map(|way| container.at(path).sub(way)));
+        actions
+            .map(|action| action.text("host"))
+            .filter(|host| !host.is_empty())
+            .map(str::to_owned)
+            .collect()
     })?;
     found.containers.sort_unstable();
     violation(
         REASON,
-        format!("{} {}", users("container", &found.containers), named(REASON, &Vec::from_iter(found.values))),
+        format!(
+            "{} {}",
+            users("container", &found.containers),
+            named(REASON, &Vec::from_iter(found.values))
+        ),
     )
 }
 
 pub fn privileged(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     let who = pod.containers_where(|context| context.flag("privileged") == Some(true))?;
-    violation("privileged", format!("{who} must not set securityContext.privileged=true"))
+    violation(
+        "privileged",
+        format!("{who} must not set securityContext.privileged=true"),
+    )
 }
 
 pub fn proc_mount(pod: &Pod<'_>, _: Version) -> Option<Violation> {
@@ -147,17 +212,23 @@ pub fn proc_mount(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     })?;
     violation(
         "procMount",
-        format!("{} must not set securityContext.procMount to {}", found.who(), quoted(&found.values)),
+        format!(
+            "{} must not set securityContext.procMount to {}",
+            found.who(),
+            quoted(&found.values)
+        ),
     )
 }
 
 pub fn se_linux(pod: &Pod<'_>, version: Version) -> Option<Violation> {
     let option = |context: &Value, name: &str| context.sub("seLinuxOptions").text(name).to_owned();
-    let wrong_type =
-        |context: &Value| Some(option(context, "type")).filter(|name| !is_listed(&SE_LINUX_TYPES, name, version));
+    let wrong_type = |context: &Value| {
+        Some(option(context, "type")).filter(|name| !is_listed(&SE_LINUX_TYPES, name, version))
+    };
     let sets = |context: &Value, name: &str| !option(context, name).is_empty();
-    let who =
-        pod.contexts_where(|context| wrong_type(context).is_some() || sets(context, "user") || sets(context, "role"))?;
+    let who = pod.contexts_where(|context| {
+        wrong_type(context).is_some() || sets(context, "user") || sets(context, "role")
+    })?;
     let types = pod.contexts_with(|context| Vec::from_iter(wrong_type(context)));
     let mut what = Vec::from_iter(types.map(|found| named("type", &Vec::from_iter(found.values))));
     for name in ["user", "role"] {
@@ -165,7 +236,13 @@ pub fn se_linux(pod: &Pod<'_>, version: Version) -> Option<Violation> {
             what.push(format!("{name} may not be set"));
         }
     }
-    violation("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")))
+    violation(
+        "seLinuxOptions",
+        format!(
+            "{who} set forbidden securityContext.seLinuxOptions: {}",
+            what.join("; ")
+        ),
+    )
 }
 
 pub fn seccomp(pod: &Pod<'_>, version: Version) -> Option<Violation> {
@@ -174,32 +251,66 @@ pub fn seccomp(pod: &Pod<'_>, version: Version) -> Option<Violation> {
     }
     let found = pod.contexts_with(|context| unconfined(context.sub("seccompProfile")))?;
     let types = quoted(&found.values);
-    violation("seccompProfile", format!("{} must not set securityContext.seccompProfile.type to {types}", found.who()))
+    violation(
+        "seccompProfile",
+        format!(
+            "{} must not set securityContext.seccompProfile.type to {types}",
+            found.who()
+        ),
+    )
 }
 
 /// Before there was a field.
 fn seccomp_annotations(pod: &Pod<'_>) -> Option<Violation> {
     let of_containers = pod.containers().map(|container| container.text("name"));
-    let keys = of_containers.map(|name| format!("container.seccomp.security.alpha.kubernetes.io/{name}"));
+    let keys =
+        of_containers.map(|name| format!("container.seccomp.security.alpha.kubernetes.io/{name}"));
     let mut wrong = BTreeSet::new();
     for key in keys.chain(["seccomp.security.alpha.kubernetes.io/pod".to_owned()]) {
-        let Some(profile) = pod.metadata.sub("annotations").sub(&key).as_str() else { continue };
-        if !matches!(profile, "runtime/default" | "docker/default") && !profile.starts_with("localhost/") {
+        let Some(profile) = pod.metadata.sub("annotations").sub(&key).as_str() else {
+            continue;
+        };
+        if !matches!(profile, "runtime/default" | "docker/default")
+            && !profile.starts_with("localhost/")
+        {
             wrong.insert(format!("{key}={profile:?}"));
         }
     }
     let wrong = Vec::from_iter(wrong);
-    let detail = || format!("forbidden {} {}", counted("annotation", wrong.len()), wrong.join(", "));
-    (!wrong.is_empty()).then(|| Violation { reason: "seccompProfile", detail: detail() })
+    let detail = || {
+        format!(
+            "forbidden {} {}",
+            counted("annotation", wrong.len()),
+            wrong.join(", ")
+        )
+    };
+    (!wrong.is_empty()).then(|| Violation {
+        reason: "seccompProfile",
+        detail: detail(),
+    })
 }
 
 pub fn sysctls(pod: &Pod<'_>, version: Version) -> Option<Violation> {
-    let names = pod.context().items("sysctls").iter().map(|sysctl| sysctl.text("name"));
-    let wrong: Vec<&str> = names.filter(|name| !is_listed(&SAFE_SYSCTLS, name, version)).collect();
-    (!wrong.is_empty()).then(|| Violation { reason: "forbidden sysctls", detail: wrong.join(", ") })
+    let names = pod
+        .context()
+        .items("sysctls")
+        .iter()
+        .map(|sysctl| sysctl.text("name"));
+    let wrong: Vec<&str> = names
+        .filter(|name| !is_listed(&SAFE_SYSCTLS, name, version))
+        .collect();
+    (!wrong.is_empty()).then(|| Violation {
+        reason: "forbidden sysctls",
+        detail: wrong.join(", "),
+    })
 }
 
 pub fn host_process(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    let who = pod.contexts_where(|context| context.sub("windowsOptions").flag("hostProcess") == Some(true))?;
-    violation("hostProcess", format!("{who} must not set securityContext.windowsOptions.hostProcess=true"))
+    let who = pod.contexts_where(|context| {
+        context.sub("windowsOptions").flag("hostProcess") == Some(true)
+    })?;
+    violation(
+        "hostProcess",
+        format!("{who} must not set securityContext.windowsOptions.hostProcess=true"),
+    )
 }

@@ -12,8 +12,13 @@ use super::pod::{Pod, counted};
 /// Upstream's number: labelling a namespace is bounded work.
 const MAX_PODS: usize = 3000;
 
-/// One warning for all pods that fail the same checks. `pods` come in the order of their names; an exempt one is null.
-pub fn warnings(namespace: &str, standard: Standard, pods: impl ExactSizeIterator<Item = Value>) -> Vec<String> {
+/// One warning for all pods that fail the same checks. `pods` come in the order of their names; an
+/// exempt one is null.
+pub fn warnings(
+    namespace: &str,
+    standard: Standard,
+    pods: impl ExactSizeIterator<Item = Value>,
+) -> Vec<String> {
     let mut warnings = Vec::new();
     if pods.len() > MAX_PODS {
         let all = pods.len();
@@ -23,10 +28,15 @@ pub fn warnings(namespace: &str, standard: Standard, pods: impl ExactSizeIterato
     }
     let mut by_reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pod in pods.take(MAX_PODS).filter(Value::is_object) {
-        let reasons: Vec<&str> =
-            checks::violations(standard, &Pod::of(&pod)).iter().map(|found| found.reason).collect();
+        let reasons: Vec<&str> = checks::violations(standard, &Pod::of(&pod))
+            .iter()
+            .map(|found| found.reason)
+            .collect();
         if !reasons.is_empty() {
-            by_reasons.entry(reasons.join(", ")).or_default().push(meta::name(&pod).to_owned());
+            by_reasons
+                .entry(reasons.join(", "))
+                .or_default()
+                .push(meta::name(&pod).to_owned());
         }
     }
     if !by_reasons.is_empty() {
@@ -34,10 +44,16 @@ pub fn warnings(namespace: &str, standard: Standard, pods: impl ExactSizeIterato
             "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{standard}\""
         ));
     }
-    let lines = by_reasons.iter().map(|(reasons, names)| match names.len() - 1 {
-        0 => format!("{}: {reasons}", names[0]),
-        others => format!("{} (and {others} {}): {reasons}", names[0], counted("other pod", others)),
-    });
+    let lines = by_reasons
+        .iter()
+        .map(|(reasons, names)| match names.len() - 1 {
+            0 => format!("{}: {reasons}", names[0]),
+            others => format!(
+                "{} (and {others} {}): {reasons}",
+                names[0],
+                counted("other pod", others)
+            ),
+        });
     let mut lines: Vec<String> = lines.collect();
     lines.sort_unstable();
     warnings.extend(lines);

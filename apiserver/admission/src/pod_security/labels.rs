@@ -26,7 +26,9 @@ impl Level {
     }
 
     pub fn parse(text: &str) -> Option<Level> {
-        [Level::Privileged, Level::Baseline, Level::Restricted].into_iter().find(|level| level.name() == text)
+        [Level::Privileged, Level::Baseline, Level::Restricted]
+            .into_iter()
+            .find(|level| level.name() == text)
     }
 }
 
@@ -112,9 +114,17 @@ impl Policy {
     pub fn read<'a>(defaults: Standards, label: impl Fn(&str) -> Option<&'a str>) -> Policy {
         let mut mistakes = Vec::new();
         let mut refuse = |key: &str, text: &str, why: &str| {
-            mistakes.push(FieldError::invalid(&Path::new("metadata").child("labels").key(key), text, why));
+            mistakes.push(FieldError::invalid(
+                &Path::new("metadata").child("labels").key(key),
+                text,
+                why,
+            ));
         };
-        let modes = [(ENFORCE, defaults.enforce), (AUDIT, defaults.audit), (WARN, defaults.warn)];
+        let modes = [
+            (ENFORCE, defaults.enforce),
+            (AUDIT, defaults.audit),
+            (WARN, defaults.warn),
+        ];
         let [enforce, audit, mut warn] = modes.map(|(mode, mut standard)| {
             if let Some(text) = label(mode.level_label) {
                 standard.level = Level::parse(text).unwrap_or_else(|| {
@@ -138,11 +148,21 @@ impl Policy {
                 warn.version = enforce.version;
             }
         }
-        Policy { enforce, audit, warn, mistakes }
+        Policy {
+            enforce,
+            audit,
+            warn,
+            mistakes,
+        }
     }
 
-    /// `enforce=baseline:latest, warn=restricted:v1.30`: what the labels ask for beyond the defaults. None if that is nothing.
-    pub fn beyond<'a>(&self, defaults: Standards, label: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
+    /// `enforce=baseline:latest, warn=restricted:v1.30`: what the labels ask for beyond the
+    /// defaults. None if that is nothing.
+    pub fn beyond<'a>(
+        &self,
+        defaults: Standards,
+        label: impl Fn(&str) -> Option<&'a str>,
+    ) -> Option<String> {
         let modes = [
             ("enforce", ENFORCE, self.enforce, defaults.enforce),
             ("audit", AUDIT, self.audit, defaults.audit),
@@ -150,15 +170,23 @@ impl Policy {
         ];
         let mut labelled = Vec::new();
         for (name, mode, standard, _) in &modes {
-            if standard.level != Level::Privileged && label(mode.level_label).or(label(mode.version_label)).is_some() {
+            if standard.level != Level::Privileged
+                && label(mode.level_label)
+                    .or(label(mode.version_label))
+                    .is_some()
+            {
                 labelled.push(format!("{name}={standard}"));
             }
         }
-        let differs = modes.iter().any(|(.., standard, default)| standard != default);
+        let differs = modes
+            .iter()
+            .any(|(.., standard, default)| standard != default);
         (differs && !labelled.is_empty()).then(|| labelled.join(", "))
     }
 
     pub fn allows_all(&self) -> bool {
-        [self.enforce, self.audit, self.warn].iter().all(|standard| standard.level == Level::Privileged)
+        [self.enforce, self.audit, self.warn]
+            .iter()
+            .all(|standard| standard.level == Level::Privileged)
     }
 }

@@ -1,7 +1,9 @@
-//! PodSecurity: the labels of a namespace name the Pod Security Standard that its pods are held to (KEP-2579).
+//! PodSecurity: the labels of a namespace name the Pod Security Standard that its pods are held to
+//! (KEP-2579).
 //!
-//! Only pods are refused. Who writes a workload is warned of its template, and who tightens a namespace of the pods that
-//! are there already. What the mode `audit` finds goes to the audit event, and to the server's log.
+//! Only pods are refused. Who writes a workload is warned of its template, and who tightens a
+//! namespace of the pods that are there already. What the mode `audit` finds goes to the audit
+//! event, and to the server's log.
 
 mod baseline;
 mod checks;
@@ -38,12 +40,26 @@ const WORKLOADS: [(&str, &str, &[&str]); 8] = [
     ("apps", "deployments", &["spec", "template"]),
     ("apps", "replicasets", &["spec", "template"]),
     ("apps", "statefulsets", &["spec", "template"]),
-    ("batch", "cronjobs", &["spec", "jobTemplate", "spec", "template"]),
+    (
+        "batch",
+        "cronjobs",
+        &["spec", "jobTemplate", "spec", "template"],
+    ),
     ("batch", "jobs", &["spec", "template"]),
 ];
 
-/// The subresources of a pod that cannot change what runs in it. Any other one is checked, also one that is added later.
-const HARMLESS: [&str; 8] = ["attach", "binding", "eviction", "exec", "log", "portforward", "proxy", "status"];
+/// The subresources of a pod that cannot change what runs in it. Any other one is checked, also one
+/// that is added later.
+const HARMLESS: [&str; 8] = [
+    "attach",
+    "binding",
+    "eviction",
+    "exec",
+    "log",
+    "portforward",
+    "proxy",
+    "status",
+];
 
 #[derive(Default)]
 pub struct PodSecurity {
@@ -77,35 +93,71 @@ impl Plugin for PodSecurity {
         if self.exemptions.usernames.contains(&attributes.user.name) {
             return exempt("user");
         }
-        let Some(namespace) = assumed::find(attributes.cluster, ("", "namespaces"), "", attributes.namespace).await?
+        let Some(namespace) = assumed::find(
+            attributes.cluster,
+            ("", "namespaces"),
+            "",
+            attributes.namespace,
+        )
+        .await?
         else {
-            return Err(StatusError::internal(format!("failed to lookup namespace {:?}", attributes.namespace)));
+            return Err(StatusError::internal(format!(
+                "failed to lookup namespace {:?}",
+                attributes.namespace
+            )));
         };
-        self.validate_pod(attributes, &Policy::read(self.defaults, |key| namespace.label(key)))
+        self.validate_pod(
+            attributes,
+            &Policy::read(self.defaults, |key| namespace.label(key)),
+        )
     }
 }
 
 impl PodSecurity {
     pub(super) fn new(configuration: Option<&Configuration>) -> Result<PodSecurity, String> {
-        let (defaults, exemptions) = configuration.map(settings::read).transpose()?.unwrap_or_default();
-        Ok(PodSecurity { defaults, exemptions })
+        let (defaults, exemptions) = configuration
+            .map(settings::read)
+            .transpose()?
+            .unwrap_or_default();
+        Ok(PodSecurity {
+            defaults,
+            exemptions,
+        })
     }
 
     fn exempts_namespace(&self, name: &str) -> bool {
-        self.exemptions.namespaces.iter().any(|exempt| exempt == name)
+        self.exemptions
+            .namespaces
+            .iter()
+            .any(|exempt| exempt == name)
     }
 
     fn exempts_runtime_class(&self, spec: &Value) -> bool {
-        self.exemptions.runtime_classes.iter().any(|exempt| exempt == spec.text("runtimeClassName"))
+        self.exemptions
+            .runtime_classes
+            .iter()
+            .any(|exempt| exempt == spec.text("runtimeClassName"))
     }
 
     /// A pod, or the template of a workload.
-    fn validate_pod(&self, attributes: &Attributes<'_>, policy: &Policy) -> Result<(), StatusError> {
-        let pod = Pod::of(attributes.object.at(template_path(attributes.kind).unwrap_or_default()));
+    fn validate_pod(
+        &self,
+        attributes: &Attributes<'_>,
+        policy: &Policy,
+    ) -> Result<(), StatusError> {
+        let pod = Pod::of(
+            attributes
+                .object
+                .at(template_path(attributes.kind).unwrap_or_default()),
+        );
         let is_enforced = is_pod(attributes.kind);
         if !policy.allows_all() {
             // Else a pod that is older than the label could not even lose a finalizer.
-            if is_enforced && attributes.old_object.is_some_and(|old| pod.images().eq(Pod::of(old).images())) {
+            if is_enforced
+                && attributes
+                    .old_object
+                    .is_some_and(|old| pod.images().eq(Pod::of(old).images()))
+            {
                 return Ok(());
             }
             if self.exempts_runtime_class(pod.spec) {
@@ -113,25 +165,42 @@ impl PodSecurity {
             }
         }
         if !policy.mistakes.is_empty() {
-            let error = || format!("Failed to parse policy: {}", field::aggregate(&policy.mistakes));
+            let error = || {
+                format!(
+                    "Failed to parse policy: {}",
+                    field::aggregate(&policy.mistakes)
+                )
+            };
             annotate("pod-security.kubernetes.io/error", error);
         }
         if is_enforced {
-            annotate("pod-security.kubernetes.io/enforce-policy", || policy.enforce.to_string());
+            annotate("pod-security.kubernetes.io/enforce-policy", || {
+                policy.enforce.to_string()
+            });
         }
         if policy.allows_all() {
             return Ok(());
         }
         if let Some(violations) = describe(policy.audit, &pod) {
-            let Attributes { kind, namespace, name, user, .. } = attributes;
+            let Attributes {
+                kind,
+                namespace,
+                name,
+                user,
+                ..
+            } = attributes;
             tracing::info!(resource = %kind.resource, namespace, name, user = %user.name, violations, "pod security audit");
-            annotate("pod-security.kubernetes.io/audit-violations", || format!("would violate {violations}"));
+            annotate("pod-security.kubernetes.io/audit-violations", || {
+                format!("would violate {violations}")
+            });
         }
         if is_enforced && let Some(violations) = describe(policy.enforce, &pod) {
             return Err(forbidden(attributes, format!("violates {violations}")));
         }
         if let Some(violations) = describe(policy.warn, &pod) {
-            attributes.warnings.push(format!("would violate {violations}"));
+            attributes
+                .warnings
+                .push(format!("would violate {violations}"));
         }
         Ok(())
     }
@@ -139,16 +208,23 @@ impl PodSecurity {
     async fn validate_namespace(&self, attributes: &Attributes<'_>) -> Result<(), StatusError> {
         let name = attributes.name;
         let new = Policy::read(self.defaults, |key| meta::label(attributes.object, key));
-        let old = attributes.old_object.map(|old| Policy::read(self.defaults, |key| meta::label(old, key)));
+        let old = attributes
+            .old_object
+            .map(|old| Policy::read(self.defaults, |key| meta::label(old, key)));
         // Mistakes that are stored already do not stand in the way of other changes.
         if !new.mistakes.is_empty() && old.as_ref().is_none_or(|old| old.mistakes != new.mistakes) {
             return Err(StatusError::invalid("", "Namespace", name, &new.mistakes));
         }
-        if old.as_ref().is_some_and(|old| !may_refuse_more(new.enforce, old.enforce)) {
+        if old
+            .as_ref()
+            .is_some_and(|old| !may_refuse_more(new.enforce, old.enforce))
+        {
             return Ok(());
         }
         if self.exempts_namespace(name) {
-            if let Some(policy) = new.beyond(self.defaults, |key| meta::label(attributes.object, key)) {
+            if let Some(policy) =
+                new.beyond(self.defaults, |key| meta::label(attributes.object, key))
+            {
                 attributes.warnings.push(format!(
                     "namespace {name:?} is exempt from Pod Security, and the policy ({policy}) will be ignored"
                 ));
@@ -159,12 +235,20 @@ impl PodSecurity {
         Ok(())
     }
 
-    async fn warn_of_existing_pods(&self, attributes: &Attributes<'_>, standard: Standard) -> Result<(), StatusError> {
+    async fn warn_of_existing_pods(
+        &self,
+        attributes: &Attributes<'_>,
+        standard: Standard,
+    ) -> Result<(), StatusError> {
         attributes.cluster.caught_up().await?;
-        let Some(pods) = attributes.cluster.snapshot("", "pods") else { return Ok(()) };
+        let Some(pods) = attributes.cluster.snapshot("", "pods") else {
+            return Ok(());
+        };
         let pods: Vec<_> = pods.in_namespace(attributes.name).collect();
         let is_checked = |pod: &Value| !self.exempts_runtime_class(pod.sub("spec"));
-        let values = pods.iter().map(|pod| pod.value().ok().filter(is_checked).unwrap_or(Value::Null));
+        let values = pods
+            .iter()
+            .map(|pod| pod.value().ok().filter(is_checked).unwrap_or(Value::Null));
         for warning in existing::warnings(attributes.name, standard, values) {
             attributes.warnings.push(warning);
         }
@@ -179,13 +263,19 @@ fn exempt(reason: &str) -> Result<(), StatusError> {
 
 fn template_path(kind: &Kind) -> Option<&'static [&'static str]> {
     let mut workloads = WORKLOADS.iter();
-    workloads.find(|(group, resource, _)| kind.resource == *resource && kind.group == *group).map(|(.., path)| *path)
+    workloads
+        .find(|(group, resource, _)| kind.resource == *resource && kind.group == *group)
+        .map(|(.., path)| *path)
 }
 
-/// `PodSecurity "baseline:latest": hostPort (container "web" uses hostPort 80)`; None if the pod meets the standard.
+/// `PodSecurity "baseline:latest": hostPort (container "web" uses hostPort
+/// 80)`; None if the pod meets the standard.
 fn describe(standard: Standard, pod: &Pod<'_>) -> Option<String> {
     let violations = checks::violations(standard, pod);
-    let all: Vec<String> = violations.iter().map(|found| format!("{} ({})", found.reason, found.detail)).collect();
+    let all: Vec<String> = violations
+        .iter()
+        .map(|found| format!("{} ({})", found.reason, found.detail))
+        .collect();
     (!all.is_empty()).then(|| format!("PodSecurity \"{standard}\": {}", all.join(", ")))
 }
 

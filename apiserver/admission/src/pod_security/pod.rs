@@ -30,12 +30,17 @@ pub struct Setters {
 
 impl<'a> Pod<'a> {
     pub fn of(object: &'a Value) -> Pod<'a> {
-        Pod { metadata: object.sub("metadata"), spec: object.sub("spec") }
+        Pod {
+            metadata: object.sub("metadata"),
+            spec: object.sub("spec"),
+        }
     }
 
     pub fn containers(&self) -> impl Iterator<Item = &'a Value> + use<'a> {
         let spec = self.spec;
-        ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(move |list| spec.items(list))
+        ["initContainers", "containers", "ephemeralContainers"]
+            .into_iter()
+            .flat_map(move |list| spec.items(list))
     }
 
     pub fn images(&self) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -59,24 +64,36 @@ impl<'a> Pod<'a> {
         self.gather(Vec::new(), find)
     }
 
-    /// The pod and the containers in whose security context `find` finds values; None if there are none.
+    /// The pod and the containers in whose security context `find` finds values; None if there are
+    /// none.
     pub fn contexts_with(&self, find: impl Fn(&'a Value) -> Vec<String>) -> Option<Setters> {
-        self.gather(find(self.context()), |container| find(container.sub("securityContext")))
+        self.gather(find(self.context()), |container| {
+            find(container.sub("securityContext"))
+        })
     }
 
     /// `containers "a", "b"`, of those whose security context is wrong; None if there are none.
     pub fn containers_where(&self, is_wrong: impl Fn(&'a Value) -> bool) -> Option<String> {
-        self.containers_with(|container| mark(is_wrong(container.sub("securityContext")))).map(|found| found.who())
+        self.containers_with(|container| mark(is_wrong(container.sub("securityContext"))))
+            .map(|found| found.who())
     }
 
     /// The same with the pod itself.
     pub fn contexts_where(&self, is_wrong: impl Fn(&'a Value) -> bool) -> Option<String> {
-        self.contexts_with(|context| mark(is_wrong(context))).map(|found| found.who())
+        self.contexts_with(|context| mark(is_wrong(context)))
+            .map(|found| found.who())
     }
 
-    fn gather(&self, of_pod: Vec<String>, find: impl Fn(&'a Value) -> Vec<String>) -> Option<Setters> {
-        let mut found =
-            Setters { pod: !of_pod.is_empty(), containers: Vec::new(), values: BTreeSet::from_iter(of_pod) };
+    fn gather(
+        &self,
+        of_pod: Vec<String>,
+        find: impl Fn(&'a Value) -> Vec<String>,
+    ) -> Option<Setters> {
+        let mut found = Setters {
+            pod: !of_pod.is_empty(),
+            containers: Vec::new(),
+            values: BTreeSet::from_iter(of_pod),
+        };
         for container in self.containers() {
             let values = find(container);
             if !values.is_empty() {
@@ -96,8 +113,15 @@ fn mark(is_wrong: bool) -> Vec<String> {
 impl Setters {
     /// `pod and container "web"`
     pub fn who(&self) -> String {
-        let containers = (!self.containers.is_empty()).then(|| named("container", &self.containers));
-        Vec::from_iter(self.pod.then(|| "pod".to_owned()).into_iter().chain(containers)).join(" and ")
+        let containers =
+            (!self.containers.is_empty()).then(|| named("container", &self.containers));
+        Vec::from_iter(
+            self.pod
+                .then(|| "pod".to_owned())
+                .into_iter()
+                .chain(containers),
+        )
+        .join(" and ")
     }
 }
 
@@ -107,7 +131,11 @@ pub fn quoted(items: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 pub fn counted(noun: &str, count: usize) -> String {
-    if count == 1 { noun.to_owned() } else { format!("{noun}s") }
+    if count == 1 {
+        noun.to_owned()
+    } else {
+        format!("{noun}s")
+    }
 }
 
 /// `volumes "a", "b"`
@@ -117,5 +145,9 @@ pub fn named(noun: &str, names: &[impl Display]) -> String {
 
 /// `container "web" uses`
 pub fn users(noun: &str, names: &[impl Display]) -> String {
-    format!("{} {}", named(noun, names), if names.len() == 1 { "uses" } else { "use" })
+    format!(
+        "{} {}",
+        named(noun, names),
+        if names.len() == 1 { "uses" } else { "use" }
+    )
 }

@@ -22,7 +22,8 @@ const VOLUME_TYPES: [&str; 9] = [
 ];
 
 pub fn privilege_escalation(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    let who = pod.containers_where(|context| context.flag("allowPrivilegeEscalation") != Some(false))?;
+    let who =
+        pod.containers_where(|context| context.flag("allowPrivilegeEscalation") != Some(false))?;
     violation(
         "allowPrivilegeEscalation != false",
         format!("{who} must set securityContext.allowPrivilegeEscalation=false"),
@@ -30,35 +31,70 @@ pub fn privilege_escalation(pod: &Pod<'_>, _: Version) -> Option<Violation> {
 }
 
 pub fn capabilities(pod: &Pod<'_>, _: Version) -> Option<Violation> {
-    let keeping = pod.containers_where(|context| context.sub("capabilities").strings("drop").all(|name| name != "ALL"));
-    let keeping = keeping.map(|who| format!("{who} must set securityContext.capabilities.drop=[\"ALL\"]"));
-    let details = Vec::from_iter(keeping.into_iter().chain(baseline::added_beyond(pod, &["NET_BIND_SERVICE"])));
-    (!details.is_empty()).then(|| Violation { reason: "unrestricted capabilities", detail: details.join("; ") })
+    let keeping = pod.containers_where(|context| {
+        context
+            .sub("capabilities")
+            .strings("drop")
+            .all(|name| name != "ALL")
+    });
+    let keeping =
+        keeping.map(|who| format!("{who} must set securityContext.capabilities.drop=[\"ALL\"]"));
+    let details = Vec::from_iter(
+        keeping
+            .into_iter()
+            .chain(baseline::added_beyond(pod, &["NET_BIND_SERVICE"])),
+    );
+    (!details.is_empty()).then(|| Violation {
+        reason: "unrestricted capabilities",
+        detail: details.join("; "),
+    })
 }
 
 pub fn volumes(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     let (mut names, mut types) = (Vec::new(), BTreeSet::new());
-    for volume in pod.spec.items("volumes").iter().filter(|volume| !VOLUME_TYPES.contains(&type_of(volume))) {
+    for volume in pod
+        .spec
+        .items("volumes")
+        .iter()
+        .filter(|volume| !VOLUME_TYPES.contains(&type_of(volume)))
+    {
         names.push(volume.text("name"));
         types.insert(type_of(volume));
     }
-    let detail = || format!("{} {}", users("volume", &names), named("restricted volume type", &Vec::from_iter(&types)));
-    (!names.is_empty()).then(|| Violation { reason: "restricted volume types", detail: detail() })
+    let detail = || {
+        format!(
+            "{} {}",
+            users("volume", &names),
+            named("restricted volume type", &Vec::from_iter(&types))
+        )
+    };
+    (!names.is_empty()).then(|| Violation {
+        reason: "restricted volume types",
+        detail: detail(),
+    })
 }
 
 /// A valid volume has one field beside its name.
 fn type_of(volume: &Value) -> &str {
     let mut fields = volume.as_object().into_iter().flatten();
-    fields.find(|(field, source)| *field != "name" && !source.is_null()).map_or("unknown", |(field, _)| field.as_str())
+    fields
+        .find(|(field, source)| *field != "name" && !source.is_null())
+        .map_or("unknown", |(field, _)| field.as_str())
 }
 
 pub fn non_root(pod: &Pod<'_>, _: Version) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
     if let Some(who) = pod.contexts_where(|context| context.flag("runAsNonRoot") == Some(false)) {
-        return violation(REASON, format!("{who} must not set securityContext.runAsNonRoot=false"));
+        return violation(
+            REASON,
+            format!("{who} must not set securityContext.runAsNonRoot=false"),
+        );
     }
     let who = without(pod, "runAsNonRoot")?;
-    violation(REASON, format!("pod or {who} must set securityContext.runAsNonRoot=true"))
+    violation(
+        REASON,
+        format!("pod or {who} must set securityContext.runAsNonRoot=true"),
+    )
 }
 
 pub fn root_user(pod: &Pod<'_>, _: Version) -> Option<Violation> {

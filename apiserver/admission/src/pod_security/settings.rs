@@ -1,4 +1,5 @@
-//! PodSecurityConfiguration: the standards of namespaces without labels, and who and what is exempt.
+//! PodSecurityConfiguration: the standards of namespaces without labels, and who and what is
+//! exempt.
 
 use keelson_objects::names;
 use serde::Deserialize;
@@ -39,13 +40,24 @@ pub struct Exemptions {
 }
 
 pub(super) fn read(configuration: &Configuration) -> Result<(Standards, Exemptions), String> {
-    let File { defaults, exemptions } = configuration.parse_versioned(&API_VERSIONS, "PodSecurityConfiguration")?;
+    let File {
+        defaults,
+        exemptions,
+    } = configuration.parse_versioned(&API_VERSIONS, "PodSecurityConfiguration")?;
     let check = |field: &str, list: &[String], rule: fn(&str) -> Vec<String>| {
-        let mut problems = list.iter().flat_map(|name| rule(name).into_iter().map(move |why| (name, why)));
-        problems.next().map_or(Ok(()), |(name, why)| Err(format!("exemptions.{field}: {name:?}: {why}")))
+        let mut problems = list
+            .iter()
+            .flat_map(|name| rule(name).into_iter().map(move |why| (name, why)));
+        problems.next().map_or(Ok(()), |(name, why)| {
+            Err(format!("exemptions.{field}: {name:?}: {why}"))
+        })
     };
     check("namespaces", &exemptions.namespaces, names::dns1123_label)?;
-    check("runtimeClasses", &exemptions.runtime_classes, names::dns1123_subdomain)?;
+    check(
+        "runtimeClasses",
+        &exemptions.runtime_classes,
+        names::dns1123_subdomain,
+    )?;
     if exemptions.usernames.iter().any(String::is_empty) {
         return Err("exemptions.usernames: username must not be empty".to_owned());
     }
@@ -58,8 +70,16 @@ pub(super) fn read(configuration: &Configuration) -> Result<(Standards, Exemptio
 }
 
 fn standard(mode: &str, level: &str, version: &str) -> Result<Standard, String> {
-    let level = if level.is_empty() { Some(Level::default()) } else { Level::parse(level) };
-    let version = if version.is_empty() { Some(Version::default()) } else { Version::parse(version) };
+    let level = if level.is_empty() {
+        Some(Level::default())
+    } else {
+        Level::parse(level)
+    };
+    let version = if version.is_empty() {
+        Some(Version::default())
+    } else {
+        Version::parse(version)
+    };
     Ok(Standard {
         level: level.ok_or_else(|| format!("defaults.{mode}: {LEVELS}"))?,
         version: version.ok_or_else(|| format!("defaults.{mode}-version: {VERSIONS}"))?,

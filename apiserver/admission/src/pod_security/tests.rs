@@ -4,25 +4,37 @@ use super::labels::Version;
 use super::*;
 
 fn standard(level: Level, minor: Option<i64>) -> Standard {
-    Standard { level, version: minor.map_or(Version::Latest, Version::Minor) }
+    Standard {
+        level,
+        version: minor.map_or(Version::Latest, Version::Minor),
+    }
 }
 
 fn reasons(standard: Standard, spec: &Value) -> Vec<&'static str> {
     let pod = json!({ "spec": spec });
-    checks::violations(standard, &Pod::of(&pod)).iter().map(|found| found.reason).collect()
+    checks::violations(standard, &Pod::of(&pod))
+        .iter()
+        .map(|found| found.reason)
+        .collect()
 }
 
 fn policy(labels: &[(&str, &'static str)]) -> Policy {
     Policy::read(Standards::default(), |key| {
         let mode = key.strip_prefix("pod-security.kubernetes.io/")?;
-        labels.iter().find(|(label, _)| *label == mode).map(|(_, value)| *value)
+        labels
+            .iter()
+            .find(|(label, _)| *label == mode)
+            .map(|(_, value)| *value)
     })
 }
 
 #[test]
 fn a_plain_pod_is_baseline_and_not_restricted() {
     let pod = json!({"spec": {"containers": [{"name": "web"}]}});
-    assert_eq!(describe(standard(Level::Baseline, None), &Pod::of(&pod)), None);
+    assert_eq!(
+        describe(standard(Level::Baseline, None), &Pod::of(&pod)),
+        None
+    );
     assert_eq!(
         describe(standard(Level::Restricted, None), &Pod::of(&pod)).unwrap(),
         "PodSecurity \"restricted:latest\": \
@@ -72,24 +84,42 @@ fn a_version_holds_a_namespace_to_the_rules_of_its_time() {
     let hardened = json!({"name": "a", "securityContext": {"allowPrivilegeEscalation": false, "procMount": "Unmasked",
         "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"}, "runAsUser": 0}});
     let mapped = json!({"hostUsers": false, "containers": [hardened]});
-    let windows =
-        json!({"os": {"name": "windows"}, "securityContext": {"runAsNonRoot": true}, "containers": [{"name": "a"}]});
+    let windows = json!({"os": {"name": "windows"}, "securityContext": {"runAsNonRoot": true}, "containers": [{"name": "a"}]});
     let tuned = json!({"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_rmem"}]}});
     let mounting = json!({"volumes": [{"name": "v", "hostPath": {}}, {"name": "w", "image": {}}]});
     let table: [(&Value, Level, i64, &[&str]); 10] = [
         (&mapped, Level::Baseline, 34, &["procMount"]),
         (&mapped, Level::Baseline, 35, &[]),
-        (&mapped, Level::Restricted, 34, &["procMount", "runAsNonRoot != true", "runAsUser=0"]),
+        (
+            &mapped,
+            Level::Restricted,
+            34,
+            &["procMount", "runAsNonRoot != true", "runAsUser=0"],
+        ),
         (&mapped, Level::Restricted, 99, &["procMount"]),
         (&windows, Level::Restricted, 7, &[]),
-        (&windows, Level::Restricted, 21, &["allowPrivilegeEscalation != false", "seccompProfile"]),
+        (
+            &windows,
+            Level::Restricted,
+            21,
+            &["allowPrivilegeEscalation != false", "seccompProfile"],
+        ),
         (&windows, Level::Restricted, 25, &[]),
         (&tuned, Level::Baseline, 31, &["forbidden sysctls"]),
         (&tuned, Level::Baseline, 32, &[]),
-        (&mounting, Level::Restricted, 0, &["restricted volume types"]),
+        (
+            &mounting,
+            Level::Restricted,
+            0,
+            &["restricted volume types"],
+        ),
     ];
     for (spec, level, minor, expected) in table {
-        assert_eq!(reasons(standard(level, Some(minor)), spec), expected, "{level:?} {minor} {spec}");
+        assert_eq!(
+            reasons(standard(level, Some(minor)), spec),
+            expected,
+            "{level:?} {minor} {spec}"
+        );
     }
 }
 
@@ -97,21 +127,36 @@ fn a_version_holds_a_namespace_to_the_rules_of_its_time() {
 fn what_is_enforced_is_warned_of_unless_the_labels_say_otherwise() {
     let enforced = [("enforce", "baseline"), ("enforce-version", "v1.30")];
     assert_eq!(policy(&enforced).warn, standard(Level::Baseline, Some(30)));
-    assert_eq!(policy(&[enforced[0], enforced[1], ("warn", "privileged")]).warn, Standard::default());
+    assert_eq!(
+        policy(&[enforced[0], enforced[1], ("warn", "privileged")]).warn,
+        Standard::default()
+    );
     assert!(policy(&[]).allows_all());
 }
 
 #[test]
 fn labels_that_cannot_be_read_enforce_the_most() {
-    let policy = policy(&[("enforce", "strict"), ("enforce-version", "v1.03"), ("warn", "")]);
-    assert_eq!((policy.enforce, policy.warn), (standard(Level::Restricted, None), Standard::default()));
+    let policy = policy(&[
+        ("enforce", "strict"),
+        ("enforce-version", "v1.03"),
+        ("warn", ""),
+    ]);
+    assert_eq!(
+        (policy.enforce, policy.warn),
+        (standard(Level::Restricted, None), Standard::default())
+    );
     assert_eq!(policy.mistakes.len(), 3);
 }
 
 #[test]
 fn pods_that_fail_alike_share_a_warning() {
     let pod = |name: &str, field: &str| json!({"metadata": {"name": name}, "spec": {field: true}});
-    let pods = [pod("a", "hostPID"), pod("b", "hostUsers"), pod("c", "hostIPC"), pod("d", "hostIPC")];
+    let pods = [
+        pod("a", "hostPID"),
+        pod("b", "hostUsers"),
+        pod("c", "hostIPC"),
+        pod("d", "hostIPC"),
+    ];
     assert_eq!(
         existing::warnings("shop", standard(Level::Baseline, None), pods.into_iter()),
         [

@@ -1,4 +1,5 @@
-//! What validating and mutating admission policies have in common: how they are read, and which apply to a request.
+//! What validating and mutating admission policies have in common: how they are read, and which
+//! apply to a request.
 
 mod parameters;
 mod policy;
@@ -26,7 +27,10 @@ pub struct Policies<R> {
 
 impl<R> Default for Policies<R> {
     fn default() -> Self {
-        Policies { policies: Derived::default(), bindings: Derived::default() }
+        Policies {
+            policies: Derived::default(),
+            bindings: Derived::default(),
+        }
     }
 }
 
@@ -50,46 +54,76 @@ pub struct Objection {
 impl<R: Rules> Policies<R> {
     pub fn are_none(cluster: &Cluster) -> bool {
         let is_empty = |resource| {
-            cluster.snapshot(GROUP, resource).is_none_or(|snapshot| snapshot.is_empty())
+            cluster
+                .snapshot(GROUP, resource)
+                .is_none_or(|snapshot| snapshot.is_empty())
                 && !assumed::has_any(GROUP, resource)
         };
         is_empty(R::POLICIES) || is_empty(R::BINDINGS)
     }
 
-    /// Returns the invocations of the policies that match the request, sorted by policy name. A misconfigured policy that fails closed yields an [`Objection`].
-    pub async fn concerned(&self, attributes: &Attributes<'_>) -> Vec<Result<Invocation<R>, Objection>> {
+    /// Returns the invocations of the policies that match the request, sorted by policy name. A
+    /// misconfigured policy that fails closed yields an [`Objection`].
+    pub async fn concerned(
+        &self,
+        attributes: &Attributes<'_>,
+    ) -> Vec<Result<Invocation<R>, Objection>> {
         let cluster = attributes.cluster;
         let policies = derive(&self.policies, cluster, R::POLICIES, |policies| {
-            values(policies).map(|it| Arc::new(Policy::new(&it))).collect()
+            values(policies)
+                .map(|it| Arc::new(Policy::new(&it)))
+                .collect()
         });
         let bindings = derive(&self.bindings, cluster, R::BINDINGS, |bindings| {
             let mut by_policy: HashMap<String, Vec<Arc<Binding>>> = HashMap::new();
             for binding in values(bindings).map(|binding| Binding::new(&binding)) {
-                by_policy.entry(binding.policy.clone()).or_default().push(Arc::new(binding));
+                by_policy
+                    .entry(binding.policy.clone())
+                    .or_default()
+                    .push(Arc::new(binding));
             }
             by_policy
         });
         let mut concerned = Vec::new();
         for policy in policies.iter() {
-            let Some(bindings) = bindings.get(&policy.name) else { continue };
+            let Some(bindings) = bindings.get(&policy.name) else {
+                continue;
+            };
             let found = invocations(policy, bindings, attributes).await;
-            concerned.extend(found.into_iter().filter(|found| found.is_ok() || !policy.fails_open));
+            concerned.extend(
+                found
+                    .into_iter()
+                    .filter(|found| found.is_ok() || !policy.fails_open),
+            );
         }
         concerned
     }
 }
 
 /// What a plan assumes is not kept for other requests.
-fn derive<T>(kept: &Derived<T>, cluster: &Cluster, resource: &str, make: impl FnOnce(&[Arc<Entry>]) -> T) -> Arc<T> {
-    match cluster.snapshot(GROUP, resource).filter(|_| !assumed::has_any(GROUP, resource)) {
-        Some(snapshot) => kept.of(&snapshot, |snapshot| make(&Vec::from_iter(snapshot.iter().cloned()))),
+fn derive<T>(
+    kept: &Derived<T>,
+    cluster: &Cluster,
+    resource: &str,
+    make: impl FnOnce(&[Arc<Entry>]) -> T,
+) -> Arc<T> {
+    match cluster
+        .snapshot(GROUP, resource)
+        .filter(|_| !assumed::has_any(GROUP, resource))
+    {
+        Some(snapshot) => kept.of(&snapshot, |snapshot| {
+            make(&Vec::from_iter(snapshot.iter().cloned()))
+        }),
         None => Arc::new(make(&assumed::list(cluster, (GROUP, resource), ""))),
     }
 }
 
 fn values(entries: &[Arc<Entry>]) -> impl Iterator<Item = Value> {
-    let told = |error: &StatusError| tracing::error!(%error, "an admission policy counts for nothing");
-    entries.iter().filter_map(move |entry| entry.value().inspect_err(told).ok())
+    let told =
+        |error: &StatusError| tracing::error!(%error, "an admission policy counts for nothing");
+    entries
+        .iter()
+        .filter_map(move |entry| entry.value().inspect_err(told).ok())
 }
 
 async fn invocations<R: Rules>(
@@ -98,21 +132,40 @@ async fn invocations<R: Rules>(
     attributes: &Attributes<'_>,
 ) -> Vec<Result<Invocation<R>, Objection>> {
     let misfit = |binding: Option<&Binding>, why: String| {
-        let what = if binding.is_some() { "binding" } else { "policy" };
+        let what = if binding.is_some() {
+            "binding"
+        } else {
+            "policy"
+        };
         let message = format!("failed to configure {what}: {why}");
-        Err(Objection { policy: policy.name.clone(), binding: binding.map(|binding| binding.name.clone()), message })
+        Err(Objection {
+            policy: policy.name.clone(),
+            binding: binding.map(|binding| binding.name.clone()),
+            message,
+        })
     };
     let kind = match policy.matcher.matches(attributes).await {
         Ok(Some(kind)) => kind,
         Ok(None) => return Vec::new(),
         Err(error) => return vec![misfit(None, error.to_string())],
     };
-    let parameters = match policy.parameters.as_ref().map(|kind| kind.find(attributes.cluster)) {
+    let parameters = match policy
+        .parameters
+        .as_ref()
+        .map(|kind| kind.find(attributes.cluster))
+    {
         None => None,
         Some(Some(found)) => Some(found),
         Some(None) => {
-            let wanted = policy.parameters.as_ref().map(ToString::to_string).unwrap_or_default();
-            return vec![misfit(None, format!("failed to find resource referenced by paramKind: '{wanted}'"))];
+            let wanted = policy
+                .parameters
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            return vec![misfit(
+                None,
+                format!("failed to find resource referenced by paramKind: '{wanted}'"),
+            )];
         }
     };
     let mut found = Vec::new();
@@ -125,13 +178,20 @@ async fn invocations<R: Rules>(
                 continue;
             }
         }
-        found.push(match parameters::collect(attributes, parameters.as_ref(), &binding.parameters).await {
-            Ok(parameters) => {
-                let (policy, binding, kind) = (policy.clone(), binding.clone(), kind.clone());
-                Ok(Invocation { policy, binding, kind, parameters })
-            }
-            Err(why) => misfit(Some(binding), why),
-        });
+        found.push(
+            match parameters::collect(attributes, parameters.as_ref(), &binding.parameters).await {
+                Ok(parameters) => {
+                    let (policy, binding, kind) = (policy.clone(), binding.clone(), kind.clone());
+                    Ok(Invocation {
+                        policy,
+                        binding,
+                        kind,
+                        parameters,
+                    })
+                }
+                Err(why) => misfit(Some(binding), why),
+            },
+        );
     }
     found
 }

@@ -35,14 +35,24 @@ impl<R: Rules> Policy<R> {
     pub fn new(policy: &Value) -> Policy<R> {
         let spec = policy.sub("spec");
         let fails_open = spec.text("failurePolicy") == "Ignore";
-        let names = Names { params: spec.present("paramKind"), authorizer: true, patches: R::PATCHES };
+        let names = Names {
+            params: spec.present("paramKind"),
+            authorizer: true,
+            patches: R::PATCHES,
+        };
         let variables = Variables::compile(Compiler::new(names), spec.items("variables"));
         Policy {
             name: meta::name(policy).to_owned(),
             matcher: Matcher::of_resources(spec.sub("matchConstraints")),
-            parameters: spec.present("paramKind").then(|| ParameterKind::new(spec.sub("paramKind"))),
+            parameters: spec
+                .present("paramKind")
+                .then(|| ParameterKind::new(spec.sub("paramKind"))),
             fails_open,
-            conditions: MatchConditions::compile(&Compiler::new(names), spec.items("matchConditions"), fails_open),
+            conditions: MatchConditions::compile(
+                &Compiler::new(names),
+                spec.items("matchConditions"),
+                fails_open,
+            ),
             rules: R::compile(spec, names, &variables),
             variables,
         }
@@ -67,9 +77,14 @@ impl Binding {
         Binding {
             name: meta::name(binding).to_owned(),
             policy: spec.text("policyName").to_owned(),
-            matcher: spec.present("matchResources").then(|| Matcher::of_resources(spec.sub("matchResources"))),
+            matcher: spec
+                .present("matchResources")
+                .then(|| Matcher::of_resources(spec.sub("matchResources"))),
             parameters: spec.sub("paramRef").clone(),
-            actions: spec.strings("validationActions").map(str::to_owned).collect(),
+            actions: spec
+                .strings("validationActions")
+                .map(str::to_owned)
+                .collect(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! How many objects extension API servers have of the resources that quotas count.
 //!
-//! As upstream, this server only counts: refusing one too many is the business of the server that stores it.
+//! As upstream, this server only counts: refusing one too many is the business of the server that
+//! stores it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -39,7 +40,11 @@ impl Counts {
                 }
             }
             let before = std::mem::replace(&mut *self.0.lock(), counts.clone());
-            for namespace in before.keys().chain(counts.keys()).filter(|name| before.get(*name) != counts.get(*name)) {
+            for namespace in before
+                .keys()
+                .chain(counts.keys())
+                .filter(|name| before.get(*name) != counts.get(*name))
+            {
                 changed(namespace);
             }
         }
@@ -49,12 +54,18 @@ impl Counts {
 /// Namespaces, each with a name in a quota that may be about an extension server's group.
 fn wanted(cluster: &Cluster) -> Vec<(String, String)> {
     let kinds = cluster.registry().present();
-    let quotas = cluster.snapshot("", RESOURCE).filter(|_| !kinds.extensions.is_empty());
+    let quotas = cluster
+        .snapshot("", RESOURCE)
+        .filter(|_| !kinds.extensions.is_empty());
     let mut wanted = Vec::new();
     for entry in quotas.iter().flat_map(|quotas| quotas.iter()) {
         let quota = entry.value().unwrap_or_default();
         for (name, _) in quota.sub("spec").entries("hard") {
-            if kinds.extensions.iter().any(|extension| name.ends_with(&extension.group)) {
+            if kinds
+                .extensions
+                .iter()
+                .any(|extension| name.ends_with(&extension.group))
+            {
                 wanted.push((entry.namespace().to_owned(), name.to_owned()));
             }
         }
@@ -62,16 +73,35 @@ fn wanted(cluster: &Cluster) -> Vec<(String, String)> {
     wanted
 }
 
-async fn count(cluster: &Cluster, remotes: &Remotes, namespace: &str, name: &str) -> Option<Quantity> {
+async fn count(
+    cluster: &Cluster,
+    remotes: &Remotes,
+    namespace: &str,
+    name: &str,
+) -> Option<Quantity> {
     let (resource, group) = name.strip_prefix("count/")?.split_once('.')?;
     let kinds = cluster.registry().present();
     let extension = kinds.extensions.iter().find(|extension| {
-        extension.group == group && extension.resources.iter().any(|served| served.text("resource") == resource)
+        extension.group == group
+            && extension
+                .resources
+                .iter()
+                .any(|served| served.text("resource") == resource)
     })?;
     let remote = remotes.find(cluster, group, &extension.version)?;
-    let list =
-        Question::new(&format!("{}/namespaces/{namespace}/{resource}", remote.root())).read(cluster, &remote).await;
-    let list =
-        list.inspect_err(|error| tracing::warn!(namespace, name, %error, "objects could not be counted")).ok()?;
-    Some(Quantity::units(i64::try_from(list.items("items").len()).ok()?, Format::DecimalSi))
+    let list = Question::new(&format!(
+        "{}/namespaces/{namespace}/{resource}",
+        remote.root()
+    ))
+    .read(cluster, &remote)
+    .await;
+    let list = list
+        .inspect_err(
+            |error| tracing::warn!(namespace, name, %error, "objects could not be counted"),
+        )
+        .ok()?;
+    Some(Quantity::units(
+        i64::try_from(list.items("items").len()).ok()?,
+        Format::DecimalSi,
+    ))
 }

@@ -45,7 +45,10 @@ impl Changed {
 
     fn add_all(&self, cluster: &Cluster) {
         let quotas = cluster.snapshot("", RESOURCE);
-        quotas.iter().flat_map(|quotas| quotas.iter()).for_each(|quota| self.add(quota.namespace()));
+        quotas
+            .iter()
+            .flat_map(|quotas| quotas.iter())
+            .for_each(|quota| self.add(quota.namespace()));
     }
 }
 
@@ -56,9 +59,16 @@ pub async fn keep(cluster: &Cluster) {
     let mut served = cluster.registry().changes();
     let mut followed = HashSet::new();
     let mut followers: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
-    followers.push(Box::pin(elsewhere.keep(cluster, |namespace| changed.add(namespace))));
+    followers.push(Box::pin(
+        elsewhere.keep(cluster, |namespace| changed.add(namespace)),
+    ));
     if let Some(quotas) = cluster.registry().served_resource("", RESOURCE) {
-        followers.push(Box::pin(follow(cluster, quotas, &changed, is_news_of_quota)));
+        followers.push(Box::pin(follow(
+            cluster,
+            quotas,
+            &changed,
+            is_news_of_quota,
+        )));
     }
     loop {
         tokio::select! {
@@ -74,7 +84,9 @@ pub async fn keep(cluster: &Cluster) {
         for namespace in namespaces {
             let kinds = counted_kinds(cluster, &namespace);
             for kind in kinds.iter().filter(|kind| followed.insert(kind.index)) {
-                followers.push(Box::pin(follow(cluster, kind.clone(), &changed, |_, _| true)));
+                followers.push(Box::pin(follow(cluster, kind.clone(), &changed, |_, _| {
+                    true
+                })));
             }
             let since = Instant::now();
             match count(cluster, &namespace, kinds, elsewhere.of(&namespace)).await {
@@ -90,7 +102,8 @@ pub async fn keep(cluster: &Cluster) {
     }
 }
 
-/// Notes the namespaces with quotas in which objects of the kind change, for as long as the kind is served.
+/// Notes the namespaces with quotas in which objects of the kind change, for as long as the kind is
+/// served.
 async fn follow(
     cluster: &Cluster,
     kind: Arc<Kind>,
@@ -124,7 +137,9 @@ async fn follow_changes(
         } {
             for event in events {
                 let (before, after) = (event.previous.as_deref(), event.current.as_deref());
-                let Some(namespace) = after.or(before).map(Entry::namespace) else { continue };
+                let Some(namespace) = after.or(before).map(Entry::namespace) else {
+                    continue;
+                };
                 let quotas = cluster.snapshot("", RESOURCE);
                 if quotas.is_some_and(|quotas| quotas.in_namespace(namespace).next().is_some())
                     && is_news(before, after)
@@ -137,28 +152,51 @@ async fn follow_changes(
     }
 }
 
-/// Whoever pays changes what is used, and that is no reason to count. A status that does not fit the spec is.
+/// Whoever pays changes what is used, and that is no reason to count. A status that does not fit
+/// the spec is.
 fn is_news_of_quota(before: Option<&Entry>, after: Option<&Entry>) -> bool {
-    let read = |quota: Option<&Entry>| quota.and_then(|quota| quota.value().ok()).unwrap_or_default();
+    let read = |quota: Option<&Entry>| {
+        quota
+            .and_then(|quota| quota.value().ok())
+            .unwrap_or_default()
+    };
     let (before, after) = (read(before), read(after));
     before.sub("spec") != after.sub("spec") || !is_counted(&after)
 }
 
 fn is_counted(quota: &Value) -> bool {
-    let (hard, status) = (amounts::read(quota.at(&["spec", "hard"])), quota.sub("status"));
-    hard == amounts::read(status.sub("hard")) && hard.keys().eq(amounts::read(status.sub("used")).keys())
+    let (hard, status) = (
+        amounts::read(quota.at(&["spec", "hard"])),
+        quota.sub("status"),
+    );
+    hard == amounts::read(status.sub("hard"))
+        && hard.keys().eq(amounts::read(status.sub("used")).keys())
 }
 
 /// The kinds that the quotas of a namespace are about.
 fn counted_kinds(cluster: &Cluster, namespace: &str) -> Vec<Arc<Kind>> {
     let quotas = cluster.snapshot("", RESOURCE);
-    let quotas = quotas.iter().flat_map(|quotas| quotas.in_namespace(namespace)).filter_map(|quota| quota.value().ok());
-    let names: BTreeSet<String> =
-        quotas.flat_map(|quota| amounts::read(quota.sub("spec").sub("hard")).into_keys()).collect();
+    let quotas = quotas
+        .iter()
+        .flat_map(|quotas| quotas.in_namespace(namespace))
+        .filter_map(|quota| quota.value().ok());
+    let names: BTreeSet<String> = quotas
+        .flat_map(|quota| amounts::read(quota.sub("spec").sub("hard")).into_keys())
+        .collect();
     let is_counted = |kind: &&Arc<Kind>| {
-        usage::measure(kind).is_some_and(|measure| names.iter().any(|name| usage::is_about(name, kind, measure)))
+        usage::measure(kind).is_some_and(|measure| {
+            names
+                .iter()
+                .any(|name| usage::is_about(name, kind, measure))
+        })
     };
-    let mut kinds: Vec<Arc<Kind>> = cluster.registry().present().iter().filter(is_counted).cloned().collect();
+    let mut kinds: Vec<Arc<Kind>> = cluster
+        .registry()
+        .present()
+        .iter()
+        .filter(is_counted)
+        .cloned()
+        .collect();
     // The versions of a resource have the same objects.
     kinds.dedup_by(|one, other| one.storage_prefix == other.storage_prefix);
     kinds
@@ -171,16 +209,32 @@ async fn count(
     kinds: Vec<Arc<Kind>>,
     elsewhere: Amounts,
 ) -> Result<bool, StatusError> {
-    let Some(quota_kind) = cluster.registry().served_resource("", RESOURCE) else { return Ok(true) };
-    let quotas: Vec<Arc<Entry>> = cluster.cache().snapshot(&quota_kind).in_namespace(namespace).cloned().collect();
-    let Some(newest) = quotas.iter().map(|quota| quota.revision()).max() else { return Ok(true) };
+    let Some(quota_kind) = cluster.registry().served_resource("", RESOURCE) else {
+        return Ok(true);
+    };
+    let quotas: Vec<Arc<Entry>> = cluster
+        .cache()
+        .snapshot(&quota_kind)
+        .in_namespace(namespace)
+        .cloned()
+        .collect();
+    let Some(newest) = quotas.iter().map(|quota| quota.revision()).max() else {
+        return Ok(true);
+    };
     // All that was paid for is among what is counted.
     cluster.cache().reached(newest).await?;
-    let objects: Vec<_> = kinds.into_iter().map(|kind| (cluster.cache().snapshot(&kind), kind)).collect();
+    let objects: Vec<_> = kinds
+        .into_iter()
+        .map(|kind| (cluster.cache().snapshot(&kind), kind))
+        .collect();
     let (own, shared) = (namespace.to_owned(), cluster.clone());
     let counted = keelson_process::spawn_blocking(move || {
-        let count =
-            |quota: Arc<Entry>| Some((recounted(&shared, &quota.value().ok()?, &own, &objects, &elsewhere)?, quota));
+        let count = |quota: Arc<Entry>| {
+            Some((
+                recounted(&shared, &quota.value().ok()?, &own, &objects, &elsewhere)?,
+                quota,
+            ))
+        };
         quotas.into_iter().filter_map(count).collect::<Vec<_>>()
     });
     let mut is_done = true;
@@ -193,7 +247,10 @@ async fn count(
             extra_operations: Vec::new(),
             lease: 0,
         };
-        is_done &= matches!(cluster.store().commit(&write).await?, Outcome::Committed { .. });
+        is_done &= matches!(
+            cluster.store().commit(&write).await?,
+            Outcome::Committed { .. }
+        );
     }
     Ok(is_done)
 }
@@ -216,7 +273,8 @@ fn recounted(
         return None;
     }
     let mut recounted = quota.clone();
-    recounted["status"] = json!({ "hard": amounts::to_value(&hard), "used": amounts::to_value(&used) });
+    recounted["status"] =
+        json!({ "hard": amounts::to_value(&hard), "used": amounts::to_value(&used) });
     Some(recounted)
 }
 
@@ -228,9 +286,14 @@ fn used(
     objects: &[(Arc<Snapshot>, Arc<Kind>)],
 ) -> Amounts {
     let now = Timestamp::now();
-    let mut used: Amounts = hard.keys().map(|name| (name.clone(), Default::default())).collect();
+    let mut used: Amounts = hard
+        .keys()
+        .map(|name| (name.clone(), Default::default()))
+        .collect();
     for (snapshot, kind) in objects {
-        let Some(measure) = usage::measure(kind) else { continue };
+        let Some(measure) = usage::measure(kind) else {
+            continue;
+        };
         if !hard.keys().any(|name| usage::is_about(name, kind, measure)) {
             continue;
         }

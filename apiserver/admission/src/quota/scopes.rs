@@ -11,17 +11,26 @@ pub fn cover(quota: &Value, measure: Measure, object: &Value) -> bool {
     let spec = quota.sub("spec");
     let holds = |scope: &str, operator: &str, values: &[Value]| match measure {
         Measure::Pods => holds_for_pod(scope, operator, values, object.sub("spec")),
-        Measure::Claims if scope == "VolumeAttributesClass" => {
-            is_selected(object.sub("spec").text("volumeAttributesClassName"), operator, values)
-        }
+        Measure::Claims if scope == "VolumeAttributesClass" => is_selected(
+            object.sub("spec").text("volumeAttributesClassName"),
+            operator,
+            values,
+        ),
         _ => false,
     };
-    spec.strings("scopes").all(|scope| holds(scope, "Exists", &[]))
+    spec.strings("scopes")
+        .all(|scope| holds(scope, "Exists", &[]))
         && spec
             .sub("scopeSelector")
             .items("matchExpressions")
             .iter()
-            .all(|one| holds(one.text("scopeName"), one.text("operator"), one.items("values")))
+            .all(|one| {
+                holds(
+                    one.text("scopeName"),
+                    one.text("operator"),
+                    one.items("values"),
+                )
+            })
 }
 
 fn holds_for_pod(scope: &str, operator: &str, values: &[Value], pod: &Value) -> bool {
@@ -50,12 +59,22 @@ fn is_selected(class: &str, operator: &str, values: &[Value]) -> bool {
 
 /// Whether a term of pod affinity is about pods of other namespaces.
 fn looks_elsewhere(affinity: &Value) -> bool {
-    let is_elsewhere = |term: &Value| !term.items("namespaces").is_empty() || term.present("namespaceSelector");
-    ["podAffinity", "podAntiAffinity"].iter().map(|side| affinity.sub(side)).any(|side| {
-        let preferred = side.items("preferredDuringSchedulingIgnoredDuringExecution").iter();
-        side.items("requiredDuringSchedulingIgnoredDuringExecution").iter().any(is_elsewhere)
-            || preferred.map(|term| term.sub("podAffinityTerm")).any(is_elsewhere)
-    })
+    let is_elsewhere =
+        |term: &Value| !term.items("namespaces").is_empty() || term.present("namespaceSelector");
+    ["podAffinity", "podAntiAffinity"]
+        .iter()
+        .map(|side| affinity.sub(side))
+        .any(|side| {
+            let preferred = side
+                .items("preferredDuringSchedulingIgnoredDuringExecution")
+                .iter();
+            side.items("requiredDuringSchedulingIgnoredDuringExecution")
+                .iter()
+                .any(is_elsewhere)
+                || preferred
+                    .map(|term| term.sub("podAffinityTerm"))
+                    .any(is_elsewhere)
+        })
 }
 
 #[cfg(test)]
@@ -78,21 +97,49 @@ mod tests {
         };
         let table = [
             (json!({}), &plain, true),
-            (json!({"scopes": ["BestEffort", "NotTerminating"]}), &plain, true),
-            (json!({"scopes": ["BestEffort", "Terminating"]}), &plain, false),
+            (
+                json!({"scopes": ["BestEffort", "NotTerminating"]}),
+                &plain,
+                true,
+            ),
+            (
+                json!({"scopes": ["BestEffort", "Terminating"]}),
+                &plain,
+                false,
+            ),
             (json!({"scopes": ["PriorityClass"]}), &plain, false),
-            (json!({"scopes": ["PriorityClass", "Terminating"]}), &high, true),
+            (
+                json!({"scopes": ["PriorityClass", "Terminating"]}),
+                &high,
+                true,
+            ),
             (class("In", json!(["high"])), &high, true),
             (class("NotIn", json!(["high"])), &high, false),
             (class("NotIn", json!(["high"])), &plain, true),
             (class("DoesNotExist", json!([])), &plain, true),
-            (json!({"scopes": ["CrossNamespacePodAffinity"]}), &near, true),
-            (json!({"scopes": ["CrossNamespacePodAffinity"]}), &plain, false),
+            (
+                json!({"scopes": ["CrossNamespacePodAffinity"]}),
+                &near,
+                true,
+            ),
+            (
+                json!({"scopes": ["CrossNamespacePodAffinity"]}),
+                &plain,
+                false,
+            ),
         ];
         for (quota, pod, expected) in table {
-            let covers = cover(&json!({"spec": quota}), Measure::Pods, &json!({"spec": pod}));
+            let covers = cover(
+                &json!({"spec": quota}),
+                Measure::Pods,
+                &json!({"spec": pod}),
+            );
             assert_eq!(covers, expected, "{quota} {pod}");
         }
-        assert!(!cover(&json!({"spec": {"scopes": ["BestEffort"]}}), Measure::Number, &json!({})));
+        assert!(!cover(
+            &json!({"spec": {"scopes": ["BestEffort"]}}),
+            Measure::Number,
+            &json!({})
+        ));
     }
 }

@@ -21,7 +21,12 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 /// Kinds that quotas also count under the bare name of their resource.
-const BARE: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
+const BARE: [&str; 4] = [
+    "configmaps",
+    "replicationcontrollers",
+    "resourcequotas",
+    "secrets",
+];
 
 /// How the objects of a kind are measured.
 #[derive(Clone, Copy, PartialEq)]
@@ -56,17 +61,25 @@ fn number_of(kind: &Kind) -> String {
 /// Whether objects of the kind can use what a quota calls so.
 pub fn is_about(name: &str, kind: &Kind, measure: Measure) -> bool {
     let has_bare_name = kind.group.is_empty() && name == kind.resource;
-    let is_number = name.strip_prefix("count/").is_some_and(|counted| counted == kind.group_resource());
+    let is_number = name
+        .strip_prefix("count/")
+        .is_some_and(|counted| counted == kind.group_resource());
     is_number
         || match measure {
             Measure::Pods => has_bare_name || is_compute(name),
-            Measure::Services => has_bare_name || matches!(name, "services.nodeports" | "services.loadbalancers"),
+            Measure::Services => {
+                has_bare_name || matches!(name, "services.nodeports" | "services.loadbalancers")
+            }
             Measure::Claims => {
                 has_bare_name
                     || name == STORAGE
-                    || name.split_once(OF_CLASS).is_some_and(|(_, rest)| rest == CLAIMS || rest == STORAGE)
+                    || name
+                        .split_once(OF_CLASS)
+                        .is_some_and(|(_, rest)| rest == CLAIMS || rest == STORAGE)
             }
-            Measure::ResourceClaims => name.ends_with(DEVICES_OF_CLASS) || is_extended_request(name),
+            Measure::ResourceClaims => {
+                name.ends_with(DEVICES_OF_CLASS) || is_extended_request(name)
+            }
             Measure::Number => has_bare_name && BARE.contains(&name),
         }
 }
@@ -74,11 +87,14 @@ pub fn is_about(name: &str, kind: &Kind, measure: Measure) -> bool {
 fn is_compute(name: &str) -> bool {
     let requested = name.strip_prefix("requests.");
     let named = requested.or(name.strip_prefix("limits.")).unwrap_or(name);
-    COMPUTE.contains(&named) || is_huge_pages(requested.unwrap_or(name)) || is_extended_request(name)
+    COMPUTE.contains(&named)
+        || is_huge_pages(requested.unwrap_or(name))
+        || is_extended_request(name)
 }
 
 fn is_extended_request(name: &str) -> bool {
-    name.strip_prefix("requests.").is_some_and(|resource| !is_native(resource) || resource.starts_with(CLASS_RESOURCE))
+    name.strip_prefix("requests.")
+        .is_some_and(|resource| !is_native(resource) || resource.starts_with(CLASS_RESOURCE))
 }
 
 pub fn of(kind: &Kind, measure: Measure, object: &Value, now: Timestamp) -> Amounts {
@@ -90,10 +106,16 @@ pub fn of(kind: &Kind, measure: Measure, object: &Value, now: Timestamp) -> Amou
         Measure::Services => of_service(object.sub("spec"), &mut used),
         Measure::Claims => of_claim(object, &mut used),
         Measure::ResourceClaims => {
-            object.at(&["spec", "devices"]).items("requests").iter().for_each(|request| of_devices(request, &mut used));
+            object
+                .at(&["spec", "devices"])
+                .items("requests")
+                .iter()
+                .for_each(|request| of_devices(request, &mut used));
             return used;
         }
-        Measure::Number if !BARE.contains(&&*kind.resource) || !kind.group.is_empty() => return used,
+        Measure::Number if !BARE.contains(&&*kind.resource) || !kind.group.is_empty() => {
+            return used;
+        }
         Measure::Number => {}
     }
     used.insert(kind.resource.to_string(), one);
@@ -125,16 +147,23 @@ fn named(requests: &Amounts, limits: &Amounts) -> Amounts {
             used.insert(format!("requests.{name}"), *amount);
         }
     }
-    for (name, amount) in limits.iter().filter(|(name, _)| COMPUTE.contains(&name.as_str())) {
+    for (name, amount) in limits
+        .iter()
+        .filter(|(name, _)| COMPUTE.contains(&name.as_str()))
+    {
         used.insert(format!("limits.{name}"), *amount);
     }
     used
 }
 
-/// What the containers have to say because a quota is about it. Upstream regrets this rule, and has it for two resources.
+/// What the containers have to say because a quota is about it. Upstream regrets this rule, and has
+/// it for two resources.
 pub fn unsaid(spec: &Value, names: &[&str]) -> Option<String> {
     let is_required = |name: &&&str| {
-        matches!(**name, "cpu" | "memory" | "requests.cpu" | "requests.memory" | "limits.cpu" | "limits.memory")
+        matches!(
+            **name,
+            "cpu" | "memory" | "requests.cpu" | "requests.memory" | "limits.cpu" | "limits.memory"
+        )
     };
     let said = |holder: &Value| {
         let of = |list| amounts::read(holder.sub("resources").sub(list));
@@ -142,8 +171,15 @@ pub fn unsaid(spec: &Value, names: &[&str]) -> Option<String> {
     };
     let of_pod = said(spec);
     let mut missing = Vec::new();
-    for name in names.iter().filter(is_required).filter(|name| !of_pod.contains_key(**name)) {
-        let containers = spec.items("containers").iter().chain(spec.items("initContainers"));
+    for name in names
+        .iter()
+        .filter(is_required)
+        .filter(|name| !of_pod.contains_key(**name))
+    {
+        let containers = spec
+            .items("containers")
+            .iter()
+            .chain(spec.items("initContainers"));
         let silent = containers.filter(|container| !said(container).contains_key(*name));
         let mut silent: Vec<&str> = silent.map(|container| container.text("name")).collect();
         silent.sort_unstable();
@@ -156,21 +192,37 @@ pub fn unsaid(spec: &Value, names: &[&str]) -> Option<String> {
 
 fn of_service(spec: &Value, used: &mut Amounts) {
     let ports = spec.items("ports");
-    let chosen = ports.iter().filter(|port| port.int("nodePort").is_some_and(|port| port != 0)).count();
+    let chosen = ports
+        .iter()
+        .filter(|port| port.int("nodePort").is_some_and(|port| port != 0))
+        .count();
     let (node_ports, balancers) = match spec.text("type") {
         "NodePort" => (ports.len(), 0),
         "LoadBalancer" if spec.flag("allocateLoadBalancerNodePorts") == Some(false) => (chosen, 1),
         "LoadBalancer" => (ports.len(), 1),
         _ => (0, 0),
     };
-    for (name, count) in [("services.nodeports", node_ports), ("services.loadbalancers", balancers)] {
-        used.insert(name.to_owned(), Quantity::units(count as i64, Format::DecimalSi));
+    for (name, count) in [
+        ("services.nodeports", node_ports),
+        ("services.loadbalancers", balancers),
+    ] {
+        used.insert(
+            name.to_owned(),
+            Quantity::units(count as i64, Format::DecimalSi),
+        );
     }
 }
 
 fn of_claim(claim: &Value, used: &mut Amounts) {
     let spec = claim.sub("spec");
-    let class = match claim.at(&["metadata", "annotations", "volume.beta.kubernetes.io/storage-class"]).as_str() {
+    let class = match claim
+        .at(&[
+            "metadata",
+            "annotations",
+            "volume.beta.kubernetes.io/storage-class",
+        ])
+        .as_str()
+    {
         Some(class) => class,
         None => spec.text("storageClassName"),
     };
@@ -190,13 +242,24 @@ fn of_claim(claim: &Value, used: &mut Amounts) {
     }
 }
 
-/// One request of a ResourceClaim. Any of its alternatives may be allocated, so the largest of each DeviceClass counts.
+/// One request of a ResourceClaim. Any of its alternatives may be allocated, so the largest of each
+/// DeviceClass counts.
 fn of_devices(request: &Value, used: &mut Amounts) {
     let mut most = Amounts::new();
-    for asked in request.items("firstAvailable").iter().chain(request.get("exactly")) {
-        let count = if asked.text("allocationMode") == "All" { ALL_DEVICES } else { asked.int("count").unwrap_or(0) };
+    for asked in request
+        .items("firstAvailable")
+        .iter()
+        .chain(request.get("exactly"))
+    {
+        let count = if asked.text("allocationMode") == "All" {
+            ALL_DEVICES
+        } else {
+            asked.int("count").unwrap_or(0)
+        };
         let name = format!("{}{DEVICES_OF_CLASS}", asked.text("deviceClassName"));
-        most.entry(name).or_default().raise_to(&Quantity::units(count, Format::DecimalSi));
+        most.entry(name)
+            .or_default()
+            .raise_to(&Quantity::units(count, Format::DecimalSi));
     }
     amounts::add(used, &most);
 }
@@ -210,19 +273,35 @@ mod tests {
     fn shown(group: &'static str, resource: &'static str, object: Value) -> String {
         let kind = Kind::new(group, "v1", "X", resource);
         let measure = measure(&kind).unwrap();
-        let used = of(&kind, measure, &object, Timestamp::from_second(1000).unwrap());
-        assert!(used.keys().all(|name| is_about(name, &kind, measure)), "{used:?}");
+        let used = of(
+            &kind,
+            measure,
+            &object,
+            Timestamp::from_second(1000).unwrap(),
+        );
+        assert!(
+            used.keys().all(|name| is_about(name, &kind, measure)),
+            "{used:?}"
+        );
         amounts::text(&used)
     }
 
     #[test]
     fn pods_use_what_they_ask_for_until_they_end() {
-        let resources = json!({"requests": {"cpu": "1", "example.com/gpu": "2"}, "limits": {"cpu": "2"}});
+        let resources =
+            json!({"requests": {"cpu": "1", "example.com/gpu": "2"}, "limits": {"cpu": "2"}});
         let spec = json!({"containers": [{"resources": resources}], "overhead": {"cpu": "1", "memory": "1Mi"}});
         let living = "count/pods=1,cpu=2,limits.cpu=3,memory=1Mi,pods=1,requests.cpu=2,requests.example.com/gpu=2,\
                       requests.memory=1Mi";
         assert_eq!(shown("", "pods", json!({"spec": spec})), living);
-        assert_eq!(shown("", "pods", json!({"spec": spec, "status": {"phase": "Failed"}})), "count/pods=1");
+        assert_eq!(
+            shown(
+                "",
+                "pods",
+                json!({"spec": spec, "status": {"phase": "Failed"}})
+            ),
+            "count/pods=1"
+        );
         let leaving = |at: &str| {
             let metadata = json!({"deletionTimestamp": at, "deletionGracePeriodSeconds": 30});
             shown("", "pods", json!({"spec": spec, "metadata": metadata}))
@@ -233,7 +312,8 @@ mod tests {
 
     #[test]
     fn services_claims_and_others() {
-        let service = |kind: &str| json!({"spec": {"type": kind, "ports": [{}, {"nodePort": 30000}]}});
+        let service =
+            |kind: &str| json!({"spec": {"type": kind, "ports": [{}, {"nodePort": 30000}]}});
         let table = [
             (
                 "services",
@@ -257,19 +337,24 @@ mod tests {
         for (resource, object, expected) in table {
             assert_eq!(shown("", resource, object), expected);
         }
-        assert_eq!(shown("apps", "deployments", json!({})), "count/deployments.apps=1");
+        assert_eq!(
+            shown("apps", "deployments", json!({})),
+            "count/deployments.apps=1"
+        );
         assert!(measure(&Kind::new("", "v1", "Event", "events")).is_none());
     }
 
     #[test]
     fn devices_count_by_their_class() {
-        let exactly =
-            |class: &str, count: u8| json!({"deviceClassName": class, "allocationMode": "ExactCount", "count": count});
+        let exactly = |class: &str, count: u8| json!({"deviceClassName": class, "allocationMode": "ExactCount", "count": count});
         let all = json!({"deviceClassName": "nic", "allocationMode": "All"});
-        let requests =
-            json!([{"exactly": exactly("gpu", 1)}, {"firstAvailable": [exactly("gpu", 4), exactly("gpu", 2), all]}]);
+        let requests = json!([{"exactly": exactly("gpu", 1)}, {"firstAvailable": [exactly("gpu", 4), exactly("gpu", 2), all]}]);
         assert_eq!(
-            shown("resource.k8s.io", "resourceclaims", json!({"spec": {"devices": {"requests": requests}}})),
+            shown(
+                "resource.k8s.io",
+                "resourceclaims",
+                json!({"spec": {"devices": {"requests": requests}}})
+            ),
             "count/resourceclaims.resource.k8s.io=1,gpu.deviceclass.resource.k8s.io/devices=5,\
              nic.deviceclass.resource.k8s.io/devices=32"
         );
@@ -277,10 +362,14 @@ mod tests {
 
     #[test]
     fn containers_have_to_say_what_is_limited() {
-        let full = json!({"name": "b", "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "1"}}});
+        let full =
+            json!({"name": "b", "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "1"}}});
         let spec = json!({"containers": [{"name": "c"}, full, {"name": "a", "resources": {"requests": {"cpu": "1"}}}]});
         let names = ["limits.cpu", "pods", "requests.cpu"];
-        assert_eq!(unsaid(&spec, &names).as_deref(), Some("must specify limits.cpu for: a,c; requests.cpu for: c"));
+        assert_eq!(
+            unsaid(&spec, &names).as_deref(),
+            Some("must specify limits.cpu for: a,c; requests.cpu for: c")
+        );
         assert_eq!(unsaid(&json!({"containers": [full]}), &names), None);
         let whole = json!({"containers": [{"name": "c"}], "resources": full["resources"]});
         assert_eq!(unsaid(&whole, &names), None);

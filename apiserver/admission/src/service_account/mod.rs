@@ -1,5 +1,5 @@
-//! ServiceAccount: every pod runs as an account of its namespace, finds that account's token where client libraries
-//! look for it, and may pull with the account's secrets.
+//! ServiceAccount: every pod runs as an account of its namespace, finds that account's token where
+//! client libraries look for it, and may pull with the account's secrets.
 
 mod mountable;
 
@@ -37,7 +37,10 @@ impl Plugin for ServiceAccount {
 
     fn handles(&self, operation: Operation, kind: &Kind, subresource: &str) -> bool {
         is_pod(kind)
-            && matches!((operation, subresource), (Operation::Create, "") | (Operation::Update, EPHEMERAL_CONTAINERS))
+            && matches!(
+                (operation, subresource),
+                (Operation::Create, "") | (Operation::Update, EPHEMERAL_CONTAINERS)
+            )
     }
 
     async fn admit(&self, attributes: &mut Attributes<'_>) -> Result<(), StatusError> {
@@ -47,7 +50,11 @@ impl Plugin for ServiceAccount {
         if is_mirror(attributes.object) {
             return check_mirror(attributes);
         }
-        let mut name = attributes.object.sub("spec").text("serviceAccountName").to_owned();
+        let mut name = attributes
+            .object
+            .sub("spec")
+            .text("serviceAccountName")
+            .to_owned();
         if name.is_empty() {
             name = DEFAULT.to_owned();
             let spec = attributes.object.object("spec");
@@ -59,7 +66,9 @@ impl Plugin for ServiceAccount {
         if wants_token(spec, &account) {
             mount_token(spec);
         }
-        if spec.items("imagePullSecrets").is_empty() && !account.items("imagePullSecrets").is_empty() {
+        if spec.items("imagePullSecrets").is_empty()
+            && !account.items("imagePullSecrets").is_empty()
+        {
             spec.put("imagePullSecrets", account.sub("imagePullSecrets").clone());
         }
         Ok(())
@@ -73,7 +82,10 @@ impl Plugin for ServiceAccount {
         let spec = attributes.object.sub("spec");
         let name = spec.text("serviceAccountName");
         if name.is_empty() {
-            let why = format!("no service account specified for pod {}/{}", attributes.namespace, attributes.name);
+            let why = format!(
+                "no service account specified for pod {}/{}",
+                attributes.namespace, attributes.name
+            );
             return Err(forbidden(attributes, why));
         }
         let account = account(attributes, name).await?;
@@ -85,7 +97,9 @@ impl Plugin for ServiceAccount {
 async fn account(attributes: &Attributes<'_>, name: &str) -> Result<Value, StatusError> {
     let Some(account) = find(attributes, name).await? else {
         let namespace = attributes.namespace;
-        let why = format!("error looking up service account {namespace}/{name}: serviceaccount \"{name}\" not found");
+        let why = format!(
+            "error looking up service account {namespace}/{name}: serviceaccount \"{name}\" not found"
+        );
         return Err(forbidden(attributes, why));
     };
     // Managed fields are most of an account, and this runs twice for each pod.
@@ -96,16 +110,29 @@ async fn account(attributes: &Attributes<'_>, name: &str) -> Result<Value, Statu
 fn check_mirror(attributes: &Attributes<'_>) -> Result<(), StatusError> {
     let spec = attributes.object.sub("spec");
     if !spec.text("serviceAccountName").is_empty() {
-        return Err(forbidden(attributes, "a mirror pod may not reference service accounts"));
+        return Err(forbidden(
+            attributes,
+            "a mirror pod may not reference service accounts",
+        ));
     }
     if !references::secrets(spec).is_empty() {
-        return Err(forbidden(attributes, "a mirror pod may not reference secrets"));
+        return Err(forbidden(
+            attributes,
+            "a mirror pod may not reference secrets",
+        ));
     }
     let has_token = |volume: &Value| {
-        volume.sub("projected").items("sources").iter().any(|source| source.present("serviceAccountToken"))
+        volume
+            .sub("projected")
+            .items("sources")
+            .iter()
+            .any(|source| source.present("serviceAccountToken"))
     };
     if spec.items("volumes").iter().any(has_token) {
-        return Err(forbidden(attributes, "a mirror pod may not use ServiceAccountToken volume projections"));
+        return Err(forbidden(
+            attributes,
+            "a mirror pod may not use ServiceAccountToken volume projections",
+        ));
     }
     Ok(())
 }
@@ -114,11 +141,24 @@ async fn find(attributes: &Attributes<'_>, name: &str) -> Result<Option<Arc<Entr
     if let Some(entry) = assumed::get("", "serviceaccounts", attributes.namespace, name) {
         return Ok(Some(entry));
     }
-    // A pod that follows a change of its account at once would otherwise lack the pull secrets for good.
-    if let Some(accounts) = attributes.cluster.registry().served_resource("", "serviceaccounts") {
-        attributes.cluster.cache().shows_own_writes(&accounts).await?;
+    // A pod that follows a change of its account at once would otherwise lack the pull secrets for
+    // good.
+    if let Some(accounts) = attributes
+        .cluster
+        .registry()
+        .served_resource("", "serviceaccounts")
+    {
+        attributes
+            .cluster
+            .cache()
+            .shows_own_writes(&accounts)
+            .await?;
     }
-    if let Some(entry) = attributes.cluster.cached("", "serviceaccounts", attributes.namespace, name) {
+    if let Some(entry) =
+        attributes
+            .cluster
+            .cached("", "serviceaccounts", attributes.namespace, name)
+    {
         return Ok(Some(entry));
     }
     let attempts = if name == DEFAULT { DEFAULT_ATTEMPTS } else { 1 };
@@ -126,7 +166,10 @@ async fn find(attributes: &Attributes<'_>, name: &str) -> Result<Option<Arc<Entr
         if attempt > 0 {
             tokio::time::sleep(BETWEEN_ATTEMPTS).await;
         }
-        let found = attributes.cluster.current("", "serviceaccounts", attributes.namespace, name).await?;
+        let found = attributes
+            .cluster
+            .current("", "serviceaccounts", attributes.namespace, name)
+            .await?;
         if found.is_some() {
             return Ok(found);
         }
@@ -137,12 +180,17 @@ async fn find(attributes: &Attributes<'_>, name: &str) -> Result<Option<Arc<Entr
 /// The pod's word goes before the account's.
 fn wants_token(spec: &Value, account: &Value) -> bool {
     let of_pod = spec.flag("automountServiceAccountToken");
-    of_pod.or(account.flag("automountServiceAccountToken")).unwrap_or(true)
+    of_pod
+        .or(account.flag("automountServiceAccountToken"))
+        .unwrap_or(true)
 }
 
 fn mount_token(spec: &mut Value) {
-    let known =
-        spec.items("volumes").iter().map(|volume| volume.text("name")).find(|name| name.starts_with(VOLUME_PREFIX));
+    let known = spec
+        .items("volumes")
+        .iter()
+        .map(|volume| volume.text("name"))
+        .find(|name| name.starts_with(VOLUME_PREFIX));
     let (volume, is_new) = match known {
         Some(name) => (name.to_owned(), false),
         None => (format!("{VOLUME_PREFIX}{}", names::random_suffix(5)), true),
@@ -150,7 +198,11 @@ fn mount_token(spec: &mut Value) {
     let mut mounted = false;
     for list in ["initContainers", "containers"] {
         for container in spec.items_mut(list) {
-            if container.items("volumeMounts").iter().any(|mount| mount.text("mountPath") == MOUNT_PATH) {
+            if container
+                .items("volumeMounts")
+                .iter()
+                .any(|mount| mount.text("mountPath") == MOUNT_PATH)
+            {
                 continue;
             }
             let mut mounts = take_items(container, "volumeMounts");
@@ -168,7 +220,11 @@ fn mount_token(spec: &mut Value) {
 
 /// The token, the cluster's CA and the namespace, as client libraries expect them in one folder.
 fn take_items(owner: &mut Value, field: &str) -> Vec<Value> {
-    owner.get_mut(field).and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default()
+    owner
+        .get_mut(field)
+        .and_then(Value::as_array_mut)
+        .map(std::mem::take)
+        .unwrap_or_default()
 }
 
 fn token_volume(name: &str) -> Value {
@@ -200,9 +256,15 @@ mod tests {
         mount_token(&mut spec);
         let volume = spec.items("volumes")[0].text("name").to_owned();
         assert!(volume.starts_with(VOLUME_PREFIX) && volume.len() == VOLUME_PREFIX.len() + 5);
-        assert_eq!(spec.items("containers")[0].items("volumeMounts")[0].text("name"), volume);
+        assert_eq!(
+            spec.items("containers")[0].items("volumeMounts")[0].text("name"),
+            volume
+        );
         assert_eq!(spec.items("containers")[1].items("volumeMounts").len(), 1);
-        assert_eq!(spec.items("initContainers")[0].items("volumeMounts")[0].flag("readOnly"), Some(true));
+        assert_eq!(
+            spec.items("initContainers")[0].items("volumeMounts")[0].flag("readOnly"),
+            Some(true)
+        );
         let once = spec.clone();
         mount_token(&mut spec);
         assert_eq!(spec, once);

@@ -1,7 +1,9 @@
-//! `kubernetes.io/enforce-mountable-secrets`: the pods of such a ServiceAccount use only the Secrets that it lists.
+//! `kubernetes.io/enforce-mountable-secrets`: the pods of such a ServiceAccount use only the
+//! Secrets that it lists.
 //!
-//! Upstream has missed one way of naming a Secret after another (CVE-2023-2728, CVE-2024-3177), and still misses projected and
-//! CSI volumes. Here every reference counts that would let the node read the Secret.
+//! Upstream has missed one way of naming a Secret after another (CVE-2023-2728, CVE-2024-3177), and
+//! still misses projected and CSI volumes. Here every reference counts that would let the node read
+//! the Secret.
 
 use std::collections::HashSet;
 
@@ -16,13 +18,28 @@ const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 /// With `only_ephemeral`, what the pod had before is not checked again.
 pub(super) fn check(spec: &Value, account: &Value, only_ephemeral: bool) -> Result<(), String> {
     // What Go's ParseBool takes for true.
-    if !matches!(meta::annotation(account, ANNOTATION), Some("1" | "t" | "T" | "true" | "TRUE" | "True")) {
+    if !matches!(
+        meta::annotation(account, ANNOTATION),
+        Some("1" | "t" | "T" | "true" | "TRUE" | "True")
+    ) {
         return Ok(());
     }
-    let names = |list| account.items(list).iter().map(|listed| listed.text("name")).collect::<HashSet<_>>();
+    let names = |list| {
+        account
+            .items(list)
+            .iter()
+            .map(|listed| listed.text("name"))
+            .collect::<HashSet<_>>()
+    };
     let (secrets, pull_secrets) = (names("secrets"), names("imagePullSecrets"));
     for Reference { name, origin } in references::secrets(spec) {
-        let is_ephemeral = matches!(origin, Origin::Environment { list: "ephemeralContainers", .. });
+        let is_ephemeral = matches!(
+            origin,
+            Origin::Environment {
+                list: "ephemeralContainers",
+                ..
+            }
+        );
         let (listed, noun) = match origin {
             Origin::ImagePull(_) => (&pull_secrets, "imagePullSecret"),
             Origin::Volume | Origin::Environment { .. } => (&secrets, "secret"),
@@ -41,13 +58,20 @@ fn describe(origin: Origin<'_>) -> String {
     match origin {
         Origin::ImagePull(index) => format!("imagePullSecrets[{index}].name"),
         Origin::Volume => "volume with secret.secretName".to_owned(),
-        Origin::Environment { list, container, variable } => {
+        Origin::Environment {
+            list,
+            container,
+            variable,
+        } => {
             let kind = match list {
                 "initContainers" => "init container",
                 "ephemeralContainers" => "ephemeral container",
                 _ => "container",
             };
-            let source = variable.map_or_else(|| "envFrom".to_owned(), |variable| format!("envVar {variable}"));
+            let source = variable.map_or_else(
+                || "envFrom".to_owned(),
+                |variable| format!("envVar {variable}"),
+            );
             format!("{kind} {container} with {source} referencing secret.secretName")
         }
     }

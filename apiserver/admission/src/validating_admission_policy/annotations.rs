@@ -1,4 +1,5 @@
-//! What policies add to a request's audit event, gathered first because each key of the event has one value.
+//! What policies add to a request's audit event, gathered first because each key of the event has
+//! one value.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,10 @@ impl Annotations {
             let failures = Value::from(self.failures).to_string();
             // A cluster may have no audit log.
             tracing::info!(validation_failure = failures, "audit annotation");
-            annotate("validation.policy.admission.k8s.io/validation_failure", || failures);
+            annotate(
+                "validation.policy.admission.k8s.io/validation_failure",
+                || failures,
+            );
         }
     }
 }

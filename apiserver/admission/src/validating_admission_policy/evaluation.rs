@@ -32,7 +32,10 @@ impl Rules for Validations {
 
     fn compile(spec: &Json, names: Names, variables: &Variables) -> Validations {
         let compiler = variables.known_to(Compiler::new(names));
-        let of_messages = variables.known_to(Compiler::new(Names { authorizer: false, ..names }));
+        let of_messages = variables.known_to(Compiler::new(Names {
+            authorizer: false,
+            ..names
+        }));
         let validation = |validation: &Json| Validation {
             expression: compiler.compile(validation.text("expression"), &[Type::Bool]),
             message_expression: Some(validation.text("messageExpression"))
@@ -46,12 +49,19 @@ impl Rules for Validations {
             },
         };
         let annotation = |annotation: &Json| {
-            let value = compiler.compile(annotation.text("valueExpression"), &[Type::String, Type::Null]);
+            let value = compiler.compile(
+                annotation.text("valueExpression"),
+                &[Type::String, Type::Null],
+            );
             (annotation.text("key").to_owned(), value)
         };
         Validations {
             validations: spec.items("validations").iter().map(validation).collect(),
-            annotations: spec.items("auditAnnotations").iter().map(annotation).collect(),
+            annotations: spec
+                .items("auditAnnotations")
+                .iter()
+                .map(annotation)
+                .collect(),
         }
     }
 }
@@ -78,7 +88,10 @@ pub fn evaluate(policy: &Policy<Validations>, input: &Input<'_>) -> Evaluation {
     let mut run = Run::new(input, policy.variables.iter(), MATCH_CONDITIONS_BUDGET);
     let failed = |message: String| match policy.fails_open {
         true => Evaluation::default(),
-        false => Evaluation { findings: vec![failure(0, message)], ..Evaluation::default() },
+        false => Evaluation {
+            findings: vec![failure(0, message)],
+            ..Evaluation::default()
+        },
     };
     match policy.conditions.hold(&mut run) {
         Ok(true) => {}
@@ -91,16 +104,26 @@ pub fn evaluate(policy: &Policy<Validations>, input: &Input<'_>) -> Evaluation {
         Err(exhausted) => return failed(exhausted.to_string()),
     };
     run.budget = RUNTIME_BUDGET;
-    let mut evaluation = Evaluation { findings, ..Evaluation::default() };
+    let mut evaluation = Evaluation {
+        findings,
+        ..Evaluation::default()
+    };
     for (key, expression) in &policy.rules.annotations {
         match run.evaluate(expression) {
             Err(exhausted) => return failed(exhausted.to_string()),
             Ok(Err(why)) if !policy.fails_open => evaluation.failures.push(why),
             Ok(value) => {
                 let value = value.ok();
-                let value = value.as_ref().and_then(Value::as_str).unwrap_or_default().trim();
+                let value = value
+                    .as_ref()
+                    .and_then(Value::as_str)
+                    .unwrap_or_default()
+                    .trim();
                 if !value.is_empty() {
-                    evaluation.annotations.push((key.clone(), shortened(value, MAX_ANNOTATION_LENGTH).to_owned()));
+                    evaluation.annotations.push((
+                        key.clone(),
+                        shortened(value, MAX_ANNOTATION_LENGTH).to_owned(),
+                    ));
                 }
             }
         }
@@ -109,7 +132,11 @@ pub fn evaluate(policy: &Policy<Validations>, input: &Input<'_>) -> Evaluation {
 }
 
 fn failure(index: usize, message: String) -> Finding {
-    Finding { index, message, reason: Reason::Invalid }
+    Finding {
+        index,
+        message,
+        reason: Reason::Invalid,
+    }
 }
 
 fn shortened(text: &str, most: usize) -> &str {
@@ -137,9 +164,16 @@ fn validate<'a>(
             continue;
         }
         match validation.explain(run) {
-            Ok(message) => findings.push(Finding { index, message, reason: validation.reason }),
+            Ok(message) => findings.push(Finding {
+                index,
+                message,
+                reason: validation.reason,
+            }),
             Err(_) if fails_open => {}
-            Err(exhausted) => findings.push(failure(index, format!("failed messageExpression: {exhausted}"))),
+            Err(exhausted) => findings.push(failure(
+                index,
+                format!("failed messageExpression: {exhausted}"),
+            )),
         }
     }
     Ok(findings)
@@ -151,7 +185,8 @@ impl Validation {
             && let Ok(value) = run.evaluate(expression)?
         {
             let message = value.as_str().unwrap_or_default().trim();
-            if !message.is_empty() && message.len() <= MAX_MESSAGE_LENGTH && !message.contains('\n') {
+            if !message.is_empty() && message.len() <= MAX_MESSAGE_LENGTH && !message.contains('\n')
+            {
                 return Ok(message.to_owned());
             }
         }
@@ -170,7 +205,13 @@ mod tests {
 
     fn found(spec: Json, object: &Json) -> Evaluation {
         let policy = Policy::new(&json!({"metadata": {"name": "limits"}, "spec": spec}));
-        evaluate(&policy, &Input { object, ..Input::default() })
+        evaluate(
+            &policy,
+            &Input {
+                object,
+                ..Input::default()
+            },
+        )
     }
 
     #[test]
@@ -178,13 +219,26 @@ mod tests {
         let object = json!({"spec": {"replicas": 7}});
         let told = |validation: Json| {
             let variables = json!([{"name": "replicas", "expression": "object.spec.replicas"}]);
-            let found = found(json!({"variables": variables, "validations": [validation]}), &object).findings;
-            found.into_iter().map(|finding| (finding.message, finding.reason)).collect::<Vec<_>>()
+            let found = found(
+                json!({"variables": variables, "validations": [validation]}),
+                &object,
+            )
+            .findings;
+            found
+                .into_iter()
+                .map(|finding| (finding.message, finding.reason))
+                .collect::<Vec<_>>()
         };
         let no = "variables.replicas <= 5";
         let table = [
             (json!({"expression": "variables.replicas == 7"}), None),
-            (json!({"expression": no}), Some(("failed expression: variables.replicas <= 5", Reason::Invalid))),
+            (
+                json!({"expression": no}),
+                Some((
+                    "failed expression: variables.replicas <= 5",
+                    Reason::Invalid,
+                )),
+            ),
             (
                 json!({"expression": no, "message": "too many", "reason": "Forbidden"}),
                 Some(("too many", Reason::Forbidden)),
@@ -194,28 +248,50 @@ mod tests {
                 Some(("7 is much", Reason::Invalid)),
             ),
             // What cannot be made, and what has several lines, is not told.
-            (json!({"expression": no, "message": "m", "messageExpression": "object.x"}), Some(("m", Reason::Invalid))),
-            (json!({"expression": no, "message": "m", "messageExpression": "'a\\nb'"}), Some(("m", Reason::Invalid))),
+            (
+                json!({"expression": no, "message": "m", "messageExpression": "object.x"}),
+                Some(("m", Reason::Invalid)),
+            ),
+            (
+                json!({"expression": no, "message": "m", "messageExpression": "'a\\nb'"}),
+                Some(("m", Reason::Invalid)),
+            ),
             (
                 json!({"expression": "object.x == 1", "message": "m"}),
-                Some(("expression 'object.x == 1' resulted in error: no such key: x", Reason::Invalid)),
+                Some((
+                    "expression 'object.x == 1' resulted in error: no such key: x",
+                    Reason::Invalid,
+                )),
             ),
         ];
         for (validation, expected) in table {
-            let expected: Vec<_> = expected.into_iter().map(|(text, reason)| (text.to_owned(), reason)).collect();
+            let expected: Vec<_> = expected
+                .into_iter()
+                .map(|(text, reason)| (text.to_owned(), reason))
+                .collect();
             assert_eq!(told(validation.clone()), expected, "{validation}");
         }
     }
 
     #[test]
     fn who_fails_open_only_speaks_of_what_is_false() {
-        let validations = json!([{"expression": "object.x == 1"}, {"expression": "false", "message": "no"}]);
-        let annotations =
-            json!([{"key": "a", "valueExpression": "string(object.x)"}, {"key": "b", "valueExpression": "' v '"}]);
+        let validations =
+            json!([{"expression": "object.x == 1"}, {"expression": "false", "message": "no"}]);
+        let annotations = json!([{"key": "a", "valueExpression": "string(object.x)"}, {"key": "b", "valueExpression": "' v '"}]);
         let spec = |policy: &str| json!({"failurePolicy": policy, "validations": validations, "auditAnnotations": annotations});
         let open = found(spec("Ignore"), &json!({}));
-        assert_eq!(open.findings, [Finding { index: 1, message: "no".into(), reason: Reason::Invalid }]);
-        assert_eq!((open.failures.len(), open.annotations), (0, vec![("b".into(), "v".into())]));
+        assert_eq!(
+            open.findings,
+            [Finding {
+                index: 1,
+                message: "no".into(),
+                reason: Reason::Invalid
+            }]
+        );
+        assert_eq!(
+            (open.failures.len(), open.annotations),
+            (0, vec![("b".into(), "v".into())])
+        );
         let closed = found(spec("Fail"), &json!({}));
         assert_eq!((closed.findings.len(), closed.failures.len()), (2, 1));
     }
@@ -230,6 +306,9 @@ mod tests {
         assert_eq!(found(spec("false"), &json!({})), Evaluation::default());
         assert_eq!(found(spec("true"), &json!({})).findings.len(), 1);
         let failed = found(spec("object.x == 1"), &json!({})).findings;
-        assert_eq!(failed[0].message, "expression 'object.x == 1' resulted in error: no such key: x");
+        assert_eq!(
+            failed[0].message,
+            "expression 'object.x == 1' resulted in error: no such key: x"
+        );
     }
 }

@@ -46,26 +46,34 @@ impl Plugin for ValidatingAdmissionPolicy {
             let invocation = match found {
                 Ok(invocation) => invocation,
                 Err(objection) => {
-                    rejection.get_or_insert_with(|| refuse(attributes, &objection, Reason::Invalid));
+                    rejection
+                        .get_or_insert_with(|| refuse(attributes, &objection, Reason::Invalid));
                     continue;
                 }
             };
             let (policy, binding) = (&invocation.policy, &invocation.binding);
-            let asked = match seen.take().filter(|(kind, _)| Arc::ptr_eq(kind, &invocation.kind)) {
+            let asked = match seen
+                .take()
+                .filter(|(kind, _)| Arc::ptr_eq(kind, &invocation.kind))
+            {
                 Some((_, asked)) => asked,
                 None => Asked::new(attributes, &invocation.kind).await?,
             };
             for parameter in &invocation.parameters {
                 let parameters = &parameter.value()?;
-                let evaluation = asked.evaluate(parameters, |input| evaluate(policy, input)).await;
+                let evaluation = asked
+                    .evaluate(parameters, |input| evaluate(policy, input))
+                    .await;
                 for finding in &evaluation.findings {
-                    if let Some(error) = act(attributes, policy, binding, finding, &mut annotations) {
+                    if let Some(error) = act(attributes, policy, binding, finding, &mut annotations)
+                    {
                         rejection.get_or_insert(error);
                     }
                 }
                 for message in evaluation.failures {
-                    rejection
-                        .get_or_insert_with(|| refuse(attributes, &by(policy, binding, &message), Reason::Invalid));
+                    rejection.get_or_insert_with(|| {
+                        refuse(attributes, &by(policy, binding, &message), Reason::Invalid)
+                    });
                 }
                 for (key, value) in evaluation.annotations {
                     annotations.add(&policy.name, &key, value);
@@ -79,7 +87,11 @@ impl Plugin for ValidatingAdmissionPolicy {
 }
 
 fn by(policy: &Policy<Validations>, binding: &Binding, message: &str) -> Objection {
-    Objection { policy: policy.name.clone(), binding: Some(binding.name.clone()), message: message.to_owned() }
+    Objection {
+        policy: policy.name.clone(),
+        binding: Some(binding.name.clone()),
+        message: message.to_owned(),
+    }
 }
 
 /// Does what the binding says. Some: the request is refused.
@@ -93,7 +105,13 @@ fn act(
     let mut rejection = None;
     for action in &binding.actions {
         match action.as_str() {
-            "Deny" => rejection = Some(refuse(attributes, &by(policy, binding, &finding.message), finding.reason)),
+            "Deny" => {
+                rejection = Some(refuse(
+                    attributes,
+                    &by(policy, binding, &finding.message),
+                    finding.reason,
+                ))
+            }
             "Warn" => attributes.warnings.push(format!(
                 "Validation failed for ValidatingAdmissionPolicy '{}' with binding '{}': {}",
                 policy.name, binding.name, finding.message
@@ -105,9 +123,16 @@ fn act(
 }
 
 fn refuse(attributes: &Attributes<'_>, objection: &Objection, reason: Reason) -> StatusError {
-    let binding = objection.binding.as_ref().map(|binding| format!(" with binding '{binding}'")).unwrap_or_default();
-    let Objection { policy, message, .. } = objection;
-    let message = format!("ValidatingAdmissionPolicy '{policy}'{binding} denied request: {message}");
+    let binding = objection
+        .binding
+        .as_ref()
+        .map(|binding| format!(" with binding '{binding}'"))
+        .unwrap_or_default();
+    let Objection {
+        policy, message, ..
+    } = objection;
+    let message =
+        format!("ValidatingAdmissionPolicy '{policy}'{binding} denied request: {message}");
     let mut status = forbidden(attributes, &message).into_status();
     status.reason = reason;
     status.code = match reason {

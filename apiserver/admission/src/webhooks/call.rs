@@ -36,18 +36,29 @@ pub async fn call(
         return Err(Failure::Refused(review::no_dry_run(&hook.name)));
     }
     let Some(version) = hook.version else {
-        let why =
-            "could not create admission objects: webhook does not accept known AdmissionReview versions (v1, v1beta1)";
+        let why = "could not create admission objects: webhook does not accept known AdmissionReview versions (v1, v1beta1)";
         return Err(Failure::Unanswered(why.to_owned()));
     };
     let uid = uuid::Uuid::new_v4().to_string();
-    let question = review::question(attributes, kind, version, &uid).await.map_err(Failure::Refused)?;
+    let question = review::question(attributes, kind, version, &uid)
+        .await
+        .map_err(Failure::Refused)?;
     let began = std::time::Instant::now();
-    let body = hook.server.post(attributes.cluster, USER_AGENT, question, timeout.min(hook.timeout)).await;
+    let body = hook
+        .server
+        .post(
+            attributes.cluster,
+            USER_AGENT,
+            question,
+            timeout.min(hook.timeout),
+        )
+        .await;
     let body = body.map_err(|why| format!("failed to call webhook: {why}"));
-    let response = body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
-    let is_rejected =
-        response.as_ref().map_or(!hook.fails_open, |response| matches!(response.verdict, review::Verdict::Denied(_)));
+    let response =
+        body.and_then(|body| review::understand(&body, version, &uid, &hook.name, may_change));
+    let is_rejected = response.as_ref().map_or(!hook.fails_open, |response| {
+        matches!(response.verdict, review::Verdict::Denied(_))
+    });
     apiserver_pipeline::metrics::admission::webhook(
         &hook.name,
         attributes.operation.name(),
@@ -66,10 +77,23 @@ pub async fn call(
     Ok(response)
 }
 
-fn observe(hook: &Hook, attributes: &Attributes<'_>, is_mutating: bool, reply: &Result<Reply, String>, took: Duration) {
+fn observe(
+    hook: &Hook,
+    attributes: &Attributes<'_>,
+    is_mutating: bool,
+    reply: &Result<Reply, String>,
+    took: Duration,
+) {
     let (outcome, message) = match reply.as_ref().map(|reply| &reply.verdict) {
         _ if attributes.dry_run => return,
-        Err(why) => (if hook.fails_open { Outcome::Ignored } else { Outcome::Failed }, why.clone()),
+        Err(why) => (
+            if hook.fails_open {
+                Outcome::Ignored
+            } else {
+                Outcome::Failed
+            },
+            why.clone(),
+        ),
         Ok(review::Verdict::Denied(error)) => (Outcome::Denied, error.status().message.clone()),
         Ok(_) if took >= SLOW => (Outcome::Slow, format!("{:.1} s", took.as_secs_f32())),
         Ok(_) => return,
@@ -81,7 +105,11 @@ fn observe(hook: &Hook, attributes: &Attributes<'_>, is_mutating: bool, reply: &
         outcome,
         group: attributes.kind.group.to_string(),
         resource: attributes.kind.resource.to_string(),
-        name: attributes.name.chars().take(if outcome == Outcome::Denied { 253 } else { 0 }).collect(),
+        name: attributes
+            .name
+            .chars()
+            .take(if outcome == Outcome::Denied { 253 } else { 0 })
+            .collect(),
     };
     observed::webhook(attributes.namespace, &call, &message);
 }

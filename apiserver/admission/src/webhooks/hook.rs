@@ -33,11 +33,16 @@ impl Hook {
     pub fn of_configuration(configuration: &Value) -> Vec<Hook> {
         let configuration_name = configuration.sub("metadata").text("name");
         let hooks = configuration.items("webhooks").iter().enumerate();
-        hooks.map(|(index, hook)| Hook::new(hook, configuration_name, index)).collect()
+        hooks
+            .map(|(index, hook)| Hook::new(hook, configuration_name, index))
+            .collect()
     }
 
     fn new(hook: &Value, configuration: &str, index: usize) -> Hook {
-        let timeout = hook.int("timeoutSeconds").and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(10);
+        let timeout = hook
+            .int("timeoutSeconds")
+            .and_then(|seconds| u64::try_from(seconds).ok())
+            .unwrap_or(10);
         let versions = hook.strings("admissionReviewVersions");
         let fails_open = hook.text("failurePolicy") == "Ignore";
         Hook {
@@ -50,17 +55,24 @@ impl Hook {
             is_repeatable: hook.text("reinvocationPolicy") == "IfNeeded",
             has_side_effects: !matches!(hook.text("sideEffects"), "None" | "NoneOnDryRun"),
             timeout: Duration::from_secs(timeout),
-            version: { versions }.find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| *known == version)),
+            version: { versions }.find_map(|version| {
+                ["v1", "v1beta1"]
+                    .into_iter()
+                    .find(|known| *known == version)
+            }),
             server: Webhook::new(hook.sub("clientConfig")),
         }
     }
 
-    /// What it means for the request that the webhook gave no response. `audit_key` names this call in the audit event.
+    /// What it means for the request that the webhook gave no response. `audit_key` names this call
+    /// in the audit event.
     pub fn unanswered(&self, why: &str, audit_key: &str) -> Result<(), StatusError> {
         let what = format!("failed calling webhook {:?}: {why}", self.name);
         if self.fails_open {
             tracing::warn!(error = %what, "an admission webhook is passed by");
-            apiserver_auth::audit::annotate(&format!("failed-open.{audit_key}"), || self.name.clone());
+            apiserver_auth::audit::annotate(&format!("failed-open.{audit_key}"), || {
+                self.name.clone()
+            });
             return Ok(());
         }
         Err(StatusError::internal(what))

@@ -1,4 +1,5 @@
-//! What mutating and validating webhooks have in common: how they are configured, asked and understood.
+//! What mutating and validating webhooks have in common: how they are configured, asked and
+//! understood.
 
 mod call;
 mod hook;
@@ -20,11 +21,15 @@ pub struct Hooks(Derived<Vec<Hook>>);
 
 impl Hooks {
     pub fn are_none(cluster: &Cluster, resource: &str) -> bool {
-        cluster.snapshot(GROUP, resource).is_none_or(|configurations| configurations.is_empty())
+        cluster
+            .snapshot(GROUP, resource)
+            .is_none_or(|configurations| configurations.is_empty())
     }
 
     pub fn of(&self, cluster: &Cluster, resource: &str) -> Arc<Vec<Hook>> {
-        let Some(configurations) = cluster.snapshot(GROUP, resource) else { return Arc::default() };
+        let Some(configurations) = cluster.snapshot(GROUP, resource) else {
+            return Arc::default();
+        };
         self.0.of(&configurations, |configurations| {
             let readable = configurations.iter().filter_map(|entry| {
                 let told = |error: &_| tracing::error!(%error, "a webhook configuration counts for nothing");

@@ -34,7 +34,14 @@ pub async fn question(
     version: &str,
     uid: &str,
 ) -> Result<Vec<u8>, StatusError> {
-    let shown = |object: &Value| converted(object.clone(), attributes.kind, kind, attributes.subresource);
+    let shown = |object: &Value| {
+        converted(
+            object.clone(),
+            attributes.kind,
+            kind,
+            attributes.subresource,
+        )
+    };
     let mut request = admission_request(attributes, kind);
     request["uid"] = uid.into();
     request["object"] = shown(attributes.object).await?;
@@ -49,9 +56,16 @@ pub async fn question(
 ///
 /// # Errors
 /// What is wrong with it, in upstream's words.
-pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change: bool) -> Result<Reply, String> {
-    let review = Webhook::parse(body)
-        .map_err(|error| format!("failed to call webhook: couldn't get version/kind; json parse error: {error}"))?;
+pub fn understand(
+    body: &[u8],
+    version: &str,
+    uid: &str,
+    hook: &str,
+    may_change: bool,
+) -> Result<Reply, String> {
+    let review = Webhook::parse(body).map_err(|error| {
+        format!("failed to call webhook: couldn't get version/kind; json parse error: {error}")
+    })?;
     let invalid = |what: String| Err(format!("received invalid webhook response: {what}"));
     if !review.sub("response").is_object() {
         return invalid("webhook response was absent".to_owned());
@@ -59,25 +73,42 @@ pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change:
     let response = review.sub("response");
     if version == "v1" {
         if response.text("uid") != uid {
-            return invalid(format!("expected response.uid={uid:?}, got {:?}", response.text("uid")));
+            return invalid(format!(
+                "expected response.uid={uid:?}, got {:?}",
+                response.text("uid")
+            ));
         }
         let (given, kind) = (review.text("apiVersion"), review.text("kind"));
         if (given, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
             let expected = "admission.k8s.io/v1, Kind=AdmissionReview";
-            let given = if given.contains('/') { given.to_owned() } else { format!("/{given}") };
-            return invalid(format!("expected webhook response of {expected}, got {given}, Kind={kind}"));
+            let given = if given.contains('/') {
+                given.to_owned()
+            } else {
+                format!("/{given}")
+            };
+            return invalid(format!(
+                "expected webhook response of {expected}, got {given}, Kind={kind}"
+            ));
         }
     }
     let (patch, patch_type) = (response.text("patch"), response.text("patchType"));
     let has_type = response.present("patchType");
     match (may_change, patch.is_empty(), has_type) {
-        (false, false, _) => return invalid("validating webhook may not return response.patch".to_owned()),
-        (false, true, true) => return invalid("validating webhook may not return response.patchType".to_owned()),
+        (false, false, _) => {
+            return invalid("validating webhook may not return response.patch".to_owned());
+        }
+        (false, true, true) => {
+            return invalid("validating webhook may not return response.patchType".to_owned());
+        }
         (true, false, false) if version == "v1" => {
-            return invalid("webhook returned response.patch but not response.patchType".to_owned());
+            return invalid(
+                "webhook returned response.patch but not response.patchType".to_owned(),
+            );
         }
         (true, true, true) if version == "v1" => {
-            return invalid("webhook returned response.patchType but not response.patch".to_owned());
+            return invalid(
+                "webhook returned response.patchType but not response.patch".to_owned(),
+            );
         }
         (true, false, true) if patch_type != "JSONPatch" => {
             return Err(format!("unsupported patch type {patch_type:?}"));
@@ -90,12 +121,17 @@ pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change:
         Verdict::Allowed
     } else {
         let patch = BASE64_STANDARD.decode(patch);
-        Verdict::Changed(patch.map_err(|error| format!("failed to call webhook: illegal base64 data: {error}"))?)
+        Verdict::Changed(
+            patch
+                .map_err(|error| format!("failed to call webhook: illegal base64 data: {error}"))?,
+        )
     };
     let annotations = response.entries("auditAnnotations");
     Ok(Reply {
         warnings: response.strings("warnings").map(str::to_owned).collect(),
-        audit_annotations: annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        audit_annotations: annotations
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect(),
         verdict,
     })
 }
@@ -103,8 +139,11 @@ pub fn understand(body: &[u8], version: &str, uid: &str, hook: &str, may_change:
 /// What the client gets to see of a denial: always a failure, and always who it was.
 fn denial(status: &Value, hook: &str) -> StatusError {
     let by = format!("admission webhook {hook:?} denied the request");
-    let explanation = [status.text("message"), status.text("reason")].into_iter().find(|text| !text.is_empty());
-    let mut denial: Status = serde_json::from_value(status.clone()).unwrap_or_else(|_| Status::success());
+    let explanation = [status.text("message"), status.text("reason")]
+        .into_iter()
+        .find(|text| !text.is_empty());
+    let mut denial: Status =
+        serde_json::from_value(status.clone()).unwrap_or_else(|_| Status::success());
     denial.status = "Failure".to_owned();
     denial.code = denial.code.max(400);
     denial.message = match explanation {
@@ -119,7 +158,9 @@ fn denial(status: &Value, hook: &str) -> StatusError {
 
 /// A webhook that does something cannot be asked about what is not done.
 pub fn no_dry_run(hook: &str) -> StatusError {
-    StatusError::bad_request(format!("admission webhook {hook:?} does not support dry run"))
+    StatusError::bad_request(format!(
+        "admission webhook {hook:?} does not support dry run"
+    ))
 }
 
 #[cfg(test)]
@@ -135,31 +176,56 @@ mod tests {
     fn responses_are_understood() {
         let read = |response: Value| understand(&respond(response), "v1", "7", "a.b.c", true);
         let verdict = |response: Value| read(response).map(|reply| reply.verdict);
-        assert_eq!(verdict(json!({"uid": "7", "allowed": true})), Ok(Verdict::Allowed));
+        assert_eq!(
+            verdict(json!({"uid": "7", "allowed": true})),
+            Ok(Verdict::Allowed)
+        );
         let patch = json!({"uid": "7", "allowed": true, "patchType": "JSONPatch", "patch": "W10="});
         assert_eq!(verdict(patch), Ok(Verdict::Changed(b"[]".to_vec())));
-        let denied = |status: Value| match verdict(json!({"uid": "7", "allowed": false, "status": status})) {
+        let denied = |status: Value| match verdict(
+            json!({"uid": "7", "allowed": false, "status": status}),
+        ) {
             Ok(Verdict::Denied(error)) => (error.code(), error.reason(), error.to_string()),
             other => panic!("{other:?}"),
         };
         let by = r#"admission webhook "a.b.c" denied the request"#;
-        assert_eq!(denied(Value::Null), (400, Reason::Unknown, format!("{by} without explanation")));
+        assert_eq!(
+            denied(Value::Null),
+            (400, Reason::Unknown, format!("{by} without explanation"))
+        );
         assert_eq!(
             denied(json!({"code": 403, "reason": "Forbidden", "message": "no"})),
             (403, Reason::Forbidden, format!("{by}: no"))
         );
-        assert_eq!(denied(json!({"code": 200, "reason": "because"})), (400, Reason::Unknown, format!("{by}: because")));
-        let said = read(json!({"uid": "7", "allowed": true, "warnings": ["w"], "auditAnnotations": {"k": "v"}}));
+        assert_eq!(
+            denied(json!({"code": 200, "reason": "because"})),
+            (400, Reason::Unknown, format!("{by}: because"))
+        );
+        let said = read(
+            json!({"uid": "7", "allowed": true, "warnings": ["w"], "auditAnnotations": {"k": "v"}}),
+        );
         let said = said.expect("an answer");
-        assert_eq!((said.warnings, said.audit_annotations), (vec!["w".into()], vec![("k".into(), "v".into())]));
+        assert_eq!(
+            (said.warnings, said.audit_annotations),
+            (vec!["w".into()], vec![("k".into(), "v".into())])
+        );
     }
 
     #[test]
     fn what_is_no_response_is_told() {
         let table = [
-            (b"<html>".to_vec(), "failed to call webhook: couldn't get version/kind; json parse error"),
-            (b"{}".to_vec(), "received invalid webhook response: webhook response was absent"),
-            (respond(json!({"uid": "8"})), r#"received invalid webhook response: expected response.uid="7", got "8""#),
+            (
+                b"<html>".to_vec(),
+                "failed to call webhook: couldn't get version/kind; json parse error",
+            ),
+            (
+                b"{}".to_vec(),
+                "received invalid webhook response: webhook response was absent",
+            ),
+            (
+                respond(json!({"uid": "8"})),
+                r#"received invalid webhook response: expected response.uid="7", got "8""#,
+            ),
             (
                 br#"{"response": {"uid": "7"}}"#.to_vec(),
                 "received invalid webhook response: expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got /, Kind=",

@@ -42,7 +42,9 @@ impl Backends {
         let mut may_run = self.write_to_log(&event);
         match &self.webhook {
             Some((webhook, Mode::Batch)) => webhook.enqueue(event),
-            Some((webhook, mode)) => may_run &= Box::pin(webhook.post_now(&event)).await || *mode == Mode::Blocking,
+            Some((webhook, mode)) => {
+                may_run &= Box::pin(webhook.post_now(&event)).await || *mode == Mode::Blocking
+            }
             None => {}
         }
         if !may_run {

@@ -1,4 +1,5 @@
-//! The audit Event (audit.k8s.io/v1) of one request: what is gathered while it runs, and its JSON at each stage.
+//! The audit Event (audit.k8s.io/v1) of one request: what is gathered while it runs, and its JSON
+//! at each stage.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +18,8 @@ use super::confidential::{self, Holds};
 use super::policy::{API_VERSION, Detail, Level, Stage};
 use crate::request_info::RequestInfo;
 
-/// A client chooses its URI, its user agent and much of an error's message. More than this of any is cut off.
+/// A client chooses its URI, its user agent and much of an error's message. More than this of any
+/// is cut off.
 const TEXT_LIMIT: usize = 4096;
 /// A larger request or response object is left out, and the event says so.
 pub(super) const OBJECT_LIMIT: usize = 4 << 20;
@@ -27,7 +29,8 @@ pub struct Origin<'a> {
     pub audit_id: Cow<'a, str>,
     pub uri: Cow<'a, str>,
     pub user_agent: &'a str,
-    /// The client addresses that the request's headers claim, followed by the peer address of its connection.
+    /// The client addresses that the request's headers claim, followed by the peer address of its
+    /// connection.
     pub source_ips: Vec<IpAddr>,
 }
 
@@ -134,7 +137,12 @@ struct UserInfo<'a> {
 
 impl<'a> From<&'a User> for UserInfo<'a> {
     fn from(user: &'a User) -> UserInfo<'a> {
-        UserInfo { username: &user.name, uid: &user.uid, groups: &user.groups, extra: &user.extra }
+        UserInfo {
+            username: &user.name,
+            uid: &user.uid,
+            groups: &user.groups,
+            extra: &user.extra,
+        }
     }
 }
 
@@ -146,13 +154,21 @@ struct AuthenticationMetadata {
 
 pub(super) fn limited(text: &str) -> String {
     match text.len() > TEXT_LIMIT {
-        true => format!("{}...TRUNCATED", &text[..text.floor_char_boundary(TEXT_LIMIT)]),
+        true => format!(
+            "{}...TRUNCATED",
+            &text[..text.floor_char_boundary(TEXT_LIMIT)]
+        ),
         false => text.to_owned(),
     }
 }
 
 impl Event {
-    pub fn new(detail: Detail, user: Arc<User>, info: &RequestInfo<'_>, origin: Origin<'_>) -> Event {
+    pub fn new(
+        detail: Detail,
+        user: Arc<User>,
+        info: &RequestInfo<'_>,
+        origin: Origin<'_>,
+    ) -> Event {
         let object_ref = info.path.is_empty().then(|| ObjectRef {
             resource: limited(info.resource),
             namespace: limited(info.namespace),
@@ -189,12 +205,14 @@ impl Event {
         }
     }
 
-    /// Whether the error's message would put into the log what the event leaves out. Any step of a write may quote a Secret: a
-    /// decoder, a rule, a webhook.
+    /// Whether the error's message would put into the log what the event leaves out. Any step of a
+    /// write may quote a Secret: a decoder, a rule, a webhook.
     pub fn withholds(&self, error: &StatusError) -> bool {
         let is_write = !matches!(&*self.verb, "get" | "list" | "watch");
         let is_confidential = self.holds.is_some() && self.is_executing;
-        is_write && (is_confidential || (self.request_object.is_none() && confidential::quotes_body(error)))
+        is_write
+            && (is_confidential
+                || (self.request_object.is_none() && confidential::quotes_body(error)))
     }
 
     /// An object as the event holds it. None: it is too large, and the event says so.
@@ -205,7 +223,9 @@ impl Event {
             items.into_iter().flatten().for_each(remove_managed_fields);
             remove_managed_fields(&mut object);
         }
-        let raw = serde_json::value::to_raw_value(&object).ok().filter(|raw| raw.get().len() <= OBJECT_LIMIT);
+        let raw = serde_json::value::to_raw_value(&object)
+            .ok()
+            .filter(|raw| raw.get().len() <= OBJECT_LIMIT);
         if raw.is_none() {
             self.mark_truncated();
         }
@@ -219,7 +239,10 @@ impl Event {
     /// One line of JSON, without its newline.
     pub fn encode(&self, stage: Stage) -> Vec<u8> {
         let now = (stage != Stage::RequestReceived).then(time::now_micro);
-        let constraint = self.impersonated.as_ref().and_then(|(_, constraint)| *constraint);
+        let constraint = self
+            .impersonated
+            .as_ref()
+            .and_then(|(_, constraint)| *constraint);
         let encoded = Encoded {
             kind: "Event",
             api_version: API_VERSION,
@@ -229,9 +252,15 @@ impl Event {
             request_uri: &self.uri,
             verb: &self.verb,
             user: self.user.as_ref().into(),
-            impersonated_user: self.impersonated.as_ref().map(|(user, _)| user.as_ref().into()),
-            authentication_metadata: constraint
-                .map(|impersonation_constraint| AuthenticationMetadata { impersonation_constraint }),
+            impersonated_user: self
+                .impersonated
+                .as_ref()
+                .map(|(user, _)| user.as_ref().into()),
+            authentication_metadata: constraint.map(|impersonation_constraint| {
+                AuthenticationMetadata {
+                    impersonation_constraint,
+                }
+            }),
             source_ips: &self.source_ips,
             user_agent: &self.user_agent,
             object_ref: self.object_ref.as_ref(),
@@ -243,7 +272,8 @@ impl Event {
             annotations: &self.annotations,
         };
         let mut line = Vec::with_capacity(1024);
-        serde_json::to_writer(&mut line, &encoded).expect("strings and maps of strings always serialize");
+        serde_json::to_writer(&mut line, &encoded)
+            .expect("strings and maps of strings always serialize");
         line
     }
 }

@@ -22,11 +22,13 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[group(id = "audit")]
 #[command(next_help_heading = "Audit")]
 pub struct Flags {
-    /// Audit policy (audit.k8s.io/v1 Policy). Without one, the metadata of changes is recorded, but no reads and no heartbeats
+    /// Audit policy (audit.k8s.io/v1 Policy). Without one, the metadata of changes is recorded, but
+    /// no reads and no heartbeats
     #[arg(long, value_name = "FILE")]
     audit_policy_file: Option<PathBuf>,
 
-    /// File that audit events are written to; '-' is standard output, and an empty value turns the log off
+    /// File that audit events are written to; '-' is standard output, and an empty value turns the
+    /// log off
     #[arg(long, value_name = "FILE")]
     audit_log_path: Option<String>,
 
@@ -78,43 +80,84 @@ pub struct Flags {
 impl Flags {
     /// None: no backend is named, so nothing is recorded.
     pub(super) fn open(&self) -> Result<Option<(Policy, Backends)>, Error> {
-        let policy = self.audit_policy_file.as_deref().map(Policy::read).transpose()?;
+        let policy = self
+            .audit_policy_file
+            .as_deref()
+            .map(Policy::read)
+            .transpose()?;
         let lost = Lost::default();
-        let webhook = self.audit_webhook_config_file.as_deref().map(|path| self.webhook(path, &lost)).transpose()?;
-        let log_path = self.audit_log_path.as_deref().filter(|path| !path.is_empty());
-        let log = log_path.map(|path| self.log(Path::new(path), &lost)).transpose()?;
+        let webhook = self
+            .audit_webhook_config_file
+            .as_deref()
+            .map(|path| self.webhook(path, &lost))
+            .transpose()?;
+        let log_path = self
+            .audit_log_path
+            .as_deref()
+            .filter(|path| !path.is_empty());
+        let log = log_path
+            .map(|path| self.log(Path::new(path), &lost))
+            .transpose()?;
         if log.is_none() && webhook.is_none() {
             if policy.is_some() {
-                tracing::warn!("nothing is audited: set --audit-log-path or --audit-webhook-config-file");
+                tracing::warn!(
+                    "nothing is audited: set --audit-log-path or --audit-webhook-config-file"
+                );
             }
             return Ok(None);
         }
-        Ok(Some((policy.unwrap_or_else(Policy::built_in), Backends { log, webhook, lost, ..Backends::default() })))
+        Ok(Some((
+            policy.unwrap_or_else(Policy::built_in),
+            Backends {
+                log,
+                webhook,
+                lost,
+                ..Backends::default()
+            },
+        )))
     }
 
     fn log(&self, path: &Path, lost: &Lost) -> Result<(Arc<Log>, Mode), Error> {
-        let megabytes = if self.audit_log_maxsize == 0 { 100 } else { self.audit_log_maxsize };
+        let megabytes = if self.audit_log_maxsize == 0 {
+            100
+        } else {
+            self.audit_log_maxsize
+        };
         let retention = Retention {
             file_bytes: u64::from(megabytes) << 20,
             backups: Some(self.audit_log_maxbackup).filter(|count| *count > 0),
             age: Some(DAY * self.audit_log_maxage).filter(|age| !age.is_zero()),
         };
-        let file = (path != Path::new("-")).then(|| RotatingFile::open(path, retention)).transpose();
-        let log = Log::new(file.map_err(|error| Error::in_file(path, error))?, Losses::new("log", lost));
+        let file = (path != Path::new("-"))
+            .then(|| RotatingFile::open(path, retention))
+            .transpose();
+        let log = Log::new(
+            file.map_err(|error| Error::in_file(path, error))?,
+            Losses::new("log", lost),
+        );
         if self.audit_log_mode == Mode::Batch {
-            log.start_writer().map_err(|error| Error::in_file(path, error))?;
+            log.start_writer()
+                .map_err(|error| Error::in_file(path, error))?;
         }
         Ok((log, self.audit_log_mode))
     }
 
     fn webhook(&self, path: &Path, lost: &Lost) -> Result<(Webhook, Mode), Error> {
-        let client = ConfiguredWebhook::from_kubeconfig(path)?.with_first_pause(self.audit_webhook_initial_backoff);
+        let client = ConfiguredWebhook::from_kubeconfig(path)?
+            .with_first_pause(self.audit_webhook_initial_backoff);
         let is_batched = self.audit_webhook_mode == Mode::Batch;
         let batching = Batching {
             buffer_size: self.audit_webhook_batch_buffer_size.get(),
             max_size: self.audit_webhook_batch_max_size.get(),
-            max_wait: if is_batched { self.audit_webhook_batch_max_wait } else { Duration::ZERO },
+            max_wait: if is_batched {
+                self.audit_webhook_batch_max_wait
+            } else {
+                Duration::ZERO
+            },
         };
-        Ok((Webhook::new(client, batching, Losses::new("webhook", lost)), self.audit_webhook_mode))
+        Ok((
+            Webhook::new(client, batching, Losses::new("webhook", lost)),
+            self.audit_webhook_mode,
+        ))
     }
 }

@@ -12,7 +12,8 @@ use super::rotation::RotatingFile;
 
 /// What may wait for a slow disk in `batch` mode: about 15,000 events at the level Metadata.
 const BUFFER_LIMIT: usize = 16 << 20;
-/// After a write the writer rests, so that a busy server wakes it for many events at once. An idle one writes at once.
+/// After a write the writer rests, so that a busy server wakes it for many events at once. An idle
+/// one writes at once.
 const REST: Duration = Duration::from_millis(10);
 /// What the buffer keeps of its memory after a burst.
 const KEPT_CAPACITY: usize = 256 << 10;
@@ -34,13 +35,20 @@ struct Waiting {
 
 impl Log {
     pub fn new(file: Option<RotatingFile>, losses: Losses) -> Arc<Log> {
-        Arc::new(Log { file: Mutex::new(file), waiting: Mutex::default(), wake: Notify::new(), losses })
+        Arc::new(Log {
+            file: Mutex::new(file),
+            waiting: Mutex::default(),
+            wake: Notify::new(),
+            losses,
+        })
     }
 
-    /// Starts the thread that writes what [`enqueue`](Self::enqueue) leaves. It ends with [`close`](Self::close).
+    /// Starts the thread that writes what [`enqueue`](Self::enqueue) leaves. It ends with
+    /// [`close`](Self::close).
     pub fn start_writer(self: &Arc<Log>) -> io::Result<()> {
         let log = self.clone();
-        let writer = async move { keelson_process::supervised!("audit-log", log.write_batches()).await };
+        let writer =
+            async move { keelson_process::supervised!("audit-log", log.write_batches()).await };
         keelson_process::spawn_thread("audit-log", writer)
     }
 
@@ -55,7 +63,8 @@ impl Log {
             drop(waiting);
             self.write_now(event);
         } else if waiting.lines.len() + event.len() > BUFFER_LIMIT {
-            self.losses.add(1, "the disk does not keep up with the events");
+            self.losses
+                .add(1, "the disk does not keep up with the events");
         } else {
             waiting.lines.extend_from_slice(event);
             waiting.lines.push(b'\n');
@@ -87,7 +96,10 @@ impl Log {
         let (lines, events) = {
             let mut waiting = self.waiting.lock();
             let next = Vec::with_capacity(waiting.lines.len().min(KEPT_CAPACITY));
-            (std::mem::replace(&mut waiting.lines, next), std::mem::take(&mut waiting.events))
+            (
+                std::mem::replace(&mut waiting.lines, next),
+                std::mem::take(&mut waiting.events),
+            )
         };
         if events > 0 {
             self.append(&mut file, &lines, events);
@@ -99,6 +111,8 @@ impl Log {
             Some(file) => file.append(lines),
             None => io::stdout().write_all(lines),
         };
-        written.inspect_err(|error| self.losses.add(events, error)).is_ok()
+        written
+            .inspect_err(|error| self.losses.add(events, error))
+            .is_ok()
     }
 }

@@ -1,4 +1,5 @@
-//! Events that a backend could not take are counted, and reported without flooding the server's own log.
+//! Events that a backend could not take are counted, and reported without flooding the server's own
+//! log.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -21,7 +22,11 @@ pub(super) struct Losses {
 impl Losses {
     pub fn new(backend: &'static str, lost: &Lost) -> Losses {
         let counter = lost.get_or_create(&[("plugin", backend)]).clone();
-        Losses { backend, counter, reported: Mutex::default() }
+        Losses {
+            backend,
+            counter,
+            reported: Mutex::default(),
+        }
     }
 
     pub fn add(&self, events: usize, cause: impl Display) {

@@ -1,7 +1,8 @@
-//! Auditing, with upstream's policy file, levels, stages and event format, for the requests of both ports.
+//! Auditing, with upstream's policy file, levels, stages and event format, for the requests of both
+//! ports.
 //!
-//! A listener asks [`Audit::begin`] for a [`Record`], and runs the request in its [`Scope`]. A request that the policy does not
-//! record costs the evaluation of the policy and nothing else.
+//! A listener asks [`Audit::begin`] for a [`Record`], and runs the request in its [`Scope`]. A
+//! request that the policy does not record costs the evaluation of the policy and nothing else.
 
 mod backends;
 mod confidential;
@@ -36,7 +37,10 @@ pub struct Audit {
 impl Audit {
     /// Reads the policy and opens the backends. None: the flags name no backend.
     pub fn open(flags: &Flags) -> Result<Option<Audit>, config_file::Error> {
-        Ok(flags.open()?.map(|(policy, backends)| Audit { policy, backends: Arc::new(backends) }))
+        Ok(flags.open()?.map(|(policy, backends)| Audit {
+            policy,
+            backends: Arc::new(backends),
+        }))
     }
 
     /// None: the policy does not record this request.
@@ -47,15 +51,35 @@ impl Audit {
         origin: impl FnOnce() -> Origin<'a>,
     ) -> Option<Record> {
         let detail = self.policy.evaluate(sender, info)?;
-        Some(Record::new(Event::new(detail, sender.clone(), info, origin()), self.backends.clone()))
+        Some(Record::new(
+            Event::new(detail, sender.clone(), info, origin()),
+            self.backends.clone(),
+        ))
     }
 
     pub fn register_metrics(&self, registry: &mut Registry) {
-        let Backends { events, lost, rejected_requests, .. } = &*self.backends;
-        registry.register("apiserver_audit_event", "Audit events that were generated", events.clone());
+        let Backends {
+            events,
+            lost,
+            rejected_requests,
+            ..
+        } = &*self.backends;
+        registry.register(
+            "apiserver_audit_event",
+            "Audit events that were generated",
+            events.clone(),
+        );
         let help = "Requests that were rejected because a strict audit backend failed";
-        registry.register("apiserver_audit_requests_rejected", help, rejected_requests.clone());
-        registry.register("apiserver_audit_error", "Audit events that a backend lost", lost.clone());
+        registry.register(
+            "apiserver_audit_requests_rejected",
+            help,
+            rejected_requests.clone(),
+        );
+        registry.register(
+            "apiserver_audit_error",
+            "Audit events that a backend lost",
+            lost.clone(),
+        );
     }
 
     /// Posts events to the webhook until the future is dropped.

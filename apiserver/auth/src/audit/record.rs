@@ -1,4 +1,5 @@
-//! The life of one request's audit event, and how code deep in the pipeline adds to it without being handed it.
+//! The life of one request's audit event, and how code deep in the pipeline adds to it without
+//! being handed it.
 
 use std::sync::Arc;
 
@@ -17,7 +18,8 @@ tokio::task_local! {
     static CURRENT: Option<Arc<Mutex<Event>>>;
 }
 
-/// A request that the policy records. Dropping it writes the last stage, so no way of ending a request goes unrecorded.
+/// A request that the policy records. Dropping it writes the last stage, so no way of ending a
+/// request goes unrecorded.
 pub struct Record {
     event: Arc<Mutex<Event>>,
     backends: Arc<Backends>,
@@ -48,19 +50,26 @@ fn with_event(change: impl FnOnce(&mut Event)) {
     let _ = CURRENT.try_with(|event| event.as_ref().map(|event| change(&mut event.lock())));
 }
 
-/// Adds an annotation to the audit event of the request that this task serves. `value` is not called if there is none.
+/// Adds an annotation to the audit event of the request that this task serves. `value` is not
+/// called if there is none.
 pub fn annotate(key: &str, value: impl FnOnce() -> String) {
     with_event(|event| event.annotate(key, value));
 }
 
-/// Completes the event's object reference from an object, where the request's path has left something open.
+/// Completes the event's object reference from an object, where the request's path has left
+/// something open.
 pub fn identify(object: &Value) {
     with_event(|event| {
-        let Some(reference) = &mut event.object_ref else { return };
+        let Some(reference) = &mut event.object_ref else {
+            return;
+        };
         let fields = [
             (&mut reference.name, meta::name(object)),
             (&mut reference.uid, meta::uid(object)),
-            (&mut reference.resource_version, meta::resource_version(object)),
+            (
+                &mut reference.resource_version,
+                meta::resource_version(object),
+            ),
         ];
         for (field, value) in fields.into_iter().filter(|(field, _)| field.is_empty()) {
             *field = limited(value);
@@ -86,14 +95,20 @@ pub fn request_object(decode: impl FnOnce() -> Option<Value>) {
 pub fn response_object(size: impl FnOnce() -> usize, decode: impl FnOnce() -> Option<Value>) {
     with_event(|event| match event.detail.level {
         Level::RequestResponse if size() > OBJECT_LIMIT => event.mark_truncated(),
-        Level::RequestResponse => event.response_object = decode().and_then(|object| event.embed(object)),
+        Level::RequestResponse => {
+            event.response_object = decode().and_then(|object| event.embed(object))
+        }
         _ => {}
     });
 }
 
 impl Record {
     pub(super) fn new(event: Event, backends: Arc<Backends>) -> Record {
-        Record { event: Arc::new(Mutex::new(event)), backends, is_finished: false }
+        Record {
+            event: Arc::new(Mutex::new(event)),
+            backends,
+            is_finished: false,
+        }
     }
 
     /// Writes the first stage.
@@ -101,7 +116,9 @@ impl Record {
     /// # Errors
     /// A backend in `blocking-strict` mode could not take it, so the request must not run.
     pub async fn received(&self) -> Result<(), StatusError> {
-        let Some(line) = self.encode(Stage::RequestReceived) else { return Ok(()) };
+        let Some(line) = self.encode(Stage::RequestReceived) else {
+            return Ok(());
+        };
         match self.backends.write_first(line).await {
             true => Ok(()),
             false => Err(StatusError::internal("failed to store audit event")),
@@ -119,7 +136,13 @@ impl Record {
         }
         let (message, status) = (limited(&status.message), status.to_value());
         let (reason, code) = (status["reason"].clone(), error.code());
-        event.status = Some(ResponseStatus { status: "Failure", message, reason, code, ..ResponseStatus::default() });
+        event.status = Some(ResponseStatus {
+            status: "Failure",
+            message,
+            reason,
+            code,
+            ..ResponseStatus::default()
+        });
         if event.detail.level == Level::RequestResponse {
             event.response_object = event.embed(status);
         }
@@ -133,10 +156,17 @@ impl Record {
         }
     }
 
-    /// Ends the record of a request whose credentials are nobody's, with the one stage that upstream writes for it.
+    /// Ends the record of a request whose credentials are nobody's, with the one stage that
+    /// upstream writes for it.
     pub fn unauthenticated(mut self, message: String) {
         let reason = "Unauthorized".into();
-        let status = ResponseStatus { status: "Failure", message, reason, code: 401, ..ResponseStatus::default() };
+        let status = ResponseStatus {
+            status: "Failure",
+            message,
+            reason,
+            code: 401,
+            ..ResponseStatus::default()
+        };
         self.event.lock().status = Some(status);
         self.write(Stage::ResponseStarted);
         self.is_finished = true;
@@ -161,9 +191,19 @@ impl Drop for Record {
         }
         let (stage, status, message, code) = match std::thread::panicking() {
             true => (Stage::Panic, "Failure", "APIServer panic'd", 500),
-            false => (Stage::ResponseComplete, "Success", "Connection closed early", 200),
+            false => (
+                Stage::ResponseComplete,
+                "Success",
+                "Connection closed early",
+                200,
+            ),
         };
-        let unanswered = || ResponseStatus { status, message: message.to_owned(), code, ..ResponseStatus::default() };
+        let unanswered = || ResponseStatus {
+            status,
+            message: message.to_owned(),
+            code,
+            ..ResponseStatus::default()
+        };
         self.event.lock().status.get_or_insert_with(unanswered);
         self.write(stage);
     }

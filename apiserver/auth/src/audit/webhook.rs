@@ -29,7 +29,8 @@ pub(super) struct Batching {
 pub(super) struct Webhook {
     client: ConfiguredWebhook,
     batching: Batching,
-    /// An event stays here until its batch has been posted, so that a shutdown in between still sends it.
+    /// An event stays here until its batch has been posted, so that a shutdown in between still
+    /// sends it.
     waiting: Mutex<Waiting>,
     arrived: Notify,
     losses: Losses,
@@ -43,13 +44,23 @@ struct Waiting {
 
 impl Webhook {
     pub fn new(client: ConfiguredWebhook, batching: Batching, losses: Losses) -> Webhook {
-        Webhook { client, batching, waiting: Mutex::default(), arrived: Notify::new(), losses }
+        Webhook {
+            client,
+            batching,
+            waiting: Mutex::default(),
+            arrived: Notify::new(),
+            losses,
+        }
     }
 
     pub fn enqueue(&self, event: Vec<u8>) {
         let mut waiting = self.waiting.lock();
-        if waiting.events.len() >= self.batching.buffer_size || waiting.bytes + event.len() > BUFFER_BYTES {
-            return self.losses.add(1, "the webhook does not keep up with the events");
+        if waiting.events.len() >= self.batching.buffer_size
+            || waiting.bytes + event.len() > BUFFER_BYTES
+        {
+            return self
+                .losses
+                .add(1, "the webhook does not keep up with the events");
         }
         waiting.bytes += event.len();
         waiting.events.push_back(event);
@@ -68,7 +79,11 @@ impl Webhook {
         loop {
             self.until_waiting(1).await;
             // A full batch goes at once, and any other when its time is over.
-            let _ = tokio::time::timeout(self.batching.max_wait, self.until_waiting(self.batching.max_size)).await;
+            let _ = tokio::time::timeout(
+                self.batching.max_wait,
+                self.until_waiting(self.batching.max_size),
+            )
+            .await;
             self.post_batch(BATCH_TIMEOUT).await;
         }
     }
@@ -81,7 +96,10 @@ impl Webhook {
             }
         };
         if tokio::time::timeout(SHORT_TIMEOUT, all).await.is_err() {
-            self.losses.add(self.waiting.lock().events.len(), "the server is shutting down");
+            self.losses.add(
+                self.waiting.lock().events.len(),
+                "the server is shutting down",
+            );
         }
     }
 
@@ -113,11 +131,14 @@ impl Webhook {
     #[keelson_process::boxed]
     async fn post(&self, list: Vec<u8>, events: usize, timeout: Duration) -> bool {
         let posted = self.client.post(list.into(), timeout).await;
-        posted.inspect_err(|error| self.losses.add(events, error)).is_ok()
+        posted
+            .inspect_err(|error| self.losses.add(events, error))
+            .is_ok()
     }
 }
 
 fn event_list(events: &[&[u8]]) -> Vec<u8> {
-    let head = format!(r#"{{"kind":"EventList","apiVersion":"{API_VERSION}","metadata":{{}},"items":["#);
+    let head =
+        format!(r#"{{"kind":"EventList","apiVersion":"{API_VERSION}","metadata":{{}},"items":["#);
     [head.as_bytes(), &events.join(&b','), b"]}"].concat()
 }

@@ -1,4 +1,5 @@
-//! The order in which authenticators are asked (upstream's pkg/kubeapiserver/authenticator). The first that succeeds decides.
+//! The order in which authenticators are asked (upstream's pkg/kubeapiserver/authenticator). The
+//! first that succeeds decides.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ pub struct Presented<'a> {
     pub path: &'a str,
 }
 
-/// The parts of the server that authenticators read, for instance to look up ServiceAccounts and Secrets.
+/// The parts of the server that authenticators read, for instance to look up ServiceAccounts and
+/// Secrets.
 #[derive(Clone, Copy)]
 pub struct Sources<'a> {
     pub registry: &'a Registry,
@@ -35,11 +37,16 @@ pub struct Sources<'a> {
 }
 
 impl Authenticator {
-    /// Tries each authenticator in order, and returns the first user found. A request without credentials is anonymous
-    /// where that is allowed, but one with invalid credentials never is.
-    pub async fn user_of(&self, presented: Presented<'_>, sources: Sources<'_>) -> Result<Arc<User>, Failure> {
+    /// Tries each authenticator in order, and returns the first user found. A request without
+    /// credentials is anonymous where that is allowed, but one with invalid credentials never is.
+    pub async fn user_of(
+        &self,
+        presented: Presented<'_>,
+        sources: Sources<'_>,
+    ) -> Result<Arc<User>, Failure> {
         let mut failure = Failure::default();
-        // The optional authenticators' futures are boxed, so that they do not enlarge the future of every request.
+        // The optional authenticators' futures are boxed, so that they do not enlarge the future of
+        // every request.
         if let (Some(passwords), Some(encoded)) = (&self.config.passwords, presented.basic)
             && let Some(user) = failure.note(Box::pin(passwords.authenticate(encoded)).await)
         {
@@ -56,14 +63,16 @@ impl Authenticator {
                 return Ok(user.clone());
             }
             if let Some(verifier) = &self.service_accounts
-                && let Some(user) = verifier.authenticate(token, sources.registry, sources.cache, sources.store).await
+                && let Some(user) = verifier
+                    .authenticate(token, sources.registry, sources.cache, sources.store)
+                    .await
             {
                 self.revocations.check_token(&user, sources.store).await?;
                 return Ok(user);
             }
-            if let Some((user, _)) =
-                failure.note(Box::pin(self.try_optional_authenticators(token, sources.audiences, sources)).await)
-            {
+            if let Some((user, _)) = failure.note(
+                Box::pin(self.try_optional_authenticators(token, sources.audiences, sources)).await,
+            ) {
                 return Ok(user);
             }
         }
@@ -73,7 +82,8 @@ impl Authenticator {
         }
     }
 
-    /// Authenticates a token for a TokenReview. Returns its user, and the `wanted` audiences for which it is valid.
+    /// Authenticates a token for a TokenReview. Returns its user, and the `wanted` audiences for
+    /// which it is valid.
     pub async fn review_token(
         &self,
         token: &str,
@@ -85,16 +95,27 @@ impl Authenticator {
             return Ok((user.clone(), shared));
         }
         if let Some(verifier) = &self.service_accounts
-            && let Some(found) = verifier.review(token, wanted, sources.registry, sources.cache, sources.store).await
+            && let Some(found) = verifier
+                .review(
+                    token,
+                    wanted,
+                    sources.registry,
+                    sources.cache,
+                    sources.store,
+                )
+                .await
         {
-            self.revocations.check_token(&found.0, sources.store).await?;
+            self.revocations
+                .check_token(&found.0, sources.store)
+                .await?;
             return Ok(found);
         }
-        self.try_optional_authenticators(token, wanted, sources).await
+        self.try_optional_authenticators(token, wanted, sources)
+            .await
     }
 
-    /// Tries bootstrap tokens, OIDC and the webhook, as far as they are enabled. Returns the user and the valid
-    /// `wanted` audiences.
+    /// Tries bootstrap tokens, OIDC and the webhook, as far as they are enabled. Returns the user
+    /// and the valid `wanted` audiences.
     async fn try_optional_authenticators(
         &self,
         token: &str,
@@ -106,20 +127,28 @@ impl Authenticator {
         let shared = intersection(wanted, sources.audiences);
         if !shared.is_empty() {
             if self.config.has_bootstrap_tokens
-                && let Some(user) = bootstrap::authenticate(token, sources.registry, sources.cache, sources.store).await
+                && let Some(user) =
+                    bootstrap::authenticate(token, sources.registry, sources.cache, sources.store)
+                        .await
             {
                 return Ok((user, shared));
             }
             if let Some(oidc) = &self.config.oidc
-                && let Some(Some(user)) = failure.note(oidc.authenticate(token).await.map_err(Failure::new))
+                && let Some(Some(user)) =
+                    failure.note(oidc.authenticate(token).await.map_err(Failure::new))
             {
                 return Ok((user, shared));
             }
         }
         if let Some(webhook) = &self.config.webhook
-            && let Some(Some((user, named))) = failure.note(webhook.authenticate(token, wanted).await)
+            && let Some(Some((user, named))) =
+                failure.note(webhook.authenticate(token, wanted).await)
         {
-            let audiences = if named.is_empty() { shared } else { intersection(wanted, &named) };
+            let audiences = if named.is_empty() {
+                shared
+            } else {
+                intersection(wanted, &named)
+            };
             if !audiences.is_empty() {
                 return Ok((user, audiences));
             }
@@ -129,5 +158,9 @@ impl Authenticator {
 }
 
 fn intersection(wanted: &[String], given: &[String]) -> Vec<String> {
-    wanted.iter().filter(|audience| given.contains(audience)).cloned().collect()
+    wanted
+        .iter()
+        .filter(|audience| given.contains(audience))
+        .cloned()
+        .collect()
 }

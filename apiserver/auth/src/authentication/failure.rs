@@ -1,4 +1,5 @@
-//! Why a request is not authenticated. The client learns only that it is not; the log and a TokenReview say why.
+//! Why a request is not authenticated. The client learns only that it is not; the log and a
+//! TokenReview say why.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,7 +11,8 @@ use keelson_process::TokenBucket;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A reason is cut to this many bytes, because it may quote a token's claims or a webhook's response.
+/// A reason is cut to this many bytes, because it may quote a token's claims or a webhook's
+/// response.
 const MAX_REASON_LENGTH: usize = 1024;
 /// How many failures may be logged in a burst.
 const LOG_BURST: u32 = 30;
@@ -31,24 +33,35 @@ impl Failure {
     pub fn new(reason: impl Into<String>) -> Failure {
         let mut reason = reason.into();
         reason.truncate(reason.floor_char_boundary(MAX_REASON_LENGTH));
-        Failure { reasons: vec![reason], ..Failure::default() }
+        Failure {
+            reasons: vec![reason],
+            ..Failure::default()
+        }
     }
 
-    /// Creates a failure which means that the credentials could not be checked now, so the client should retry.
+    /// Creates a failure which means that the credentials could not be checked now, so the client
+    /// should retry.
     pub fn temporary(reason: impl Into<String>) -> Failure {
-        Failure { is_temporary: true, ..Failure::new(reason) }
+        Failure {
+            is_temporary: true,
+            ..Failure::new(reason)
+        }
     }
 
     /// Creates a failure that lasts until an administrator follows the advice.
     pub(super) fn needing_repair(advice: &'static str) -> Failure {
-        Failure { advice: Some(advice), ..Failure::new(advice) }
+        Failure {
+            advice: Some(advice),
+            ..Failure::new(advice)
+        }
     }
 
     pub fn is_empty(&self) -> bool {
         self.reasons.is_empty()
     }
 
-    /// Returns the value of a successful `outcome`. Otherwise adds its reasons to this failure and returns `None`.
+    /// Returns the value of a successful `outcome`. Otherwise adds its reasons to this failure and
+    /// returns `None`.
     pub fn note<Found>(&mut self, outcome: Result<Found, Failure>) -> Option<Found> {
         let other = match outcome {
             Ok(found) => return Some(found),
@@ -64,10 +77,14 @@ impl Failure {
         None
     }
 
-    /// Returns the error for the client: 429 for a temporary failure, otherwise 401. It reveals no reason but the advice.
+    /// Returns the error for the client: 429 for a temporary failure, otherwise 401. It reveals no
+    /// reason but the advice.
     pub fn status(&self) -> StatusError {
         match self.is_temporary {
-            true => StatusError::too_many_requests("the credentials cannot be checked now, please try again later", 1),
+            true => StatusError::too_many_requests(
+                "the credentials cannot be checked now, please try again later",
+                1,
+            ),
             false => StatusError::unauthorized(self.advice.unwrap_or_default()),
         }
     }
@@ -92,14 +109,22 @@ pub struct Log {
 
 impl Default for Log {
     fn default() -> Log {
-        Log { rate: Mutex::default(), omitted: AtomicU64::new(0) }
+        Log {
+            rate: Mutex::default(),
+            omitted: AtomicU64::new(0),
+        }
     }
 }
 
 impl Log {
-    /// Logs a failure, or only counts it if the rate is exceeded. The next line that is logged reports that count.
+    /// Logs a failure, or only counts it if the rate is exceeded. The next line that is logged
+    /// reports that count.
     pub fn record(&self, failure: &Failure, client: Option<SocketAddr>) {
-        if !self.rate.lock().take(LOG_BURST, LOG_INTERVAL, Instant::now()) {
+        if !self
+            .rate
+            .lock()
+            .take(LOG_BURST, LOG_INTERVAL, Instant::now())
+        {
             self.omitted.fetch_add(1, Ordering::Relaxed);
             return;
         }
@@ -119,7 +144,10 @@ mod tests {
         for reason in ["b", "a"] {
             assert_eq!(failure.note::<()>(Err(Failure::new(reason))), None);
         }
-        assert_eq!((failure.to_string().as_str(), failure.status().code()), ("[a, b]", 401));
+        assert_eq!(
+            (failure.to_string().as_str(), failure.status().code()),
+            ("[a, b]", 401)
+        );
         assert_eq!(Failure::new("€".repeat(1000)).to_string().len(), 1023);
     }
 
@@ -127,7 +155,10 @@ mod tests {
     async fn a_flood_of_failures_is_counted_and_not_logged() {
         let log = Log::default();
         (0..1000).for_each(|_| log.record(&Failure::default(), None));
-        assert_eq!(log.omitted.load(Ordering::Relaxed), u64::from(1000 - LOG_BURST));
+        assert_eq!(
+            log.omitted.load(Ordering::Relaxed),
+            u64::from(1000 - LOG_BURST)
+        );
         tokio::time::advance(LOG_INTERVAL).await;
         (0..3).for_each(|_| log.record(&Failure::default(), None));
         assert_eq!(log.omitted.load(Ordering::Relaxed), 2);

@@ -1,8 +1,9 @@
 //! Authentication: who sends a request.
 //!
-//! [`Authenticator`] asks its authenticators in upstream's order (`chain`): HTTP basic, the client certificate, then for a
-//! bearer token the token file, service accounts, bootstrap tokens, OIDC and the webhook. Certificates, static tokens and
-//! service account tokens that are valid need no I/O.
+//! [`Authenticator`] asks its authenticators in upstream's order (`chain`): HTTP basic, the client
+//! certificate, then for a bearer token the token file, service accounts, bootstrap tokens, OIDC
+//! and the webhook. Certificates, static tokens and service account tokens that are valid need no
+//! I/O.
 
 mod basic;
 pub mod bootstrap;
@@ -67,9 +68,19 @@ impl Default for Authenticator {
 }
 
 impl Authenticator {
-    pub fn new(token_file: Option<&PathBuf>, service_accounts: Option<Verifier>) -> Result<Authenticator, Error> {
-        let tokens = token_file.map(|path| token_file::read(path)).transpose()?.unwrap_or_default();
-        Ok(Authenticator { tokens, service_accounts, ..Authenticator::default() })
+    pub fn new(
+        token_file: Option<&PathBuf>,
+        service_accounts: Option<Verifier>,
+    ) -> Result<Authenticator, Error> {
+        let tokens = token_file
+            .map(|path| token_file::read(path))
+            .transpose()?
+            .unwrap_or_default();
+        Ok(Authenticator {
+            tokens,
+            service_accounts,
+            ..Authenticator::default()
+        })
     }
 
     /// Adds the authenticators and the anonymous access that the flags configure.
@@ -99,7 +110,10 @@ impl Authenticator {
 
 /// Adds `system:authenticated`, as upstream's AuthenticatedGroupAdder does.
 pub(crate) fn authenticated(mut user: User) -> Arc<User> {
-    if user.name != User::ANONYMOUS && !user.in_group(User::AUTHENTICATED) && !user.in_group(User::UNAUTHENTICATED) {
+    if user.name != User::ANONYMOUS
+        && !user.in_group(User::AUTHENTICATED)
+        && !user.in_group(User::UNAUTHENTICATED)
+    {
         user.groups.push(User::AUTHENTICATED.to_owned());
     }
     Arc::new(user)

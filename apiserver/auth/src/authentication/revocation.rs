@@ -1,7 +1,8 @@
 //! Revoked client certificates.
 //!
-//! `keelson certs revoke` writes the list to one key of the store, outside of what the API serves: no role lets anybody
-//! change it, and every backup has it. Each server reads it before it accepts the first certificate, and then every second.
+//! `keelson certs revoke` writes the list to one key of the store, outside of what the API serves:
+//! no role lets anybody change it, and every backup has it. Each server reads it before it accepts
+//! the first certificate, and then every second.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use super::requester::Requester;
 use super::x509::ClientCertificate;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A new connection with a revoked certificate stays open for this long, so that its client gets an error that it can show.
-/// Then it is closed, so that a client which has a new certificate by then connects with that.
+/// A new connection with a revoked certificate stays open for this long, so that its client gets an
+/// error that it can show. Then it is closed, so that a client which has a new certificate by then
+/// connects with that.
 const CLOSE_DELAY: Duration = Duration::from_secs(3);
 /// The store does not consult the list, so root on a server can always do this.
 const DAMAGED: &str = "the list of revoked certificates is damaged: as root on a server, delete the key \
@@ -32,19 +34,29 @@ const DAMAGED: &str = "the list of revoked certificates is damaged: as root on a
 struct RevocationList {
     revision: i64,
     by_name: HashMap<String, Vec<Entry>>,
-    /// True if this server has only ever read a damaged list, so that any certificate may be revoked.
+    /// True if this server has only ever read a damaged list, so that any certificate may be
+    /// revoked.
     is_unknown: bool,
 }
 
 impl RevocationList {
     /// Parses the stored list. If that is damaged, the entries of the `last` one stay in force.
     fn parse(json: &[u8], revision: i64, last: Option<&RevocationList>) -> RevocationList {
-        let mut list = RevocationList { revision, ..RevocationList::default() };
+        let mut list = RevocationList {
+            revision,
+            ..RevocationList::default()
+        };
         match serde_json::from_slice::<Vec<Entry>>(json) {
             Ok(entries) => {
-                tracing::info!(entries = entries.len(), "read the list of revoked certificates");
+                tracing::info!(
+                    entries = entries.len(),
+                    "read the list of revoked certificates"
+                );
                 for entry in entries {
-                    list.by_name.entry(entry.name.clone()).or_default().push(entry);
+                    list.by_name
+                        .entry(entry.name.clone())
+                        .or_default()
+                        .push(entry);
                 }
             }
             Err(error) => {
@@ -67,7 +79,8 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    /// Polls the store for the list until the future is dropped. While the store is unreachable, the last list stays in use.
+    /// Polls the store for the list until the future is dropped. While the store is unreachable,
+    /// the last list stays in use.
     pub async fn keep(&self, store: &Store) {
         let mut has_failed = false;
         loop {
@@ -80,12 +93,17 @@ impl Revocations {
         }
     }
 
-    /// Reads the list unless it is loaded already. This must succeed before any certificate is accepted.
+    /// Reads the list unless it is loaded already. This must succeed before any certificate is
+    /// accepted.
     pub async fn load_once(&self, store: &Store) -> Result<(), Failure> {
         if self.list.load().is_some() {
             return Ok(());
         }
-        let unknown = |error| Failure::temporary(format!("cannot read the list of revoked certificates: {error}"));
+        let unknown = |error| {
+            Failure::temporary(format!(
+                "cannot read the list of revoked certificates: {error}"
+            ))
+        };
         Box::pin(self.reload(store)).await.map_err(unknown)
     }
 
@@ -93,14 +111,28 @@ impl Revocations {
     #[keelson_process::boxed]
     async fn reload(&self, store: &Store) -> Result<(), apiserver_storage::Error> {
         let _reading = self.reading.lock().await;
-        let request = RangeRequest { key: STORE_KEY.into(), ..RangeRequest::default() };
-        let found = store.range(RangeRequest { keys_only: true, ..request.clone() }).await?.kvs.pop();
+        let request = RangeRequest {
+            key: STORE_KEY.into(),
+            ..RangeRequest::default()
+        };
+        let found = store
+            .range(RangeRequest {
+                keys_only: true,
+                ..request.clone()
+            })
+            .await?
+            .kvs
+            .pop();
         let known = self.list.load_full().map(|list| list.revision);
         if known == Some(found.map_or(0, |found| found.mod_revision)) {
             return Ok(());
         }
         let list = match store.range(request).await?.kvs.pop() {
-            Some(found) => RevocationList::parse(&found.value, found.mod_revision, self.list.load().as_deref()),
+            Some(found) => RevocationList::parse(
+                &found.value,
+                found.mod_revision,
+                self.list.load().as_deref(),
+            ),
             None => RevocationList::default(),
         };
         self.list.store(Some(Arc::new(list)));
@@ -110,34 +142,59 @@ impl Revocations {
 
     /// Returns the certificate's user, or fails if the certificate is revoked or may be.
     pub fn user_of(&self, certificate: &ClientCertificate) -> Result<Arc<User>, Failure> {
-        if self.list.load().as_ref().is_some_and(|list| list.is_unknown) {
+        if self
+            .list
+            .load()
+            .as_ref()
+            .is_some_and(|list| list.is_unknown)
+        {
             return Err(Failure::needing_repair(DAMAGED));
         }
         match self.is_revoked(certificate) {
-            true => Err(Failure::new(format!("the client certificate of {:?} {REVOKED}", certificate.user.name))),
+            true => Err(Failure::new(format!(
+                "the client certificate of {:?} {REVOKED}",
+                certificate.user.name
+            ))),
             false => Ok(certificate.user.clone()),
         }
     }
 
-    /// Fails if the user's token was requested by somebody who has had a certificate revoked since. Which of that person's certificates
-    /// made the request is not recorded.
+    /// Fails if the user's token was requested by somebody who has had a certificate revoked since.
+    /// Which of that person's certificates made the request is not recorded.
     pub async fn check_token(&self, user: &User, store: &Store) -> Result<(), Failure> {
-        let Some(Requester { name, at }) = Requester::of_token(user) else { return Ok(()) };
+        let Some(Requester { name, at }) = Requester::of_token(user) else {
+            return Ok(());
+        };
         self.load_once(store).await?;
         let list = self.list.load();
-        let list = list.as_ref().filter(|list| !list.is_unknown).ok_or_else(|| Failure::needing_repair(DAMAGED))?;
-        if list.by_name.get(&name).into_iter().flatten().any(|entry| at <= entry.revoked_at) {
-            return Err(Failure::new(format!("the token was requested by {name:?}, who has been revoked")));
+        let list = list
+            .as_ref()
+            .filter(|list| !list.is_unknown)
+            .ok_or_else(|| Failure::needing_repair(DAMAGED))?;
+        if list
+            .by_name
+            .get(&name)
+            .into_iter()
+            .flatten()
+            .any(|entry| at <= entry.revoked_at)
+        {
+            return Err(Failure::new(format!(
+                "the token was requested by {name:?}, who has been revoked"
+            )));
         }
         Ok(())
     }
 
     /// Returns true if any certificate of this user name is revoked or may be.
     pub fn lists(&self, name: &str) -> bool {
-        self.list.load().as_ref().is_some_and(|list| list.is_unknown || list.by_name.contains_key(name))
+        self.list
+            .load()
+            .as_ref()
+            .is_some_and(|list| list.is_unknown || list.by_name.contains_key(name))
     }
 
-    /// Returns when a connection with this certificate must be closed: it is revoked, or has expired.
+    /// Returns when a connection with this certificate must be closed: it is revoked, or has
+    /// expired.
     pub async fn until_invalid(&self, certificate: &ClientCertificate) {
         let mut changes = self.changes.subscribe();
         let revoked = async {
@@ -148,14 +205,25 @@ impl Revocations {
             while !self.is_revoked(certificate) && changes.changed().await.is_ok() {}
         };
         let left = certificate.expires_at - jiff::Timestamp::now().as_millisecond();
-        let _ = tokio::time::timeout(Duration::from_millis(left.try_into().unwrap_or(0)), revoked).await;
+        let _ = tokio::time::timeout(Duration::from_millis(left.try_into().unwrap_or(0)), revoked)
+            .await;
     }
 
     fn is_revoked(&self, certificate: &ClientCertificate) -> bool {
         let list = self.list.load();
-        let entries = list.as_ref().and_then(|list| list.by_name.get(&certificate.user.name));
-        let ClientCertificate { user, key_sha256, issued_at, .. } = certificate;
-        entries.into_iter().flatten().any(|entry| entry.covers(&user.name, key_sha256, *issued_at))
+        let entries = list
+            .as_ref()
+            .and_then(|list| list.by_name.get(&certificate.user.name));
+        let ClientCertificate {
+            user,
+            key_sha256,
+            issued_at,
+            ..
+        } = certificate;
+        entries
+            .into_iter()
+            .flatten()
+            .any(|entry| entry.covers(&user.name, key_sha256, *issued_at))
     }
 }
 

@@ -16,7 +16,10 @@ pub(super) fn read(path: &Path) -> Result<HashMap<String, Arc<User>>, Error> {
     std::fs::metadata(path).map_err(unreadable)?;
     let text = config_file::read_text(path).map_err(|error| unreadable(io::Error::other(error)))?;
     let mut users = HashMap::new();
-    for record in csv::records(&text).map_err(|line| Error::TokenFile { path: path.to_owned(), line })? {
+    for record in csv::records(&text).map_err(|line| Error::TokenFile {
+        path: path.to_owned(),
+        line,
+    })? {
         if users.insert(record.secret, record.user).is_some() {
             tracing::warn!(path = %path.display(), line = record.line, "a token is listed twice, and the last line counts");
         }

@@ -1,7 +1,8 @@
 //! ABAC: a file with one policy on each line, in upstream's format (`pkg/auth/authorizer/abac`).
 //!
-//! Unlike upstream, an unknown field or version is an error. Upstream ignores them, so `readOnly` for `readonly` grants writes,
-//! and a line with a misspelled `apiVersion` grants everything to everybody.
+//! Unlike upstream, an unknown field or version is an error. Upstream ignores them, so `readOnly`
+//! for `readonly` grants writes, and a line with a misspelled `apiVersion` grants everything to
+//! everybody.
 
 use std::path::Path;
 
@@ -24,7 +25,8 @@ const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
 #[derive(Debug)]
 pub(super) struct Abac(Vec<Policy>);
 
-/// One line of the policy file. An empty resource field matches only the empty value, and `*` matches any.
+/// One line of the policy file. An empty resource field matches only the empty value, and `*`
+/// matches any.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct Policy {
@@ -64,7 +66,10 @@ impl Abac {
         let mut policies = Vec::new();
         for (index, line) in text.lines().map(str::trim).enumerate() {
             if !line.is_empty() && !line.starts_with('#') {
-                policies.push(Policy::parse(line).map_err(|problem| format!("line {}: {problem}", index + 1))?);
+                policies.push(
+                    Policy::parse(line)
+                        .map_err(|problem| format!("line {}: {problem}", index + 1))?,
+                );
             }
         }
         Ok(Abac(policies))
@@ -77,15 +82,24 @@ impl Policy {
         if !object.is_object() {
             return Err("expected one JSON object on each line".to_owned());
         }
-        let header = (object.text("apiVersion").to_owned(), object.text("kind").to_owned());
+        let header = (
+            object.text("apiVersion").to_owned(),
+            object.text("kind").to_owned(),
+        );
         if header != (String::new(), String::new()) {
             object.remove_field("apiVersion");
             object.remove_field("kind");
         }
         let policy = match (header.0.as_str(), header.1.as_str()) {
             (VERSION, "Policy") => Versioned::deserialize(object).map(|versioned| versioned.spec),
-            (FIRST_VERSION, "Policy") | ("", "") => Unversioned::deserialize(object).map(Policy::from),
-            _ => return Err(format!("expected apiVersion {VERSION:?} and kind \"Policy\"")),
+            (FIRST_VERSION, "Policy") | ("", "") => {
+                Unversioned::deserialize(object).map(Policy::from)
+            }
+            _ => {
+                return Err(format!(
+                    "expected apiVersion {VERSION:?} and kind \"Policy\""
+                ));
+            }
         };
         let mut policy = policy.map_err(|error| error.to_string())?;
         // A wildcard does not include anonymous requests.
@@ -95,17 +109,20 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Returns true if the policy's user and group, as far as they are set, match this user. A policy with neither
-    /// matches nobody.
+    /// Returns true if the policy's user and group, as far as they are set, match this user. A
+    /// policy with neither matches nobody.
     fn applies_to(&self, user: &User) -> bool {
         match (self.user.as_str(), self.group.as_str()) {
             ("", "") => false,
-            (name, group) => (name.is_empty() || name == user.name) && (group.is_empty() || user.in_group(group)),
+            (name, group) => {
+                (name.is_empty() || name == user.name) && (group.is_empty() || user.in_group(group))
+            }
         }
     }
 
     fn allows(&self, request: &Attributes<'_>) -> bool {
-        if !self.applies_to(request.user) || (self.readonly && !READ_VERBS.contains(&request.verb)) {
+        if !self.applies_to(request.user) || (self.readonly && !READ_VERBS.contains(&request.verb))
+        {
             return false;
         }
         if !request.path.is_empty() {
@@ -123,11 +140,34 @@ fn covers(pattern: &str, value: &str) -> bool {
 }
 
 impl From<Unversioned> for Policy {
-    fn from(Unversioned { user, group, readonly, resource, namespace }: Unversioned) -> Policy {
-        let or_any = |text: String| if text.is_empty() { "*".to_owned() } else { text };
+    fn from(
+        Unversioned {
+            user,
+            group,
+            readonly,
+            resource,
+            namespace,
+        }: Unversioned,
+    ) -> Policy {
+        let or_any = |text: String| {
+            if text.is_empty() {
+                "*".to_owned()
+            } else {
+                text
+            }
+        };
         Policy {
-            non_resource_path: if namespace.is_empty() && resource.is_empty() { "*" } else { "" }.to_owned(),
-            group: if user.is_empty() { or_any(group) } else { group },
+            non_resource_path: if namespace.is_empty() && resource.is_empty() {
+                "*"
+            } else {
+                ""
+            }
+            .to_owned(),
+            group: if user.is_empty() {
+                or_any(group)
+            } else {
+                group
+            },
             user,
             readonly,
             api_group: "*".to_owned(),
@@ -148,10 +188,22 @@ impl Authorizer for Abac {
     fn rights(&self, user: &User, namespace: &str) -> Rights {
         let mut rules = Vec::new();
         for policy in self.0.iter().filter(|policy| policy.applies_to(user)) {
-            let verbs = if policy.readonly { READ_VERBS.map(str::to_owned).to_vec() } else { vec!["*".to_owned()] };
+            let verbs = if policy.readonly {
+                READ_VERBS.map(str::to_owned).to_vec()
+            } else {
+                vec!["*".to_owned()]
+            };
             if !policy.resource.is_empty() && covers(&policy.namespace, namespace) {
-                let (api_groups, resources) = (vec![policy.api_group.clone()], vec![policy.resource.clone()]);
-                rules.push(Rule { verbs: verbs.clone(), api_groups, resources, ..Rule::default() });
+                let (api_groups, resources) = (
+                    vec![policy.api_group.clone()],
+                    vec![policy.resource.clone()],
+                );
+                rules.push(Rule {
+                    verbs: verbs.clone(),
+                    api_groups,
+                    resources,
+                    ..Rule::default()
+                });
             }
             if !policy.non_resource_path.is_empty() {
                 rules.push(Rule {
@@ -161,7 +213,10 @@ impl Authorizer for Abac {
                 });
             }
         }
-        Rights { rules, ..Rights::default() }
+        Rights {
+            rules,
+            ..Rights::default()
+        }
     }
 }
 
@@ -182,14 +237,30 @@ mod tests {
             [verb, group, resource, namespace] => (verb, group, resource, namespace, ""),
             _ => unreachable!("a request has two or four parts"),
         };
-        let request = Attributes { user, verb, group, resource, subresource: "", namespace, name: "", path };
-        Abac::parse(text).expect("a valid file").authorize(&request).is_allowed()
+        let request = Attributes {
+            user,
+            verb,
+            group,
+            resource,
+            subresource: "",
+            namespace,
+            name: "",
+            path,
+        };
+        Abac::parse(text)
+            .expect("a valid file")
+            .authorize(&request)
+            .is_allowed()
     }
 
     #[test]
     fn policies_match_as_upstreams() {
-        let (bob, anonymous) = (User::new("bob", &["dev", User::AUTHENTICATED]), User::anonymous());
-        let pods = line(r#"{"user": "bob", "namespace": "a", "resource": "pods", "readonly": true}"#);
+        let (bob, anonymous) = (
+            User::new("bob", &["dev", User::AUTHENTICATED]),
+            User::anonymous(),
+        );
+        let pods =
+            line(r#"{"user": "bob", "namespace": "a", "resource": "pods", "readonly": true}"#);
         let paths = line(r#"{"user": "*", "nonResourcePath": "/logs/*"}"#);
         let both = line(r#"{"user": "bob", "group": "ops", "namespace": "*", "resource": "*"}"#);
         let nobody = line(r#"{"namespace": "*", "resource": "*"}"#);
@@ -204,9 +275,19 @@ mod tests {
             (&both, &bob, &["get", "", "pods", "a"], false),
             (&nobody, &bob, &["get", "", "pods", "a"], false),
             (r#"{"user": "bob"}"#, &bob, &["post", "/any"], true),
-            (r#"{"resource": "jobs"}"#, &bob, &["create", "batch", "jobs", "a"], true),
+            (
+                r#"{"resource": "jobs"}"#,
+                &bob,
+                &["create", "batch", "jobs", "a"],
+                true,
+            ),
             (r#"{"resource": "jobs"}"#, &bob, &["get", "/any"], false),
-            (r#"{"resource": "jobs"}"#, &anonymous, &["get", "batch", "jobs", "a"], false),
+            (
+                r#"{"resource": "jobs"}"#,
+                &anonymous,
+                &["get", "batch", "jobs", "a"],
+                false,
+            ),
         ];
         for (text, user, request, expected) in table {
             assert_eq!(allows(text, user, request), expected, "{text} {request:?}");
@@ -216,13 +297,23 @@ mod tests {
     #[test]
     fn a_mistake_that_would_grant_more_is_an_error_with_its_line() {
         let table = [
-            (line(r#"{"user": "bob", "readOnly": true}"#), "line 3: unknown field `readOnly`"),
-            (line("{}").replace("v1beta1", "v1"), "line 3: expected apiVersion"),
-            (r#"{"spec": {"user": "bob"}}"#.to_owned(), "line 3: unknown field `spec`"),
+            (
+                line(r#"{"user": "bob", "readOnly": true}"#),
+                "line 3: unknown field `readOnly`",
+            ),
+            (
+                line("{}").replace("v1beta1", "v1"),
+                "line 3: expected apiVersion",
+            ),
+            (
+                r#"{"spec": {"user": "bob"}}"#.to_owned(),
+                "line 3: unknown field `spec`",
+            ),
             (r#"["bob"]"#.to_owned(), "line 3: expected one JSON object"),
         ];
         for (text, expected) in table {
-            let problem = Abac::parse(&format!("# comment\r\n\r\n{text}\r\n")).expect_err("a mistake");
+            let problem =
+                Abac::parse(&format!("# comment\r\n\r\n{text}\r\n")).expect_err("a mistake");
             assert!(problem.starts_with(expected), "{problem}");
         }
     }

@@ -1,5 +1,5 @@
-//! The rights of the cluster's own components, which nobody can take from them by a change of roles, and which they
-//! have before there are any.
+//! The rights of the cluster's own components, which nobody can take from them by a change of
+//! roles, and which they have before there are any.
 
 use std::collections::HashMap;
 
@@ -8,20 +8,30 @@ use apiserver_registry::user::User;
 use super::{Authorizer, Decision, Rights, Rule, policy};
 use crate::request_info::Attributes;
 
-/// Authorizes the scheduler and the controller manager by their built-in rules, which it holds by user name.
+/// Authorizes the scheduler and the controller manager by their built-in rules, which it holds by
+/// user name.
 pub(super) struct Components(HashMap<&'static str, Vec<Rule>>);
 
 impl Components {
     pub fn new() -> Components {
         let roles = policy::cluster_roles().filter(|role| policy::COMPONENTS.contains(&role.name));
         // A component's role has the same name as its user.
-        Components(roles.map(|role| (role.name, with_discovery(role.rules()))).collect())
+        Components(
+            roles
+                .map(|role| (role.name, with_discovery(role.rules())))
+                .collect(),
+        )
     }
 }
 
-/// Appends the rules of `system:discovery`. Other users get them through a ClusterRoleBinding, which needs the RBAC mode.
+/// Appends the rules of `system:discovery`. Other users get them through a ClusterRoleBinding,
+/// which needs the RBAC mode.
 pub(super) fn with_discovery(mut rules: Vec<Rule>) -> Vec<Rule> {
-    rules.extend(policy::cluster_roles().filter(|role| role.name == "system:discovery").flat_map(|role| role.rules()));
+    rules.extend(
+        policy::cluster_roles()
+            .filter(|role| role.name == "system:discovery")
+            .flat_map(|role| role.rules()),
+    );
     rules
 }
 
@@ -35,7 +45,10 @@ impl Authorizer for Components {
     }
 
     fn rights(&self, user: &User, _namespace: &str) -> Rights {
-        Rights { rules: self.0.get(user.name.as_str()).cloned().unwrap_or_default(), ..Rights::default() }
+        Rights {
+            rules: self.0.get(user.name.as_str()).cloned().unwrap_or_default(),
+            ..Rights::default()
+        }
     }
 }
 
@@ -58,10 +71,23 @@ mod tests {
             (&bob, "list", "", "pods", "", false),
         ];
         for (user, verb, group, resource, subresource, expected) in table {
-            let attributes =
-                Attributes { user, verb, group, resource, subresource, namespace: "default", name: "", path: "" };
+            let attributes = Attributes {
+                user,
+                verb,
+                group,
+                resource,
+                subresource,
+                namespace: "default",
+                name: "",
+                path: "",
+            };
             let decision = components.authorize(&attributes);
-            assert_eq!(decision == Decision::Allowed, expected, "{} {verb} {resource}", user.name);
+            assert_eq!(
+                decision == Decision::Allowed,
+                expected,
+                "{} {verb} {resource}",
+                user.name
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The list of modes, and the AuthorizationConfiguration file that can describe it (KEP-3221), which is followed for changes.
+//! The list of modes, and the AuthorizationConfiguration file that can describe it (KEP-3221),
+//! which is followed for changes.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -17,8 +18,11 @@ use super::abac::Abac;
 use super::webhook::{self, MatchConditions, Version, Webhook};
 
 /// The `apiVersion`s that the file may have.
-const VERSIONS: [&str; 3] =
-    ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
+const VERSIONS: [&str; 3] = [
+    "apiserver.config.k8s.io/v1",
+    "apiserver.config.k8s.io/v1beta1",
+    "apiserver.config.k8s.io/v1alpha1",
+];
 /// How often the file is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,14 +52,23 @@ pub(super) enum Mode {
     AlwaysDeny,
 }
 
-/// Builds the chain of authorizers in the order of `types`. `webhooks` has one entry for each `Type::Webhook`. Node is
-/// put first if it is not listed, because no other mode knows what agents need.
-pub(super) fn chain(types: &[Type], webhooks: Vec<Webhook>, policies: Option<&Arc<Abac>>) -> Result<Vec<Mode>, String> {
+/// Builds the chain of authorizers in the order of `types`. `webhooks` has one entry for each
+/// `Type::Webhook`. Node is put first if it is not listed, because no other mode knows what agents
+/// need.
+pub(super) fn chain(
+    types: &[Type],
+    webhooks: Vec<Webhook>,
+    policies: Option<&Arc<Abac>>,
+) -> Result<Vec<Mode>, String> {
     if policies.is_some() && !types.contains(&Type::Abac) {
         return Err("add ABAC, or leave out --authorization-policy-file".to_owned());
     }
     let mut webhooks = webhooks.into_iter();
-    let mut chain = if types.contains(&Type::Node) { Vec::new() } else { vec![Mode::Node] };
+    let mut chain = if types.contains(&Type::Node) {
+        Vec::new()
+    } else {
+        vec![Mode::Node]
+    };
     for (index, listed) in types.iter().enumerate() {
         if *listed != Type::Webhook && types[..index].contains(listed) {
             let value = clap::ValueEnum::to_possible_value(listed).unwrap_or_default();
@@ -64,8 +77,14 @@ pub(super) fn chain(types: &[Type], webhooks: Vec<Webhook>, policies: Option<&Ar
         chain.push(match listed {
             Type::Node => Mode::Node,
             Type::Rbac => Mode::Rbac,
-            Type::Abac => Mode::Abac(policies.ok_or("ABAC needs --authorization-policy-file")?.clone()),
-            Type::Webhook => Mode::Webhook(Box::new(webhooks.next().ok_or("Webhook needs a configuration")?)),
+            Type::Abac => Mode::Abac(
+                policies
+                    .ok_or("ABAC needs --authorization-policy-file")?
+                    .clone(),
+            ),
+            Type::Webhook => Mode::Webhook(Box::new(
+                webhooks.next().ok_or("Webhook needs a configuration")?,
+            )),
             Type::AlwaysAllow => Mode::AlwaysAllow,
             Type::AlwaysDeny => Mode::AlwaysDeny,
         });
@@ -136,51 +155,93 @@ struct Condition {
 impl WebhookEntry {
     /// Validates the settings, compiles the match conditions, and loads the kubeconfig.
     fn build(&self, name: &str) -> Result<Webhook, String> {
-        let duration = |field: &str, text: &str| durations::parse(text).map_err(|why| format!("{field}: {why}"));
+        let duration = |field: &str, text: &str| {
+            durations::parse(text).map_err(|why| format!("{field}: {why}"))
+        };
         let timeout = duration("timeout", &self.timeout)?;
         if timeout.is_zero() || timeout > webhook::MAX_TIMEOUT {
             return Err("timeout: must be > 0s and <= 30s".to_owned());
         }
         // As upstream, zero stands for the default.
-        let time_to_live = |field: &str, text: Option<&str>, is_cached: Option<bool>, default_seconds: u64| {
-            let given = text.map(|text| duration(field, text)).transpose()?.filter(|given| !given.is_zero());
-            let time = given.unwrap_or(Duration::from_secs(default_seconds));
-            Ok::<_, String>(if is_cached == Some(false) { Duration::ZERO } else { time })
-        };
-        match self.match_condition_subject_access_review_version.as_deref() {
+        let time_to_live =
+            |field: &str, text: Option<&str>, is_cached: Option<bool>, default_seconds: u64| {
+                let given = text
+                    .map(|text| duration(field, text))
+                    .transpose()?
+                    .filter(|given| !given.is_zero());
+                let time = given.unwrap_or(Duration::from_secs(default_seconds));
+                Ok::<_, String>(if is_cached == Some(false) {
+                    Duration::ZERO
+                } else {
+                    time
+                })
+            };
+        match self
+            .match_condition_subject_access_review_version
+            .as_deref()
+        {
             Some("v1") => {}
             None if self.match_conditions.is_empty() => {}
             _ => return Err("matchConditionSubjectAccessReviewVersion: must be v1".to_owned()),
         }
-        let expressions: Vec<&str> = self.match_conditions.iter().map(|entry| entry.expression.as_str()).collect();
-        let (authorized, unauthorized) = (self.authorized_ttl.as_deref(), self.unauthorized_ttl.as_deref());
+        let expressions: Vec<&str> = self
+            .match_conditions
+            .iter()
+            .map(|entry| entry.expression.as_str())
+            .collect();
+        let (authorized, unauthorized) = (
+            self.authorized_ttl.as_deref(),
+            self.unauthorized_ttl.as_deref(),
+        );
         let settings = webhook::Settings {
             name: name.to_owned(),
             version: self.subject_access_review_version,
             timeout,
-            authorized_ttl: time_to_live("authorizedTTL", authorized, self.cache_authorized_requests, 300)?,
-            unauthorized_ttl: time_to_live("unauthorizedTTL", unauthorized, self.cache_unauthorized_requests, 30)?,
+            authorized_ttl: time_to_live(
+                "authorizedTTL",
+                authorized,
+                self.cache_authorized_requests,
+                300,
+            )?,
+            unauthorized_ttl: time_to_live(
+                "unauthorizedTTL",
+                unauthorized,
+                self.cache_unauthorized_requests,
+                30,
+            )?,
             on_failure: match self.failure_policy {
                 FailurePolicy::NoOpinion => Verdict::NoOpinion,
                 FailurePolicy::Deny => Verdict::Deny,
             },
             conditions: MatchConditions::compile(&expressions)?,
         };
-        let kubeconfig = match (self.connection_info.r#type.as_str(), &self.connection_info.kube_config_file) {
+        let kubeconfig = match (
+            self.connection_info.r#type.as_str(),
+            &self.connection_info.kube_config_file,
+        ) {
             ("KubeConfigFile", Some(path)) if path.is_absolute() => path,
-            ("KubeConfigFile", _) => return Err("connectionInfo.kubeConfigFile: must be an absolute path".to_owned()),
+            ("KubeConfigFile", _) => {
+                return Err("connectionInfo.kubeConfigFile: must be an absolute path".to_owned());
+            }
             _ => return Err("connectionInfo.type: must be KubeConfigFile".to_owned()),
         };
         let server = ConfiguredWebhook::from_kubeconfig(kubeconfig);
-        Ok(Webhook::new(server.map_err(|error| format!("connectionInfo.kubeConfigFile: {error}"))?, settings))
+        Ok(Webhook::new(
+            server.map_err(|error| format!("connectionInfo.kubeConfigFile: {error}"))?,
+            settings,
+        ))
     }
 }
 
-/// Parses and validates the file. Returns the chain, and the sorted types other than Webhook, which a reload must not change.
+/// Parses and validates the file. Returns the chain, and the sorted types other than Webhook, which
+/// a reload must not change.
 fn parse(text: &str, policies: Option<&Arc<Abac>>) -> Result<(Vec<Mode>, Vec<Type>), String> {
     let file: File = config_file::from_yaml(text)?;
     if file.kind != "AuthorizationConfiguration" || !VERSIONS.contains(&file.api_version.as_str()) {
-        return Err(format!("expected apiVersion {} and kind AuthorizationConfiguration", VERSIONS[0]));
+        return Err(format!(
+            "expected apiVersion {} and kind AuthorizationConfiguration",
+            VERSIONS[0]
+        ));
     }
     if file.authorizers.is_empty() {
         return Err("authorizers: at least one authorization mode must be defined".to_owned());
@@ -191,15 +252,28 @@ fn parse(text: &str, policies: Option<&Arc<Abac>>) -> Result<(Vec<Mode>, Vec<Typ
         if let Some(why) = names::dns1123_subdomain(&entry.name).first() {
             return Err(at(format!("name: {why}")));
         }
-        if file.authorizers[..index].iter().any(|earlier| earlier.name == entry.name) {
+        if file.authorizers[..index]
+            .iter()
+            .any(|earlier| earlier.name == entry.name)
+        {
             return Err(at(format!("name: {:?} is used twice", entry.name)));
         }
         match (entry.r#type, &entry.webhook) {
             (Type::Webhook, Some(webhook)) => {
-                webhooks.push(webhook.build(&entry.name).map_err(|problem| at(format!("webhook.{problem}")))?);
+                webhooks.push(
+                    webhook
+                        .build(&entry.name)
+                        .map_err(|problem| at(format!("webhook.{problem}")))?,
+                );
             }
-            (Type::Webhook, None) => return Err(at("webhook: required when type=Webhook".to_owned())),
-            (_, Some(_)) => return Err(at("webhook: may only be specified when type=Webhook".to_owned())),
+            (Type::Webhook, None) => {
+                return Err(at("webhook: required when type=Webhook".to_owned()));
+            }
+            (_, Some(_)) => {
+                return Err(at(
+                    "webhook: may only be specified when type=Webhook".to_owned()
+                ));
+            }
             (_, None) => {}
         }
     }
@@ -210,48 +284,72 @@ fn parse(text: &str, policies: Option<&Arc<Abac>>) -> Result<(Vec<Mode>, Vec<Typ
     Ok((chain, types))
 }
 
-/// The configuration file that is in effect, with what is needed to detect and check a change of it.
+/// The configuration file that is in effect, with what is needed to detect and check a change of
+/// it.
 #[derive(Clone)]
 pub(super) struct Source {
     path: PathBuf,
     text: Arc<str>,
     policies: Option<Arc<Abac>>,
-    /// As upstream, a reload changes only webhooks and the order, so a file that is half written cannot remove RBAC.
+    /// As upstream, a reload changes only webhooks and the order, so a file that is half written
+    /// cannot remove RBAC.
     fixed_types: Vec<Type>,
 }
 
 impl Source {
     pub fn load(path: &Path, policies: Option<Arc<Abac>>) -> Result<(Source, Vec<Mode>), Error> {
         let text = config_file::read_text(path)?;
-        let (chain, fixed_types) = parse(&text, policies.as_ref()).map_err(|problem| Error::in_file(path, problem))?;
-        Ok((Source { path: path.to_owned(), text: text.into(), policies, fixed_types }, chain))
+        let (chain, fixed_types) =
+            parse(&text, policies.as_ref()).map_err(|problem| Error::in_file(path, problem))?;
+        Ok((
+            Source {
+                path: path.to_owned(),
+                text: text.into(),
+                policies,
+                fixed_types,
+            },
+            chain,
+        ))
     }
 
-    /// Reads the file again and returns the new chain, or `None` if it is unchanged. Fails if it adds or removes a mode
-    /// other than Webhook.
+    /// Reads the file again and returns the new chain, or `None` if it is unchanged. Fails if it
+    /// adds or removes a mode other than Webhook.
     fn reload(self) -> Result<Option<(Source, Vec<Mode>)>, Error> {
         if config_file::read_text(&self.path)? == *self.text {
             return Ok(None);
         }
         let (source, chain) = Source::load(&self.path, self.policies)?;
         if source.fixed_types != self.fixed_types {
-            return Err(Error::in_file(&self.path, "only webhooks can be added or removed without a restart"));
+            return Err(Error::in_file(
+                &self.path,
+                "only webhooks can be added or removed without a restart",
+            ));
         }
         Ok(Some((source, chain)))
     }
 }
 
-/// Polls the file, and replaces the chain after each valid change. Returns once the chain is dropped.
+/// Polls the file, and replaces the chain after each valid change. Returns once the chain is
+/// dropped.
 pub(super) async fn follow(source: &mut Source, chain: &Weak<ArcSwap<Vec<Mode>>>) {
     let mut reported = String::new();
     loop {
         keelson_process::next_poll(POLL_INTERVAL).await;
         let in_force = source.clone();
-        let Ok(reloaded) = keelson_process::spawn_blocking(move || in_force.reload()).await else { continue };
+        let Ok(reloaded) = keelson_process::spawn_blocking(move || in_force.reload()).await else {
+            continue;
+        };
         let Some(chain) = chain.upgrade() else { return };
-        let problem = reloaded.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let problem = reloaded
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         if !problem.is_empty() && problem != reported {
-            tracing::error!(error = problem, "the previous authorization configuration stays in force");
+            tracing::error!(
+                error = problem,
+                "the previous authorization configuration stays in force"
+            );
         }
         reported = problem;
         if let Ok(Some((newer, modes))) = reloaded {
@@ -266,7 +364,8 @@ pub(super) async fn follow(source: &mut Source, chain: &Weak<ArcSwap<Vec<Mode>>>
 mod tests {
     use super::*;
 
-    const HEAD: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers:\n";
+    const HEAD: &str =
+        "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers:\n";
 
     #[test]
     fn mistakes_are_named_with_their_field() {
@@ -275,16 +374,39 @@ mod tests {
                        matchConditions: [{expression: 'true'}], connectionInfo: {type: InClusterConfig}}}";
         let table = [
             (String::new(), "authorizers: at least one"),
-            ("- {type: RBAC, name: a}\n- {type: Node, name: a}".to_owned(), "authorizers[1].name: \"a\" is used twice"),
-            ("- {type: Webhook, name: a}".to_owned(), "authorizers[0].webhook: required"),
-            (webhook.replace("3s", "31s"), "authorizers[0].webhook.timeout: must be"),
-            (webhook.replace("failurePolicy", "failurepolicy"), "unknown field `failurepolicy`"),
-            (webhook.replace("'true'", "request.user"), "authorizers[0].webhook.matchConditions[0].expression: must"),
-            (webhook.replace("'true'", "has(request.usr)"), "authorizers[0].webhook.matchConditions[0].expression: co"),
-            (webhook.to_owned(), "authorizers[0].webhook.connectionInfo.type: must be KubeConfigFile"),
+            (
+                "- {type: RBAC, name: a}\n- {type: Node, name: a}".to_owned(),
+                "authorizers[1].name: \"a\" is used twice",
+            ),
+            (
+                "- {type: Webhook, name: a}".to_owned(),
+                "authorizers[0].webhook: required",
+            ),
+            (
+                webhook.replace("3s", "31s"),
+                "authorizers[0].webhook.timeout: must be",
+            ),
+            (
+                webhook.replace("failurePolicy", "failurepolicy"),
+                "unknown field `failurepolicy`",
+            ),
+            (
+                webhook.replace("'true'", "request.user"),
+                "authorizers[0].webhook.matchConditions[0].expression: must",
+            ),
+            (
+                webhook.replace("'true'", "has(request.usr)"),
+                "authorizers[0].webhook.matchConditions[0].expression: co",
+            ),
+            (
+                webhook.to_owned(),
+                "authorizers[0].webhook.connectionInfo.type: must be KubeConfigFile",
+            ),
         ];
         for (entries, expected) in table {
-            let problem = parse(&format!("{HEAD}{entries}"), None).err().expect("a mistake");
+            let problem = parse(&format!("{HEAD}{entries}"), None)
+                .err()
+                .expect("a mistake");
             assert!(problem.starts_with(expected), "{problem}");
         }
     }
@@ -292,7 +414,9 @@ mod tests {
     #[test]
     fn a_reload_changes_the_order_but_not_the_built_in_modes() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let write = |entries: &str| std::fs::write(file.path(), format!("{HEAD}{entries}")).expect("written");
+        let write = |entries: &str| {
+            std::fs::write(file.path(), format!("{HEAD}{entries}")).expect("written")
+        };
         write("- {type: Node, name: a}\n- {type: RBAC, name: b}");
         let (source, _) = Source::load(file.path(), None).expect("valid");
         assert!(matches!(source.clone().reload(), Ok(None)));

@@ -1,8 +1,9 @@
 //! Authorization: what is asked, what is decided, and the modes that decide.
 //!
-//! [`Modes`] is the chain that `--authorization-mode` or `--authorization-config` describes: Node (`node/`), RBAC (`rbac/`), ABAC
-//! (`abac.rs`) and webhooks (`webhook/`), after `system:masters` and the cluster's own components (`components.rs`). All but
-//! webhooks decide in memory. Code in this crate asks through `Cluster::evaluate`, which can wait for a webhook.
+//! [`Modes`] is the chain that `--authorization-mode` or `--authorization-config` describes: Node
+//! (`node/`), RBAC (`rbac/`), ABAC (`abac.rs`) and webhooks (`webhook/`), after `system:masters`
+//! and the cluster's own components (`components.rs`). All but webhooks decide in memory. Code in
+//! this crate asks through `Cluster::evaluate`, which can wait for a webhook.
 
 mod abac;
 mod components;
@@ -62,16 +63,21 @@ pub trait Authorizer: Send + Sync + 'static {
 
     /// Lists what the user may do in `namespace`, or across the cluster if that is empty.
     fn rights(&self, _user: &User, _namespace: &str) -> Rights {
-        Rights { is_incomplete: true, ..Rights::default() }
+        Rights {
+            is_incomplete: true,
+            ..Rights::default()
+        }
     }
 
-    /// Downcasts to the server's own chain, which is evaluated asynchronously so that webhooks can take part.
+    /// Downcasts to the server's own chain, which is evaluated asynchronously so that webhooks can
+    /// take part.
     fn as_modes(&self) -> Option<&Modes> {
         None
     }
 }
 
-/// Authorizes a request with any authorizer. If that is the server's own chain, its webhooks are called too.
+/// Authorizes a request with any authorizer. If that is the server's own chain, its webhooks are
+/// called too.
 pub async fn evaluate(authorizer: &dyn Authorizer, user: &User, info: &RequestInfo<'_>) -> Outcome {
     match authorizer.as_modes() {
         Some(modes) => modes.evaluate(user, info).await,
@@ -85,7 +91,8 @@ pub fn forbidden(attributes: &Attributes<'_>, reason: &str) -> StatusError {
     StatusError::forbidden(&resource, attributes.name, denial(attributes, reason))
 }
 
-/// Formats a denial as upstream does: `User "x" cannot list resource "pods" in API group "" in the namespace "default"`.
+/// Formats a denial as upstream does: `User "x" cannot list resource "pods" in API group "" in the
+/// namespace "default"`.
 pub fn denial(attributes: &Attributes<'_>, reason: &str) -> String {
     let user = &attributes.user.name;
     let mut text = if attributes.path.is_empty() {
@@ -102,7 +109,10 @@ pub fn denial(attributes: &Attributes<'_>, reason: &str) -> String {
             attributes.verb, attributes.group
         )
     } else {
-        format!("User {user:?} cannot {} path {:?}", attributes.verb, attributes.path)
+        format!(
+            "User {user:?} cannot {} path {:?}",
+            attributes.verb, attributes.path
+        )
     };
     if !reason.is_empty() {
         text.push_str(": ");
@@ -128,13 +138,18 @@ mod tests {
             name: "",
             path: "",
         };
-        let text = r#"User "bob" cannot list resource "pods" in API group "" in the namespace "default""#;
+        let text =
+            r#"User "bob" cannot list resource "pods" in API group "" in the namespace "default""#;
         assert_eq!(denial(&attributes, ""), text);
         attributes.namespace = "";
         attributes.subresource = "status";
-        let text = r#"User "bob" cannot list resource "pods/status" in API group "" at the cluster scope"#;
+        let text =
+            r#"User "bob" cannot list resource "pods/status" in API group "" at the cluster scope"#;
         assert_eq!(denial(&attributes, ""), text);
         attributes.path = "/metrics";
-        assert_eq!(denial(&attributes, ""), r#"User "bob" cannot list path "/metrics""#);
+        assert_eq!(
+            denial(&attributes, ""),
+            r#"User "bob" cannot list path "/metrics""#
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! The chain of authorizers: the first that allows or denies decides.
 //!
-//! `system:masters` and the cluster's own components come before any configured mode, so no configuration locks them out.
+//! `system:masters` and the cluster's own components come before any configured mode, so no
+//! configuration locks them out.
 
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ const ALWAYS_ALLOWED_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 /// The server's chain of authorizers, in which the first that allows or denies a request decides.
 pub struct Modes {
     components: Components,
-    /// The Node authorizer. Like `rbac`, it is `None` if the registry lacks the kinds that it reads.
+    /// The Node authorizer. Like `rbac`, it is `None` if the registry lacks the kinds that it
+    /// reads.
     node: Option<NodeAuthorizer>,
     rbac: Option<Rbac>,
     /// Replaced when the file of `--authorization-config` changes.
@@ -49,11 +51,23 @@ impl Modes {
         if let Some(source) = config.source {
             let (mut source, chain) = (source, Arc::downgrade(&chain));
             keelson_process::spawn(async move {
-                keelson_process::supervised!("authorization-config", configuration::follow(&mut source, &chain)).await
+                keelson_process::supervised!(
+                    "authorization-config",
+                    configuration::follow(&mut source, &chain)
+                )
+                .await
             });
         }
-        let (node, rbac) = (NodeAuthorizer::new(registry, cache.clone()), Rbac::new(registry, cache.clone()));
-        Modes { components: Components::new(), node, rbac, chain }
+        let (node, rbac) = (
+            NodeAuthorizer::new(registry, cache.clone()),
+            Rbac::new(registry, cache.clone()),
+        );
+        Modes {
+            components: Components::new(),
+            node,
+            rbac,
+            chain,
+        }
     }
 
     /// Builds the default chain: Node and RBAC.
@@ -61,19 +75,29 @@ impl Modes {
         Modes::configured(Config::default(), registry, cache)
     }
 
-    /// Asks the whole chain. Without a webhook in it, this neither waits nor allocates for a request that is allowed.
+    /// Asks the whole chain. Without a webhook in it, this neither waits nor allocates for a
+    /// request that is allowed.
     pub async fn evaluate(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
-        self.evaluate_chain(user, info, Webhooks::Call).await.unwrap_or_else(|| Outcome::new(Verdict::NoOpinion, ""))
+        self.evaluate_chain(user, info, Webhooks::Call)
+            .await
+            .unwrap_or_else(|| Outcome::new(Verdict::NoOpinion, ""))
     }
 
     /// Evaluates the chain without waiting. Returns `None` if it reaches a webhook.
     pub fn evaluate_locally(&self, user: &User, info: &RequestInfo<'_>) -> Option<Outcome> {
-        self.evaluate_chain(user, info, Webhooks::Stop).now_or_never().flatten()
+        self.evaluate_chain(user, info, Webhooks::Stop)
+            .now_or_never()
+            .flatten()
     }
 
-    /// Evaluates a refused request again, for a cache that has caught up since. Webhooks are not called a second time.
+    /// Evaluates a refused request again, for a cache that has caught up since. Webhooks are not
+    /// called a second time.
     pub fn reconsider(&self, user: &User, info: &RequestInfo<'_>, rejection: Outcome) -> Outcome {
-        let webhooks = if rejection.verdict == Verdict::NoOpinion { Webhooks::Skip } else { Webhooks::Stop };
+        let webhooks = if rejection.verdict == Verdict::NoOpinion {
+            Webhooks::Skip
+        } else {
+            Webhooks::Stop
+        };
         self.evaluate_chain(user, info, webhooks)
             .now_or_never()
             .flatten()
@@ -81,9 +105,14 @@ impl Modes {
             .unwrap_or(rejection)
     }
 
-    /// Allows what is always allowed, and otherwise asks each mode until one decides. Returns `None` only for
-    /// [`Webhooks::Stop`].
-    async fn evaluate_chain(&self, user: &User, info: &RequestInfo<'_>, webhooks: Webhooks) -> Option<Outcome> {
+    /// Allows what is always allowed, and otherwise asks each mode until one decides. Returns
+    /// `None` only for [`Webhooks::Stop`].
+    async fn evaluate_chain(
+        &self,
+        user: &User,
+        info: &RequestInfo<'_>,
+        webhooks: Webhooks,
+    ) -> Option<Outcome> {
         let attributes = info.attributes(user);
         if user.in_group(User::MASTERS)
             || ALWAYS_ALLOWED_PATHS.contains(&info.path)
@@ -104,7 +133,9 @@ impl Modes {
                 // Upstream turns anonymous requests off in this mode.
                 (Mode::AlwaysAllow, ..) if user.name == User::ANONYMOUS => continue,
                 (Mode::AlwaysAllow, ..) => Outcome::new(Verdict::Allow, ""),
-                (Mode::AlwaysDeny, ..) => Outcome::new(Verdict::NoOpinion, "Everything is forbidden."),
+                (Mode::AlwaysDeny, ..) => {
+                    Outcome::new(Verdict::NoOpinion, "Everything is forbidden.")
+                }
                 (Mode::Webhook(webhook), ..) => match webhooks {
                     Webhooks::Call => Box::pin(webhook.authorize(user, info)).await,
                     Webhooks::Skip => continue,
@@ -121,10 +152,17 @@ impl Modes {
         Some(Outcome::undecided(&undecided))
     }
 
-    /// Returns the rights that the user may grant in a role or binding. As upstream, only rights from roles count.
+    /// Returns the rights that the user may grant in a role or binding. As upstream, only rights
+    /// from roles count.
     pub fn grantable(&self, user: &User, namespace: &str) -> Rights {
-        let mut rights = self.rbac.as_ref().map(|rbac| rbac.rights(user, namespace)).unwrap_or_default();
-        rights.rules.extend(self.components.rights(user, namespace).rules);
+        let mut rights = self
+            .rbac
+            .as_ref()
+            .map(|rbac| rbac.rights(user, namespace))
+            .unwrap_or_default();
+        rights
+            .rules
+            .extend(self.components.rights(user, namespace).rules);
         rights
     }
 }
@@ -134,14 +172,18 @@ impl Authorizer for Modes {
     fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         match self.evaluate_locally(attributes.user, &attributes.into()) {
             Some(outcome) => outcome.into(),
-            None => Decision::Denied("the authorization webhook cannot be called from here".to_owned()),
+            None => {
+                Decision::Denied("the authorization webhook cannot be called from here".to_owned())
+            }
         }
     }
 
     fn rights(&self, user: &User, namespace: &str) -> Rights {
         let unresolved = |authorizer: &str| Rights {
             rules: Vec::new(),
-            problems: vec![format!("{authorizer} authorizer does not support user rule resolution")],
+            problems: vec![format!(
+                "{authorizer} authorizer does not support user rule resolution"
+            )],
             is_incomplete: true,
         };
         let mut rights = self.components.rights(user, namespace);
@@ -154,7 +196,10 @@ impl Authorizer for Modes {
                 (Mode::Rbac, Some(rbac)) => rbac.rights(user, namespace),
                 (Mode::Abac(policies), _) => policies.rights(user, namespace),
                 (Mode::Webhook(_), _) => unresolved("webhook"),
-                (Mode::AlwaysAllow, _) => Rights { rules: Rule::everything().into(), ..Rights::default() },
+                (Mode::AlwaysAllow, _) => Rights {
+                    rules: Rule::everything().into(),
+                    ..Rights::default()
+                },
                 (Mode::Node | Mode::Rbac | Mode::AlwaysDeny, _) => continue,
             };
             rights.rules.extend(more.rules);

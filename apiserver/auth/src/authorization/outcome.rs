@@ -1,4 +1,5 @@
-//! What the chain of authorizers comes to. The public [`Decision`] cannot tell a denial from no opinion, nor carry an error.
+//! What the chain of authorizers comes to. The public [`Decision`] cannot tell a denial from no
+//! opinion, nor carry an error.
 
 use std::sync::Arc;
 
@@ -25,7 +26,11 @@ pub struct Outcome {
 
 impl Outcome {
     pub fn new(verdict: Verdict, reason: &str) -> Outcome {
-        Outcome { verdict, reason: (!reason.is_empty()).then(|| reason.into()), error: None }
+        Outcome {
+            verdict,
+            reason: (!reason.is_empty()).then(|| reason.into()),
+            error: None,
+        }
     }
 
     pub fn is_allowed(&self) -> bool {
@@ -38,9 +43,18 @@ impl Outcome {
 
     /// Returns a `NoOpinion` outcome that combines the reasons and errors of `outcomes`.
     pub(super) fn undecided(outcomes: &[Outcome]) -> Outcome {
-        let reasons: Vec<&str> = outcomes.iter().filter_map(|outcome| outcome.reason.as_deref()).collect();
-        let errors: Vec<&str> = outcomes.iter().filter_map(|outcome| outcome.error.as_deref()).collect();
-        Outcome { error: aggregate(&errors), ..Outcome::new(Verdict::NoOpinion, &reasons.join("\n")) }
+        let reasons: Vec<&str> = outcomes
+            .iter()
+            .filter_map(|outcome| outcome.reason.as_deref())
+            .collect();
+        let errors: Vec<&str> = outcomes
+            .iter()
+            .filter_map(|outcome| outcome.error.as_deref())
+            .collect();
+        Outcome {
+            error: aggregate(&errors),
+            ..Outcome::new(Verdict::NoOpinion, &reasons.join("\n"))
+        }
     }
 }
 
@@ -57,7 +71,11 @@ impl From<Decision> for Outcome {
     fn from(decision: Decision) -> Outcome {
         match decision {
             Decision::Allowed => Outcome::new(Verdict::Allow, ""),
-            Decision::AllowedBy(reason) => Outcome { verdict: Verdict::Allow, reason: Some(reason), error: None },
+            Decision::AllowedBy(reason) => Outcome {
+                verdict: Verdict::Allow,
+                reason: Some(reason),
+                error: None,
+            },
             Decision::Denied(reason) => Outcome::new(Verdict::NoOpinion, &reason),
         }
     }
@@ -66,7 +84,9 @@ impl From<Decision> for Outcome {
 impl From<Outcome> for Decision {
     fn from(outcome: Outcome) -> Decision {
         match outcome.verdict {
-            Verdict::Allow => outcome.reason.map_or(Decision::Allowed, Decision::AllowedBy),
+            Verdict::Allow => outcome
+                .reason
+                .map_or(Decision::Allowed, Decision::AllowedBy),
             Verdict::Deny | Verdict::NoOpinion => Decision::Denied(outcome.reason().to_owned()),
         }
     }

@@ -47,8 +47,17 @@ impl Rule {
     pub fn everything() -> [Rule; 2] {
         let all = || vec!["*".to_owned()];
         [
-            Rule { verbs: all(), api_groups: all(), resources: all(), ..Rule::default() },
-            Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() },
+            Rule {
+                verbs: all(),
+                api_groups: all(),
+                resources: all(),
+                ..Rule::default()
+            },
+            Rule {
+                verbs: all(),
+                non_resource_urls: all(),
+                ..Rule::default()
+            },
         ]
     }
 
@@ -57,11 +66,18 @@ impl Rule {
             return false;
         }
         if !request.path.is_empty() {
-            return self.non_resource_urls.iter().any(|url| path_covers(url, request.path));
+            return self
+                .non_resource_urls
+                .iter()
+                .any(|url| path_covers(url, request.path));
         }
         contains_or_wildcard(&self.api_groups, request.group)
-            && self.resources.iter().any(|resource| resource_covers(resource, request.resource, request.subresource))
-            && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
+            && self
+                .resources
+                .iter()
+                .any(|resource| resource_covers(resource, request.resource, request.subresource))
+            && (self.resource_names.is_empty()
+                || self.resource_names.iter().any(|name| name == request.name))
     }
 }
 
@@ -69,14 +85,16 @@ fn contains_or_wildcard(list: &[String], text: &str) -> bool {
     list.iter().any(|item| item == "*" || item == text)
 }
 
-/// Returns true if an item of a rule's `resources`, such as `pods/status` or `*/scale`, matches the resource and subresource.
+/// Returns true if an item of a rule's `resources`, such as `pods/status` or `*/scale`, matches the
+/// resource and subresource.
 fn resource_covers(rule: &str, resource: &str, subresource: &str) -> bool {
     if rule == "*" || subresource.is_empty() {
         // A resource has a slash in it where it stands for the audience of a token.
         return rule == "*" || rule == resource;
     }
-    rule.split_once('/')
-        .is_some_and(|(of, rule_subresource)| rule_subresource == subresource && (of == "*" || of == resource))
+    rule.split_once('/').is_some_and(|(of, rule_subresource)| {
+        rule_subresource == subresource && (of == "*" || of == resource)
+    })
 }
 
 /// Returns true if a rule's URL matches `path`: exactly, or as a prefix if it ends in `*`.
@@ -84,7 +102,8 @@ pub(super) fn path_covers(rule: &str, path: &str) -> bool {
     rule == path || (rule.ends_with('*') && path.starts_with(rule.trim_end_matches('*')))
 }
 
-/// Formats the rule as upstream's messages do: `{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}`.
+/// Formats the rule as upstream's messages do: `{APIGroups:[""], Resources:["pods"], Verbs:["get"
+/// "list"]}`.
 impl fmt::Display for Rule {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = [
@@ -95,7 +114,9 @@ impl fmt::Display for Rule {
             ("Verbs", &self.verbs),
         ];
         let shown = parts.iter().filter(|(_, list)| !list.is_empty());
-        let shown: Vec<String> = shown.map(|(name, list)| format!("{name}:{}", quoted(list))).collect();
+        let shown: Vec<String> = shown
+            .map(|(name, list)| format!("{name}:{}", quoted(list)))
+            .collect();
         write!(formatter, "{{{}}}", shown.join(", "))
     }
 }
@@ -127,7 +148,8 @@ mod tests {
             path,
         };
         let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods", "pods/log", "*/scale"]});
-        let named = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "resourceNames": ["x"]});
+        let named =
+            json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "resourceNames": ["x"]});
         let paths = json!({"verbs": ["get"], "nonResourceURLs": ["/healthz", "/logs/*"]});
         let table = [
             (&pods, ask("get", "", "pods", "", "x", ""), true),
@@ -137,9 +159,21 @@ mod tests {
             (&pods, ask("get", "", "pods", "exec", "x", ""), false),
             (&pods, ask("get", "", "anything", "scale", "x", ""), true),
             (&pods, ask("get", "", "", "", "", "/pods"), false),
-            (&named, ask("delete", "apps", "deployments", "status", "x", ""), true),
-            (&named, ask("delete", "apps", "deployments", "", "y", ""), false),
-            (&named, ask("list", "apps", "deployments", "", "", ""), false),
+            (
+                &named,
+                ask("delete", "apps", "deployments", "status", "x", ""),
+                true,
+            ),
+            (
+                &named,
+                ask("delete", "apps", "deployments", "", "y", ""),
+                false,
+            ),
+            (
+                &named,
+                ask("list", "apps", "deployments", "", "", ""),
+                false,
+            ),
             (&named, ask("get", "", "", "", "", "/healthz"), false),
             (&paths, ask("get", "", "", "", "", "/healthz"), true),
             (&paths, ask("get", "", "", "", "", "/healthz/ping"), false),
@@ -148,13 +182,21 @@ mod tests {
             (&paths, ask("get", "", "pods", "", "x", ""), false),
         ];
         for (rule, request, expected) in table {
-            assert_eq!(Rule::of(rule).allows(&request), expected, "{rule} {request:?}");
+            assert_eq!(
+                Rule::of(rule).allows(&request),
+                expected,
+                "{rule} {request:?}"
+            );
         }
     }
 
     #[test]
     fn rules_read_as_upstreams() {
-        let rule = Rule::of(&json!({"verbs": ["get", "list"], "apiGroups": [""], "resources": ["pods"]}));
-        assert_eq!(rule.to_string(), r#"{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}"#);
+        let rule =
+            Rule::of(&json!({"verbs": ["get", "list"], "apiGroups": [""], "resources": ["pods"]}));
+        assert_eq!(
+            rule.to_string(),
+            r#"{APIGroups:[""], Resources:["pods"], Verbs:["get" "list"]}"#
+        );
     }
 }

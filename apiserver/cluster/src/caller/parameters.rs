@@ -12,22 +12,36 @@ pub struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     pub fn parse(query: &str) -> Parameters {
-        Parameters(url::form_urlencoded::parse(query.as_bytes()).into_owned().collect())
+        Parameters(
+            url::form_urlencoded::parse(query.as_bytes())
+                .into_owned()
+                .collect(),
+        )
     }
 
     pub fn of(pairs: &[(&str, &str)]) -> Parameters {
-        Parameters(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+        Parameters(
+            pairs
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
+        )
     }
 
     /// Empty if it is not given.
     pub fn get(&self, name: &str) -> &str {
-        self.0.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
+        self.0
+            .iter()
+            .find(|(key, _)| key == name)
+            .map_or("", |(_, value)| value)
     }
 
     /// The object that `group`, `resource`, `namespace` and `name` name, if the caller may get it.
     pub async fn object(&self, caller: &Caller) -> Result<(Arc<Kind>, Arc<Entry>), StatusError> {
         let kind = caller.kind(self.get("group"), self.get("resource"))?;
-        let entry = caller.get(&kind, self.get("namespace"), self.get("name")).await?;
+        let entry = caller
+            .get(&kind, self.get("namespace"), self.get("name"))
+            .await?;
         Ok((kind, entry))
     }
 }

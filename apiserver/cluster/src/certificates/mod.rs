@@ -1,4 +1,5 @@
-//! Requests for certificates: how they are read, what the cluster's signers accept, and how a certificate is written.
+//! Requests for certificates: how they are read, what the cluster's signers accept, and how a
+//! certificate is written.
 
 mod authority;
 pub mod bundle;
@@ -22,16 +23,31 @@ pub fn is_request(kind: &Kind) -> bool {
     kind.group == GROUP && kind.resource == RESOURCE
 }
 
-/// Whether the user may `approve` or `sign` for the request's signer, or for all of its domain; else why not.
-pub async fn permit(cluster: &Cluster, user: &User, verb: &str, request: &Value) -> Result<(), String> {
+/// Whether the user may `approve` or `sign` for the request's signer, or for all of its domain;
+/// else why not.
+pub async fn permit(
+    cluster: &Cluster,
+    user: &User,
+    verb: &str,
+    request: &Value,
+) -> Result<(), String> {
     let signer = request.sub("spec").text("signerName");
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
     for name in [signer, &domain] {
         let (group, resource, name) = (GROUP, "signers", name.into());
-        let info = RequestInfo { verb, group, version: "*", resource, name, ..RequestInfo::default() };
+        let info = RequestInfo {
+            verb,
+            group,
+            version: "*",
+            resource,
+            name,
+            ..RequestInfo::default()
+        };
         if cluster.evaluate(user, &info).await.is_allowed() {
             return Ok(());
         }
     }
-    Err(format!("user not permitted to {verb} requests with signerName {signer:?}"))
+    Err(format!(
+        "user not permitted to {verb} requests with signerName {signer:?}"
+    ))
 }

@@ -14,10 +14,12 @@ use crate::Cluster;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// What an agent may send ahead of a client that does not read. A namespace may have hundreds of streams on each node.
+/// What an agent may send ahead of a client that does not read. A namespace may have hundreds of
+/// streams on each node.
 const STREAM_WINDOW: u32 = 512 << 10;
 
-/// A connection of its own to the agent of `node`: streams are few and long, and none waits behind another.
+/// A connection of its own to the agent of `node`: streams are few and long, and none waits behind
+/// another.
 pub async fn agent(cluster: &Cluster, node: &str) -> Result<NodeClient<Channel>, StatusError> {
     channel(cluster, node).await.map(NodeClient::new)
 }
@@ -33,11 +35,14 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
         return Err(StatusError::internal(format!("nodes {node:?} not found")));
     };
     let Some(url) = agent_url(&entry.value()?) else {
-        return Err(StatusError::internal(format!("no preferred addresses found; known addresses of node {node}: []")));
+        return Err(StatusError::internal(format!(
+            "no preferred addresses found; known addresses of node {node}: []"
+        )));
     };
     let identity = files.load().map_err(StatusError::internal)?;
     let trusted = Bundle::of_cluster(&identity.ca).map_err(StatusError::internal)?;
-    let tls = ClientTlsConfig::new().identity(Identity::from_pem(&identity.certificate, &identity.key));
+    let tls =
+        ClientTlsConfig::new().identity(Identity::from_pem(&identity.certificate, &identity.key));
     let endpoint = Endpoint::from_shared(url.clone())
         .and_then(|endpoint| apiserver_storage::with_tls_trusting(endpoint, tls, trusted))
         .map_err(StatusError::internal)?
@@ -48,7 +53,9 @@ pub async fn channel(cluster: &Cluster, node: &str) -> Result<Channel, StatusErr
         .tcp_nodelay(true);
     apiserver_storage::connect_by_tcp(&endpoint)
         .await
-        .map_err(|error| StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error))))
+        .map_err(|error| {
+            StatusError::internal(format!("error dialing backend: {url}: {}", causes(&error)))
+        })
 }
 
 fn causes(error: &dyn std::error::Error) -> String {
@@ -77,7 +84,9 @@ pub fn node_name(pod: &Value) -> Result<&str, StatusError> {
     match pod.sub("spec").text("nodeName") {
         "" => {
             let name = pod.sub("metadata").text("name");
-            Err(StatusError::bad_request(format!("pod {name} does not have a host assigned")))
+            Err(StatusError::bad_request(format!(
+                "pod {name} does not have a host assigned"
+            )))
         }
         node => Ok(node),
     }
@@ -97,10 +106,23 @@ fn agent_url(node: &Value) -> Option<String> {
 pub fn agent_address(node: &Value) -> Option<(&str, u16)> {
     let status = node.sub("status");
     let addresses = status.items("addresses");
-    let of_kind = |kind: &str| addresses.iter().find(|address| address.text("type") == kind);
-    let other = || Some(of_kind("ExternalIP").or_else(|| of_kind("Hostname"))?.text("address"));
+    let of_kind = |kind: &str| {
+        addresses
+            .iter()
+            .find(|address| address.text("type") == kind)
+    };
+    let other = || {
+        Some(
+            of_kind("ExternalIP")
+                .or_else(|| of_kind("Hostname"))?
+                .text("address"),
+        )
+    };
     let address = keelson_objects::cloud::primary_ip(node).or_else(other)?;
-    let port = status.at(&["daemonEndpoints", "kubeletEndpoint"]).int("Port").and_then(|port| u16::try_from(port).ok());
+    let port = status
+        .at(&["daemonEndpoints", "kubeletEndpoint"])
+        .int("Port")
+        .and_then(|port| u16::try_from(port).ok());
     Some((address, port.filter(|port| *port > 0).unwrap_or(10250)))
 }
 

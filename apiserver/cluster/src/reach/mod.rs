@@ -20,12 +20,18 @@ pub use webhook::Webhook;
 
 use crate::Cluster;
 
-/// Returns a client that reaches pods too. It presents `own`, and requires `peer` as the common name of the server's certificate.
+/// Returns a client that reaches pods too. It presents `own`, and requires `peer` as the common
+/// name of the server's certificate.
 pub fn client(
     cluster: &Cluster,
     access: &Access,
     own: Option<&TlsMaterial>,
     peer: Option<&str>,
 ) -> Result<Client, Error> {
-    cluster.0.shared().clients.get(Arc::new(pods::Dialer(Arc::downgrade(&cluster.0))), access, own, peer)
+    cluster.0.shared().clients.get(
+        Arc::new(pods::Dialer(Arc::downgrade(&cluster.0))),
+        access,
+        own,
+        peer,
+    )
 }

@@ -1,7 +1,8 @@
 //! Connections to a pod, at its address.
 //!
-//! The direct way comes first, because it works while the pod's agent restarts. If it does not lead there soon, as when the server
-//! has no route or a NetworkPolicy drops its packets, the agent is asked to [carry the connection](super::tunnel) too.
+//! The direct way comes first, because it works while the pod's agent restarts. If it does not lead
+//! there soon, as when the server has no route or a NetworkPolicy drops its packets, the agent is
+//! asked to [carry the connection](super::tunnel) too.
 
 use std::fs::File;
 use std::io;
@@ -40,14 +41,19 @@ impl PodNetwork {
 
     async fn socket(&self, address: SocketAddr) -> io::Result<TcpSocket> {
         let create = move || keelson_mesh::carried::tcp_socket(address);
-        let PodNetwork::Namespace(path) = self else { return create() };
+        let PodNetwork::Namespace(path) = self else {
+            return create();
+        };
         let (namespace, (done, created)) = (File::open(path)?, tokio::sync::oneshot::channel());
-        // A socket stays in the namespace in which it was created. The thread must never be given other work.
-        std::thread::Builder::new().name("pod-network".to_owned()).spawn(move || {
-            let entered = setns(namespace, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
-            // The caller may have stopped waiting.
-            let _ = done.send(entered.and_then(|()| create()));
-        })?;
+        // A socket stays in the namespace in which it was created. The thread must never be given
+        // other work.
+        std::thread::Builder::new()
+            .name("pod-network".to_owned())
+            .spawn(move || {
+                let entered = setns(namespace, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
+                // The caller may have stopped waiting.
+                let _ = done.send(entered.and_then(|()| create()));
+            })?;
         created.await.map_err(io::Error::other)?
     }
 }
@@ -58,22 +64,46 @@ pub(super) struct Dialer(pub Weak<dyn Requests>);
 #[async_trait::async_trait]
 impl PodDialer for Dialer {
     async fn connect(&self, namespace: &str, name: &str, port: u16) -> io::Result<Box<dyn Io>> {
-        let cluster = Cluster(self.0.upgrade().ok_or_else(|| io::Error::other("the server is stopping"))?);
+        let cluster = Cluster(
+            self.0
+                .upgrade()
+                .ok_or_else(|| io::Error::other("the server is stopping"))?,
+        );
         Ok(Box::new(connect(&cluster, namespace, name, port).await?))
     }
 }
 
-async fn connect(cluster: &Cluster, namespace: &str, name: &str, port: u16) -> io::Result<Either<TcpStream, Tunnel>> {
-    let found = cluster.find("", "pods", namespace, name).await.map_err(io::Error::other)?;
+async fn connect(
+    cluster: &Cluster,
+    namespace: &str,
+    name: &str,
+    port: u16,
+) -> io::Result<Either<TcpStream, Tunnel>> {
+    let found = cluster
+        .find("", "pods", namespace, name)
+        .await
+        .map_err(io::Error::other)?;
     let entry = found.ok_or_else(|| io::Error::other(format!("pods {name:?} not found")))?;
     let pod = entry.value().map_err(io::Error::other)?;
     let addresses = addresses(&pod);
     if addresses.is_empty() {
-        return Err(io::Error::other(format!("pod {name:?} is not running, and has no address")));
+        return Err(io::Error::other(format!(
+            "pod {name:?} is not running, and has no address"
+        )));
     }
-    let tunnel = async { Tunnel::open(cluster, &pod, &addresses, port).await.map(Either::Right) };
-    let Some(network) = &cluster.settings().pod_network else { return tunnel.await };
-    first_of(async { network.connect(&addresses, port).await.map(Either::Left) }, tunnel).await
+    let tunnel = async {
+        Tunnel::open(cluster, &pod, &addresses, port)
+            .await
+            .map(Either::Right)
+    };
+    let Some(network) = &cluster.settings().pod_network else {
+        return tunnel.await;
+    };
+    first_of(
+        async { network.connect(&addresses, port).await.map(Either::Left) },
+        tunnel,
+    )
+    .await
 }
 
 /// If the direct connection is refused, the pod itself has responded, and that is final.
@@ -104,8 +134,12 @@ fn is_refused(error: &io::Error) -> bool {
 /// A pod that has ended still shows its addresses, which another pod may have by now.
 fn addresses(pod: &Value) -> Vec<IpAddr> {
     let status = pod.sub("status");
-    let all = status.items("podIPs").iter().filter_map(|own| own.text("ip").parse().ok());
-    all.filter(|_| !matches!(status.text("phase"), "Succeeded" | "Failed")).collect()
+    let all = status
+        .items("podIPs")
+        .iter()
+        .filter_map(|own| own.text("ip").parse().ok());
+    all.filter(|_| !matches!(status.text("phase"), "Succeeded" | "Failed"))
+        .collect()
 }
 
 /// Nobody is led to this machine's own ports, or to a link-local address.
@@ -131,12 +165,24 @@ mod tests {
         // Each way responds after so many seconds.
         let table = [
             ((0, Ok("direct")), (0, Ok("tunnel")), Ok("direct")),
-            ((0, Err(ConnectionRefused)), (0, Ok("tunnel")), Err(ConnectionRefused)),
-            ((0, Err(NetworkUnreachable)), (0, Ok("tunnel")), Ok("tunnel")),
+            (
+                (0, Err(ConnectionRefused)),
+                (0, Ok("tunnel")),
+                Err(ConnectionRefused),
+            ),
+            (
+                (0, Err(NetworkUnreachable)),
+                (0, Ok("tunnel")),
+                Ok("tunnel"),
+            ),
             ((99, Ok("direct")), (0, Ok("tunnel")), Ok("tunnel")),
             ((1, Ok("direct")), (99, Ok("tunnel")), Ok("direct")),
             ((1, Ok("direct")), (0, Err(BrokenPipe)), Ok("direct")),
-            ((1, Err(NetworkUnreachable)), (2, Ok("tunnel")), Ok("tunnel")),
+            (
+                (1, Err(NetworkUnreachable)),
+                (2, Ok("tunnel")),
+                Ok("tunnel"),
+            ),
         ];
         let way = async |(seconds, outcome): (u64, Result<&'static str, io::ErrorKind>)| {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -144,16 +190,26 @@ mod tests {
         };
         for (direct, tunnel, expected) in table {
             let connected = first_of(way(direct), way(tunnel)).await;
-            assert_eq!(connected.map_err(|error| error.kind()), expected, "{direct:?} {tunnel:?}");
+            assert_eq!(
+                connected.map_err(|error| error.kind()),
+                expected,
+                "{direct:?} {tunnel:?}"
+            );
         }
     }
 
     #[tokio::test]
-    async fn a_status_leads_neither_to_this_machine_nor_to_the_next_holder_of_an_address() -> io::Result<()> {
+    async fn a_status_leads_neither_to_this_machine_nor_to_the_next_holder_of_an_address()
+    -> io::Result<()> {
         let pod = |phase| json!({"status": {"phase": phase, "podIPs": [{"ip": "127.0.0.1"}]}});
         assert!(addresses(&pod("Succeeded")).is_empty());
         let own = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        assert!(PodNetwork::Host.connect(&addresses(&pod("Running")), own.local_addr()?.port()).await.is_err());
+        assert!(
+            PodNetwork::Host
+                .connect(&addresses(&pod("Running")), own.local_addr()?.port())
+                .await
+                .is_err()
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! A byte stream to a port at a pod's address, carried by its node's agent as a port-forward of one connection.
+//! A byte stream to a port at a pod's address, carried by its node's agent as a port-forward of one
+//! connection.
 
 use std::io;
 use std::net::IpAddr;
@@ -35,29 +36,55 @@ pub struct Tunnel {
 }
 
 impl Tunnel {
-    /// Comes back when the agent has taken the request. Whether the port responds is seen with the first read.
-    pub async fn open(cluster: &Cluster, pod: &Value, addresses: &[IpAddr], port: u16) -> io::Result<Tunnel> {
-        let mut agent = agent(cluster, node_name(pod).map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+    /// Comes back when the agent has taken the request. Whether the port responds is seen with the
+    /// first read.
+    pub async fn open(
+        cluster: &Cluster,
+        pod: &Value,
+        addresses: &[IpAddr],
+        port: u16,
+    ) -> io::Result<Tunnel> {
+        let mut agent = agent(cluster, node_name(pod).map_err(io::Error::other)?)
+            .await
+            .map_err(io::Error::other)?;
         let [namespace, pod, pod_uid] =
             ["namespace", "name", "uid"].map(|key| pod.sub("metadata").text(key).to_owned());
-        let start = PortForwardStart { namespace, pod, pod_uid };
+        let start = PortForwardStart {
+            namespace,
+            pod,
+            pod_uid,
+        };
         let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
         for input in [Input::Start(start), Input::Open(Open { port: port.into() })] {
-            to_agent.try_send(message(input)).expect("there is room for two");
+            to_agent
+                .try_send(message(input))
+                .expect("there is room for two");
         }
         let mut request = tonic::Request::new(ReceiverStream::new(inputs));
         for address in addresses {
             let address = address.to_string().parse().map_err(io::Error::other)?;
-            request.metadata_mut().append(keelson_grpc::POD_ADDRESS, address);
+            request
+                .metadata_mut()
+                .append(keelson_grpc::POD_ADDRESS, address);
         }
         let outputs = agent.port_forward(request).await;
-        let outputs = outputs.map_err(|status| io::Error::other(status.message().to_owned()))?.into_inner();
-        Ok(Tunnel { to_agent: PollSender::new(to_agent), outputs, rest: Bytes::new(), ended: false })
+        let outputs = outputs
+            .map_err(|status| io::Error::other(status.message().to_owned()))?
+            .into_inner();
+        Ok(Tunnel {
+            to_agent: PollSender::new(to_agent),
+            outputs,
+            rest: Bytes::new(),
+            ended: false,
+        })
     }
 }
 
 fn message(input: Input) -> PortForwardInput {
-    PortForwardInput { connection: 0, input: Some(input) }
+    PortForwardInput {
+        connection: 0,
+        input: Some(input),
+    }
 }
 
 impl AsyncRead for Tunnel {
@@ -68,13 +95,25 @@ impl AsyncRead for Tunnel {
     ) -> Poll<io::Result<()>> {
         while self.rest.is_empty() && !self.ended {
             match ready!(Pin::new(&mut self.outputs).poll_next(context)) {
-                Some(Ok(PortForwardOutput { output: Some(Output::Data(data)), .. })) => self.rest = data,
-                Some(Ok(PortForwardOutput { output: Some(Output::Error(text)), .. })) => {
+                Some(Ok(PortForwardOutput {
+                    output: Some(Output::Data(data)),
+                    ..
+                })) => self.rest = data,
+                Some(Ok(PortForwardOutput {
+                    output: Some(Output::Error(text)),
+                    ..
+                })) => {
                     self.ended = true;
                     return Poll::Ready(Err(rejection(&text)));
                 }
-                Some(Err(status)) => return Poll::Ready(Err(io::Error::other(status.message().to_owned()))),
-                Some(Ok(PortForwardOutput { output: Some(Output::Closed(_)), .. })) | None => self.ended = true,
+                Some(Err(status)) => {
+                    return Poll::Ready(Err(io::Error::other(status.message().to_owned())));
+                }
+                Some(Ok(PortForwardOutput {
+                    output: Some(Output::Closed(_)),
+                    ..
+                }))
+                | None => self.ended = true,
                 Some(Ok(PortForwardOutput { output: None, .. })) => {}
             }
         }
@@ -94,12 +133,18 @@ fn rejection(text: &str) -> io::Error {
 }
 
 impl AsyncWrite for Tunnel {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
         ready!(self.to_agent.poll_reserve(context)).map_err(gone)?;
         let length = bytes.len().min(PIECE);
         let data = Bytes::copy_from_slice(&bytes[..length]);
-        self.to_agent.send_item(message(Input::Data(data))).map_err(gone)?;
+        self.to_agent
+            .send_item(message(Input::Data(data)))
+            .map_err(gone)?;
         Poll::Ready(Ok(length))
     }
 

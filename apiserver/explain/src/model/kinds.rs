@@ -10,7 +10,9 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::pod::{Amounts, Pod, PodSpec, Resources, Source, Taint};
-use super::{Condition, Conditions, LabelSelector, Meta, Object, PortRef, Reference, Stored, Texts, Time};
+use super::{
+    Condition, Conditions, LabelSelector, Meta, Object, PortRef, Reference, Stored, Texts, Time,
+};
 
 objects! {
     /// A Deployment, or any kind that keeps up a number of pods itself.
@@ -123,7 +125,9 @@ parts! {
 
 impl Workload {
     pub fn wanted(&self) -> i64 {
-        self.spec.replicas.unwrap_or(self.status.desired_number_scheduled)
+        self.spec
+            .replicas
+            .unwrap_or(self.status.desired_number_scheduled)
     }
 
     pub fn has_outdated_pods(&self) -> bool {
@@ -140,7 +144,11 @@ impl Node {
 
 impl Service {
     pub fn selector(&self) -> Selector {
-        if self.spec.selector.is_empty() { Selector::nothing() } else { Selector::from_labels(&self.spec.selector) }
+        if self.spec.selector.is_empty() {
+            Selector::nothing()
+        } else {
+            Selector::from_labels(&self.spec.selector)
+        }
     }
 
     pub fn selects(&self, pod: &Pod) -> bool {
@@ -164,7 +172,10 @@ impl Service {
     /// Finds a port by its number or its name. The only port needs neither.
     pub fn port(&self, wanted: &str) -> Option<&ServicePort> {
         let is_only = wanted.is_empty() && self.spec.ports.len() == 1;
-        self.spec.ports.iter().find(|it| is_only || it.name == wanted || Ok(it.port) == wanted.parse())
+        self.spec
+            .ports
+            .iter()
+            .find(|it| is_only || it.name == wanted || Ok(it.port) == wanted.parse())
     }
 }
 
@@ -180,21 +191,46 @@ impl Route {
     }
 
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.spec.rules.iter().flat_map(|rule| rule.http.paths.iter().chain(rule.matches.iter().map(|it| &it.path)))
+        self.spec.rules.iter().flat_map(|rule| {
+            rule.http
+                .paths
+                .iter()
+                .chain(rule.matches.iter().map(|it| &it.path))
+        })
     }
 
     /// Returns the name and the port of each Service behind an Ingress.
     pub fn backends(&self) -> impl Iterator<Item = (&str, String)> {
-        let all = self.paths().map(|path| &path.backend).chain([&self.spec.default_backend]).flat_map(|it| &it.service);
-        all.map(|it| (&*it.name, it.port.number.map_or_else(|| it.port.name.clone(), |number| number.to_string())))
+        let all = self
+            .paths()
+            .map(|path| &path.backend)
+            .chain([&self.spec.default_backend])
+            .flat_map(|it| &it.service);
+        all.map(|it| {
+            (
+                &*it.name,
+                it.port
+                    .number
+                    .map_or_else(|| it.port.name.clone(), |number| number.to_string()),
+            )
+        })
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &String> {
-        self.spec.rules.iter().map(|rule| &rule.host).chain(&self.spec.hostnames)
+        self.spec
+            .rules
+            .iter()
+            .map(|rule| &rule.host)
+            .chain(&self.spec.hostnames)
     }
 
     pub fn port_errors(&self) -> impl Iterator<Item = &str> {
-        self.status.load_balancer.ingress.iter().flat_map(|it| &it.ports).filter_map(|it| super::non_empty(&it.error))
+        self.status
+            .load_balancer
+            .ingress
+            .iter()
+            .flat_map(|it| &it.ports)
+            .filter_map(|it| super::non_empty(&it.error))
     }
 }
 
@@ -206,29 +242,46 @@ impl NetworkPolicy {
 
 impl Config {
     pub fn keys(&self) -> impl Iterator<Item = &str> {
-        self.data.keys().chain(self.binary_data.keys()).map(String::as_str)
+        self.data
+            .keys()
+            .chain(self.binary_data.keys())
+            .map(String::as_str)
     }
 
-    /// Returns the first key that a pod requires and that is not there. A controller fills in a token's keys.
+    /// Returns the first key that a pod requires and that is not there. A controller fills in a
+    /// token's keys.
     pub fn lacks<'a>(&self, source: &'a Source) -> Option<&'a String> {
         let is_required = !source.optional && self.r#type != "kubernetes.io/service-account-token";
-        let mut named = source.items.iter().map(|item| &item.key).chain([&source.key]);
+        let mut named = source
+            .items
+            .iter()
+            .map(|item| &item.key)
+            .chain([&source.key]);
         named.find(|key| is_required && !key.is_empty() && self.keys().all(|own| own != *key))
     }
 
     /// Returns the value of a key as a container gets it, if that is text.
     pub fn text(&self, key: &str) -> Option<String> {
         let stored = self.data.get(key)?;
-        if self.kind == "Secret" { String::from_utf8(STANDARD.decode(stored).ok()?).ok() } else { Some(stored.clone()) }
+        if self.kind == "Secret" {
+            String::from_utf8(STANDARD.decode(stored).ok()?).ok()
+        } else {
+            Some(stored.clone())
+        }
     }
 }
 
 impl Custom {
     /// Gateway API also has conditions for each parent and listener.
     pub fn conditions(&self) -> Vec<Condition> {
-        let nested = ["parents", "ancestors", "listeners"].into_iter().flat_map(|list| self.status.items(list));
-        let all = nested.chain([&self.status]).flat_map(|status| status.items("conditions"));
-        all.filter_map(|condition| Condition::deserialize(condition).ok()).collect()
+        let nested = ["parents", "ancestors", "listeners"]
+            .into_iter()
+            .flat_map(|list| self.status.items(list));
+        let all = nested
+            .chain([&self.status])
+            .flat_map(|status| status.items("conditions"));
+        all.filter_map(|condition| Condition::deserialize(condition).ok())
+            .collect()
     }
 }
 
@@ -240,7 +293,8 @@ mod tests {
 
     #[test]
     fn every_way_to_name_a_key_is_seen() {
-        let items = |key: &str| json!([{ "key": "there", "path": "a" }, { "key": key, "path": "b" }]);
+        let items =
+            |key: &str| json!([{ "key": "there", "path": "a" }, { "key": key, "path": "b" }]);
         let variable = |key: &str, optional: bool| json!({ "valueFrom": { "secretKeyRef": { "name": "x", "key": key, "optional": optional } } });
         let pod = json!({ "spec": {
             "volumes": [
@@ -250,9 +304,13 @@ mod tests {
             "initContainers": [{ "env": [variable("variable", false), variable("optional", true), variable("binary", false)] }],
             "containers": [{ "envFrom": [{ "configMapRef": { "name": "x" } }] }],
         } });
-        let config = Config::from_value(&json!({ "data": { "there": "" }, "binaryData": { "binary": "" } }));
-        let missing =
-            Vec::from_iter(Pod::from_value(&pod).all_uses().filter_map(|it| config.lacks(it.source).cloned()));
+        let config =
+            Config::from_value(&json!({ "data": { "there": "" }, "binaryData": { "binary": "" } }));
+        let missing = Vec::from_iter(
+            Pod::from_value(&pod)
+                .all_uses()
+                .filter_map(|it| config.lacks(it.source).cloned()),
+        );
         assert_eq!(missing, ["mounted", "projected", "variable"]);
     }
 }

@@ -1,7 +1,8 @@
 //! Types for the objects that `why` examines, with only the fields that it reads.
 //!
-//! An absent field has its zero value, as in Go. With k8s-openapi's types each read would unwrap several options, and the API server,
-//! which does not use them otherwise, would link the code for all their fields.
+//! An absent field has its zero value, as in Go. With k8s-openapi's types each read would unwrap
+//! several options, and the API server, which does not use them otherwise, would link the code for
+//! all their fields.
 
 /// Declares the parts of objects.
 macro_rules! parts {
@@ -15,7 +16,8 @@ macro_rules! parts {
     )*};
 }
 
-/// Declares whole objects, which dereference to their metadata. A type that serves only one resource names it.
+/// Declares whole objects, which dereference to their metadata. A type that serves only one
+/// resource names it.
 macro_rules! objects {
     ($($(#[$doc:meta])* $name:ident $(in $resource:ident)? { $($fields:tt)* })*) => {$(
         parts! { $(#[$doc])* $name { api_version: String, #[serde(rename = "kind")] kind_name: String, metadata: Meta, $($fields)* } }
@@ -73,9 +75,12 @@ pub trait Object: Default + Deref<Target = Meta> {
         Self::parse(object.to_string().into()).unwrap_or_default()
     }
 
-    /// Parses one entry at a time, so that a long list takes no more memory than its largest object.
+    /// Parses one entry at a time, so that a long list takes no more memory than its largest
+    /// object.
     fn each(entries: impl IntoIterator<Item = Arc<Entry>>) -> impl Iterator<Item = Self> {
-        entries.into_iter().filter_map(|entry| Self::parse(entry.to_json()))
+        entries
+            .into_iter()
+            .filter_map(|entry| Self::parse(entry.to_json()))
     }
 }
 
@@ -83,7 +88,9 @@ pub trait Stored: Object {
     const RESOURCE: Resource<'static>;
 }
 
-fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
+fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    from: D,
+) -> Result<T, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
@@ -145,21 +152,37 @@ impl Meta {
 
     /// The managed fields are large and rarely needed, so they are parsed only here.
     pub fn managers(&self) -> Vec<Manager> {
-        serde_json::from_slice::<Managed>(&self.json).unwrap_or_default().metadata.managed_fields
+        serde_json::from_slice::<Managed>(&self.json)
+            .unwrap_or_default()
+            .metadata
+            .managed_fields
     }
 
     /// Returns when somebody last wrote anything but the status.
     pub fn last_written(&self) -> Time {
-        self.managers().iter().filter(|it| it.subresource != "status").map(|it| it.time).fold(self.created, Ord::max)
+        self.managers()
+            .iter()
+            .filter(|it| it.subresource != "status")
+            .map(|it| it.time)
+            .fold(self.created, Ord::max)
     }
 }
 
 /// Returns the labels that people have given a pod, and not its controller or its node.
 pub fn given_labels(labels: &Texts) -> Texts {
-    const ENDS: [&str; 7] =
-        ["-hash", "template-generation", "controller-uid", "job-name", "completion-index", "/pod-name", "/pod-index"];
+    const ENDS: [&str; 7] = [
+        "-hash",
+        "template-generation",
+        "controller-uid",
+        "job-name",
+        "completion-index",
+        "/pod-name",
+        "/pod-index",
+    ];
     let mut labels = labels.clone();
-    labels.retain(|key, _| !ENDS.iter().any(|end| key.ends_with(end)) && !key.starts_with("topology.kubernetes.io/"));
+    labels.retain(|key, _| {
+        !ENDS.iter().any(|end| key.ends_with(end)) && !key.starts_with("topology.kubernetes.io/")
+    });
     labels
 }
 
@@ -187,11 +210,13 @@ impl Conditions {
     }
 
     pub fn if_true(&self, name: &str) -> Option<&Condition> {
-        self.get(name).filter(|condition| condition.status == "True")
+        self.get(name)
+            .filter(|condition| condition.status == "True")
     }
 
     pub fn if_false(&self, name: &str) -> Option<&Condition> {
-        self.get(name).filter(|condition| condition.status == "False")
+        self.get(name)
+            .filter(|condition| condition.status == "False")
     }
 }
 
@@ -201,8 +226,15 @@ pub struct LabelSelector(pub Value);
 
 impl LabelSelector {
     pub fn parse(&self) -> Selector {
-        let is_flat = self.0.as_object().is_none_or(|members| members.values().all(Value::is_string));
-        let structured = if is_flat { &json!({ "matchLabels": self.0 }) } else { &self.0 };
+        let is_flat = self
+            .0
+            .as_object()
+            .is_none_or(|members| members.values().all(Value::is_string));
+        let structured = if is_flat {
+            &json!({ "matchLabels": self.0 })
+        } else {
+            &self.0
+        };
         Selector::from_value(structured).unwrap_or_else(|_| Selector::everything())
     }
 }

@@ -85,7 +85,11 @@ impl Pod {
 
     /// Returns when the pod last became ready, or ceased to be.
     pub fn ready_since(&self) -> Time {
-        self.status.conditions.get("Ready").map(|ready| ready.since).unwrap_or_default()
+        self.status
+            .conditions
+            .get("Ready")
+            .map(|ready| ready.since)
+            .unwrap_or_default()
     }
 
     pub fn has_failed(&self) -> bool {
@@ -102,7 +106,10 @@ impl Pod {
 
     /// The init containers come first.
     pub fn containers(&self) -> impl Iterator<Item = &Container> {
-        self.spec.init_containers.iter().chain(&self.spec.containers)
+        self.spec
+            .init_containers
+            .iter()
+            .chain(&self.spec.containers)
     }
 
     pub fn container(&self, name: &str) -> Option<&Container> {
@@ -111,29 +118,50 @@ impl Pod {
 
     /// Returns true if the container has to end before the next one starts.
     pub fn is_init(&self, container: &Container) -> bool {
-        container.restart_policy != "Always" && self.spec.init_containers.iter().any(|it| it.name == container.name)
+        container.restart_policy != "Always"
+            && self
+                .spec
+                .init_containers
+                .iter()
+                .any(|it| it.name == container.name)
     }
 
     pub fn statuses(&self) -> impl Iterator<Item = &ContainerStatus> {
-        self.status.init_container_statuses.iter().chain(&self.status.container_statuses)
+        self.status
+            .init_container_statuses
+            .iter()
+            .chain(&self.status.container_statuses)
     }
 
     pub fn running_since(&self, container: &Container) -> Option<Time> {
-        Some(self.statuses().find(|status| status.name == container.name)?.state.running.as_ref()?.started_at)
+        Some(
+            self.statuses()
+                .find(|status| status.name == container.name)?
+                .state
+                .running
+                .as_ref()?
+                .started_at,
+        )
     }
 
     pub fn is_probed(&self) -> bool {
-        self.containers().any(|it| it.readiness_probe.is_some() || it.startup_probe.is_some())
+        self.containers()
+            .any(|it| it.readiness_probe.is_some() || it.startup_probe.is_some())
     }
 
     pub fn ports(&self, protocol: &str) -> impl Iterator<Item = &ContainerPort> {
-        self.containers().flat_map(|container| &container.ports).filter(move |port| port.protocol == protocol)
+        self.containers()
+            .flat_map(|container| &container.ports)
+            .filter(move |port| port.protocol == protocol)
     }
 
     pub fn port_number(&self, protocol: &str, port: &PortRef) -> Option<i64> {
         match port {
             PortRef::Number(number) => Some(*number),
-            PortRef::Name(name) => self.ports(protocol).find(|it| it.name == *name).map(|it| it.container_port),
+            PortRef::Name(name) => self
+                .ports(protocol)
+                .find(|it| it.name == *name)
+                .map(|it| it.container_port),
             PortRef::Absent => None,
         }
     }
@@ -151,17 +179,40 @@ impl Pod {
         self.spec.volumes.iter().filter_map(name).collect()
     }
 
-    /// Returns the ConfigMaps and Secrets that a container reads. Those of `envFrom` come first, in their order.
+    /// Returns the ConfigMaps and Secrets that a container reads. Those of `envFrom` come first, in
+    /// their order.
     pub fn uses<'a>(&'a self, container: &'a Container) -> Vec<Use<'a>> {
-        let single = container.env.iter().filter_map(|variable| variable.value_from.as_deref());
+        let single = container
+            .env
+            .iter()
+            .filter_map(|variable| variable.value_from.as_deref());
         let variables = container.env_from.iter().chain(single);
-        let mut uses: Vec<Use> = variables.filter_map(|it| self.used(&it.config_map, &it.secret)).collect();
+        let mut uses: Vec<Use> = variables
+            .filter_map(|it| self.used(&it.config_map, &it.secret))
+            .collect();
         for mount in &container.volume_mounts {
-            for used in self.volume(&mount.name).into_iter().flat_map(|volume| self.sources(volume)) {
-                let item = used.source.items.iter().find(|item| item.path == mount.sub_path);
+            for used in self
+                .volume(&mount.name)
+                .into_iter()
+                .flat_map(|volume| self.sources(volume))
+            {
+                let item = used
+                    .source
+                    .items
+                    .iter()
+                    .find(|item| item.path == mount.sub_path);
                 let key = non_empty(item.map_or(&mount.sub_path, |item| &item.key));
-                let way = if key.is_some() { Way::SubPath } else { Way::Volume };
-                uses.push(Use { key, way, mount: Some(mount), ..used });
+                let way = if key.is_some() {
+                    Way::SubPath
+                } else {
+                    Way::Volume
+                };
+                uses.push(Use {
+                    key,
+                    way,
+                    mount: Some(mount),
+                    ..used
+                });
             }
         }
         uses
@@ -169,21 +220,50 @@ impl Pod {
 
     /// Returns what all volumes, mounted or not, and all variables are made of.
     pub fn all_uses(&self) -> impl Iterator<Item = Use<'_>> {
-        let variables = self.containers().flat_map(|it| self.uses(it)).filter(|used| used.mount.is_none());
-        self.spec.volumes.iter().flat_map(|volume| self.sources(volume)).chain(variables)
+        let variables = self
+            .containers()
+            .flat_map(|it| self.uses(it))
+            .filter(|used| used.mount.is_none());
+        self.spec
+            .volumes
+            .iter()
+            .flat_map(|volume| self.sources(volume))
+            .chain(variables)
     }
 
     fn sources<'a>(&self, volume: &'a Volume) -> impl Iterator<Item = Use<'a>> {
-        let projected = volume.projected.sources.iter().filter_map(|it| self.used(&it.config_map, &it.secret));
+        let projected = volume
+            .projected
+            .sources
+            .iter()
+            .filter_map(|it| self.used(&it.config_map, &it.secret));
         projected.chain(self.used(&volume.config_map, &volume.secret))
     }
 
     /// Every namespace gets the CA's ConfigMap, so that one is left out.
-    fn used<'a>(&self, config_map: &'a Option<Box<Source>>, secret: &'a Option<Box<Source>>) -> Option<Use<'a>> {
-        let source = config_map.as_deref().or(secret.as_deref()).filter(|it| it.name != "kube-root-ca.crt")?;
-        let (resource, kind) = if config_map.is_some() { (CONFIG_MAPS, "ConfigMap") } else { (SECRETS, "Secret") };
+    fn used<'a>(
+        &self,
+        config_map: &'a Option<Box<Source>>,
+        secret: &'a Option<Box<Source>>,
+    ) -> Option<Use<'a>> {
+        let source = config_map
+            .as_deref()
+            .or(secret.as_deref())
+            .filter(|it| it.name != "kube-root-ca.crt")?;
+        let (resource, kind) = if config_map.is_some() {
+            (CONFIG_MAPS, "ConfigMap")
+        } else {
+            (SECRETS, "Secret")
+        };
         let object = Ref::new(kind, &self.namespace, &source.name);
-        Some(Use { resource, object, source, key: non_empty(&source.key), way: Way::Variable, mount: None })
+        Some(Use {
+            resource,
+            object,
+            source,
+            key: non_empty(&source.key),
+            way: Way::Variable,
+            mount: None,
+        })
     }
 }
 
@@ -219,8 +299,14 @@ impl Probe {
 
     /// Returns the name of the handler and where it connects. An `exec` probe has none.
     pub fn target(&self) -> Option<(&'static str, &Target)> {
-        let handlers = [("httpGet", &self.http_get), ("tcpSocket", &self.tcp_socket), ("grpc", &self.grpc)];
-        handlers.into_iter().find_map(|(name, target)| Some((name, target.as_ref()?)))
+        let handlers = [
+            ("httpGet", &self.http_get),
+            ("tcpSocket", &self.tcp_socket),
+            ("grpc", &self.grpc),
+        ];
+        handlers
+            .into_iter()
+            .find_map(|(name, target)| Some((name, target.as_ref()?)))
     }
 }
 
@@ -231,32 +317,47 @@ impl Container {
 
     /// Returns the command, the arguments and the values of the variables.
     pub fn texts(&self) -> impl Iterator<Item = &str> {
-        self.words().chain(self.env.iter().map(|variable| variable.value.as_str()))
+        self.words()
+            .chain(self.env.iter().map(|variable| variable.value.as_str()))
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = (&str, Option<i64>)> {
         const MAX_HOSTS: usize = 100;
-        let named = self.env.iter().filter(|it| it.name.ends_with("HOST")).map(|it| (it.value.as_str(), None));
+        let named = self
+            .env
+            .iter()
+            .filter(|it| it.name.ends_with("HOST"))
+            .map(|it| (it.value.as_str(), None));
         self.texts().flat_map(hosts_in).chain(named).take(MAX_HOSTS)
     }
 }
 
-/// Returns the hosts in a text, with their ports: what stands after `://` or before a port, and names with a dot.
+/// Returns the hosts in a text, with their ports: what stands after `://` or before a port, and
+/// names with a dot.
 pub fn hosts_in(text: &str) -> impl Iterator<Item = (&str, Option<i64>)> {
-    text.split(|sign: char| !sign.is_ascii_alphanumeric() && !".-:/_@".contains(sign)).filter_map(|word| {
-        let (is_url, rest) = word.split_once("://").map_or((false, word), |(_, rest)| (true, rest));
-        let authority = rest.split('/').next()?.rsplit('@').next()?;
-        let (host, port) =
-            authority.split_once(':').map_or((authority, None), |(host, port)| (host, port.parse().ok()));
-        (is_url || port.is_some() || host.contains('.')).then_some((host, port))
-    })
+    text.split(|sign: char| !sign.is_ascii_alphanumeric() && !".-:/_@".contains(sign))
+        .filter_map(|word| {
+            let (is_url, rest) = word
+                .split_once("://")
+                .map_or((false, word), |(_, rest)| (true, rest));
+            let authority = rest.split('/').next()?.rsplit('@').next()?;
+            let (host, port) = authority
+                .split_once(':')
+                .map_or((authority, None), |(host, port)| (host, port.parse().ok()));
+            (is_url || port.is_some() || host.contains('.')).then_some((host, port))
+        })
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn hosts_are_told_from_other_words() {
-        let found = super::hosts_in("nginx --db=postgres://ann:pw@db/shop; wget 'cache:6379' api.other /etc/a.conf");
-        assert_eq!(Vec::from_iter(found), [("db", None), ("cache", Some(6379)), ("api.other", None)]);
+        let found = super::hosts_in(
+            "nginx --db=postgres://ann:pw@db/shop; wget 'cache:6379' api.other /etc/a.conf",
+        );
+        assert_eq!(
+            Vec::from_iter(found),
+            [("db", None), ("cache", Some(6379)), ("api.other", None)]
+        );
     }
 }

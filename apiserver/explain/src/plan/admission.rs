@@ -1,5 +1,6 @@
-//! Whether writes would be let in: by a dry run of the real request, in which admission also sees what the plan has written before,
-//! and by copies of the quotas, since the real ones know nothing of what the plan has freed or taken.
+//! Whether writes would be let in: by a dry run of the real request, in which admission also sees
+//! what the plan has written before, and by copies of the quotas, since the real ones know nothing
+//! of what the plan has freed or taken.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ pub struct Admission<'a> {
     pub assumed: Arc<Assumed>,
     /// The ResourceQuotas, keyed by namespace.
     quotas: HashMap<String, Vec<Value>>,
-    /// Cached admission results, keyed by the pod as its controller made it, because most pods of a workload are equal.
+    /// Cached admission results, keyed by the pod as its controller made it, because most pods of a
+    /// workload are equal.
     known: HashMap<String, Result<Value, String>>,
 }
 
@@ -38,7 +40,13 @@ pub type Rejection = (Type, String);
 impl<'a> Admission<'a> {
     pub fn new(view: &'a View) -> Admission<'a> {
         let (written, assumed, quotas, known) = Default::default();
-        Admission { view, written, assumed, quotas, known }
+        Admission {
+            view,
+            written,
+            assumed,
+            quotas,
+            known,
+        }
     }
 
     /// An object of the plan's file that its dry run has returned. Later dry runs see it.
@@ -67,24 +75,37 @@ impl<'a> Admission<'a> {
 
     /// The same without the quotas.
     pub fn admit_uncharged(&mut self, object: &Value) -> Result<(Arc<Kind>, Value), Rejection> {
-        let unknown = || (Type::Rejected, format!("the cluster has no kind {}", meta::kind(object)));
+        let unknown = || {
+            (
+                Type::Rejected,
+                format!("the cluster has no kind {}", meta::kind(object)),
+            )
+        };
         let kind = self.view.kind_of(object).ok_or_else(unknown)?;
         let key = object.to_string();
         if !self.known.contains_key(&key) {
             if self.known.keys().map(String::len).sum::<usize>() > KNOWN_BYTES {
                 self.known.clear();
             }
-            let admitted = self.as_controller(&kind, object).map_err(|error| error.to_string());
+            let admitted = self
+                .as_controller(&kind, object)
+                .map_err(|error| error.to_string());
             self.known.insert(key.clone(), admitted);
         }
-        let admitted = self.known[&key].clone().map_err(|message| (Type::Rejected, message))?;
+        let admitted = self.known[&key]
+            .clone()
+            .map_err(|message| (Type::Rejected, message))?;
         Ok((kind, admitted))
     }
 
     fn as_controller(&self, kind: &Arc<Kind>, object: &Value) -> Result<Value, StatusError> {
         let request = Request::to_create(kind, meta::namespace(object), "", object);
-        match self.view.dry_run(self.assumed.clone(), Sender::Controller, request.clone()) {
-            // It is found out last, when all else is well, and the plan may have deleted the object of that name.
+        match self
+            .view
+            .dry_run(self.assumed.clone(), Sender::Controller, request.clone())
+        {
+            // It is found out last, when all else is well, and the plan may have deleted the object
+            // of that name.
             Err(failure) if failure.is_already_exists() => {
                 let mut object = object.clone();
                 conform(kind, "", &mut object)?;
@@ -100,8 +121,21 @@ impl<'a> Admission<'a> {
             .or_insert_with(|| self.view.memory.keep(self.view.outlines(QUOTAS, namespace)))
     }
 
-    pub fn charge(&mut self, kind: &Kind, object: &Value, old: Option<&Value>) -> Result<(), Rejection> {
-        let (purchase, namespace) = (Purchase { kind, object, old, now: self.view.now }, meta::namespace(object));
+    pub fn charge(
+        &mut self,
+        kind: &Kind,
+        object: &Value,
+        old: Option<&Value>,
+    ) -> Result<(), Rejection> {
+        let (purchase, namespace) = (
+            Purchase {
+                kind,
+                object,
+                old,
+                now: self.view.now,
+            },
+            meta::namespace(object),
+        );
         if !kind.namespaced() {
             return Ok(());
         }
@@ -117,26 +151,57 @@ impl<'a> Admission<'a> {
     }
 
     pub fn refund(&mut self, pod: &Value) {
-        let Ok(kind) = self.view.kind(PODS) else { return };
-        let purchase = Purchase { kind: &kind, object: pod, old: None, now: self.view.now };
-        self.quotas(meta::namespace(pod)).iter_mut().for_each(|quota| count(quota, &purchase, false));
+        let Ok(kind) = self.view.kind(PODS) else {
+            return;
+        };
+        let purchase = Purchase {
+            kind: &kind,
+            object: pod,
+            old: None,
+            now: self.view.now,
+        };
+        self.quotas(meta::namespace(pod))
+            .iter_mut()
+            .for_each(|quota| count(quota, &purchase, false));
     }
 
-    /// A quota that is new or has changed, with its usage by the objects that there are, and by those that the plan has written.
+    /// A quota that is new or has changed, with its usage by the objects that there are, and by
+    /// those that the plan has written.
     fn set_quota(&mut self, mut quota: Value) {
-        let (view, this, hard) = (self.view, Ref::of(&quota), quota.sub("spec").sub("hard").clone());
-        let used: Value = quota.sub("spec").entries("hard").map(|(name, _)| (name.to_owned(), json!("0"))).collect();
+        let (view, this, hard) = (
+            self.view,
+            Ref::of(&quota),
+            quota.sub("spec").sub("hard").clone(),
+        );
+        let used: Value = quota
+            .sub("spec")
+            .entries("hard")
+            .map(|(name, _)| (name.to_owned(), json!("0")))
+            .collect();
         quota.put("status", json!({ "hard": hard, "used": used }));
         for kind in view.kinds() {
             if !limits(&quota, &kind) {
                 continue;
             }
-            let mut add =
-                |object: &Value| count(&mut quota, &Purchase { kind: &kind, object, old: None, now: view.now }, true);
+            let mut add = |object: &Value| {
+                count(
+                    &mut quota,
+                    &Purchase {
+                        kind: &kind,
+                        object,
+                        old: None,
+                        now: view.now,
+                    },
+                    true,
+                )
+            };
             let stored = view.entries((&kind.group, &kind.resource), &this.namespace);
-            parsed(&stored).filter(|it| !self.written.contains_key(&Ref::of(it))).for_each(|it| add(&it));
+            parsed(&stored)
+                .filter(|it| !self.written.contains_key(&Ref::of(it)))
+                .for_each(|it| add(&it));
             let is_counted = |it: &&Value| {
-                meta::namespace(it) == this.namespace && group_and_kind(it) == (&*kind.group, &*kind.kind)
+                meta::namespace(it) == this.namespace
+                    && group_and_kind(it) == (&*kind.group, &*kind.kind)
             };
             self.written.values().filter(is_counted).for_each(add);
         }

@@ -51,7 +51,14 @@ pub struct Effect {
 impl Effect {
     pub fn new(r#type: Type, object: Ref, message: impl Into<String>) -> Effect {
         let stuck = r#type >= Type::ControlPlaneLost;
-        Effect { r#type, stuck, object, workload: None, node: String::new(), message: message.into() }
+        Effect {
+            r#type,
+            stuck,
+            object,
+            workload: None,
+            node: String::new(),
+            message: message.into(),
+        }
     }
 
     pub fn of(r#type: Type, object: &Value, message: impl Into<String>) -> Effect {

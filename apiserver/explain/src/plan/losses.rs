@@ -12,7 +12,11 @@ use crate::objects::{CLAIMS, Ref, VOLUMES, listed};
 use crate::view::Lookup;
 
 pub fn report_scratch(world: &mut World, pod: &Value) {
-    let empty_dirs = pod.sub("spec").items("volumes").iter().filter(|volume| volume.present("emptyDir"));
+    let empty_dirs = pod
+        .sub("spec")
+        .items("volumes")
+        .iter()
+        .filter(|volume| volume.present("emptyDir"));
     let volumes = listed(empty_dirs.map(|volume| volume.text("name")));
     if !volumes.is_empty() {
         world.report_pod(Type::DataLost, pod, "", format!("its emptyDir {volumes}"));
@@ -21,12 +25,25 @@ pub fn report_scratch(world: &mut World, pod: &Value) {
 
 /// The garbage collector deletes the claims of a pod's generic ephemeral volumes with the pod.
 pub fn report_ephemeral_claims(world: &mut World, pod: &Value) {
-    for volume in pod.sub("spec").items("volumes").iter().filter(|volume| volume.present("ephemeral")) {
+    for volume in pod
+        .sub("spec")
+        .items("volumes")
+        .iter()
+        .filter(|volume| volume.present("ephemeral"))
+    {
         let name = volume.text("name");
-        match world.view.get(CLAIMS, meta::namespace(pod), &format!("{}-{name}", meta::name(pod))) {
+        match world.view.get(
+            CLAIMS,
+            meta::namespace(pod),
+            &format!("{}-{name}", meta::name(pod)),
+        ) {
             Lookup::Found(claim) => report_volume(world, &claim),
             Lookup::Hidden => {
-                world.report_ref(Type::DataLost, Ref::of(pod), format!("its ephemeral volume {name}"));
+                world.report_ref(
+                    Type::DataLost,
+                    Ref::of(pod),
+                    format!("its ephemeral volume {name}"),
+                );
             }
             Lookup::Missing => {}
         }
@@ -34,10 +51,23 @@ pub fn report_ephemeral_claims(world: &mut World, pod: &Value) {
 }
 
 pub fn report_snapshot(world: &mut World, snapshot: &Value) {
-    let Some(name) = non_empty(snapshot.sub("status").text("boundVolumeSnapshotContentName")) else { return };
-    match world.view.get((snapshots::GROUP, "volumesnapshotcontents"), "", name) {
+    let Some(name) = non_empty(
+        snapshot
+            .sub("status")
+            .text("boundVolumeSnapshotContentName"),
+    ) else {
+        return;
+    };
+    match world
+        .view
+        .get((snapshots::GROUP, "volumesnapshotcontents"), "", name)
+    {
         Lookup::Found(content) => report_snapshot_data(world, snapshot, &content),
-        Lookup::Hidden => world.report(Type::DataLost, snapshot, "unless its content has the deletion policy Retain"),
+        Lookup::Hidden => world.report(
+            Type::DataLost,
+            snapshot,
+            "unless its content has the deletion policy Retain",
+        ),
         Lookup::Missing => {}
     }
 }
@@ -48,24 +78,49 @@ pub fn report_snapshot_data(world: &mut World, object: &Value, content: &Value) 
     if policy != "Retain" && content.sub("spec").text("driver") == sized::PROVISIONER {
         message += "; keelson volume recover brings its data back for up to a day";
     }
-    world.report(if policy == "Retain" { Type::Stays } else { Type::DataLost }, object, message);
+    world.report(
+        if policy == "Retain" {
+            Type::Stays
+        } else {
+            Type::DataLost
+        },
+        object,
+        message,
+    );
 }
 
 pub fn report_volume(world: &mut World, claim: &Value) {
-    let Some(name) = non_empty(claim.sub("spec").text("volumeName")) else { return };
+    let Some(name) = non_empty(claim.sub("spec").text("volumeName")) else {
+        return;
+    };
     match world.view.get(VOLUMES, "", name) {
         Lookup::Found(volume) => {
             let policy = volume.sub("spec").text("persistentVolumeReclaimPolicy");
             let size = volume.at(&["spec", "capacity"]).text("storage");
-            let mut message = format!("{size} of {}, with the reclaim policy {policy}", Ref::of(claim));
-            if let Some(period) = meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume)) {
+            let mut message = format!(
+                "{size} of {}, with the reclaim policy {policy}",
+                Ref::of(claim)
+            );
+            if let Some(period) =
+                meta::annotation(&volume, kept::KEEP_DELETED).filter(|_| kept::is_kept(&volume))
+            {
                 message += &format!("; keelson undelete brings it back for up to {period}");
             }
-            world.report(if policy == "Retain" { Type::Stays } else { Type::DataLost }, &volume, message);
+            world.report(
+                if policy == "Retain" {
+                    Type::Stays
+                } else {
+                    Type::DataLost
+                },
+                &volume,
+                message,
+            );
         }
-        Lookup::Hidden => {
-            world.report(Type::DataLost, claim, "its data goes too, unless its volume has the reclaim policy Retain")
-        }
+        Lookup::Hidden => world.report(
+            Type::DataLost,
+            claim,
+            "its data goes too, unless its volume has the reclaim policy Retain",
+        ),
         Lookup::Missing => {}
     }
 }

@@ -1,7 +1,9 @@
-//! `POST /keelson/v1/plan`: what would follow from a drain, the loss of a node, a deletion or an apply. Nothing is written.
+//! `POST /keelson/v1/plan`: what would follow from a drain, the loss of a node, a deletion or an
+//! apply. Nothing is written.
 //!
-//! Each action makes its first changes in a [`World`], which then goes round as the cluster would: the controllers' planners say
-//! which pods they create and delete, admission and quotas let those in or not, and the scheduler places them on its snapshot.
+//! Each action makes its first changes in a [`World`], which then goes round as the cluster would:
+//! the controllers' planners say which pods they create and delete, admission and quotas let those
+//! in or not, and the scheduler places them on its snapshot.
 
 mod admission;
 mod apply;
@@ -51,32 +53,60 @@ pub struct Report {
 }
 
 #[keelson_process::boxed]
-pub async fn plan(caller: Caller, explain: &Explain, runtime: &Handle, body: Bytes) -> Result<Report, StatusError> {
+pub async fn plan(
+    caller: Caller,
+    explain: &Explain,
+    runtime: &Handle,
+    body: Bytes,
+) -> Result<Report, StatusError> {
     /// The scheduler keeps one simulation.
     static TURNS: Turns = Turns::new(1);
     let turn = TURNS.take(&caller.user).await;
-    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let mut world = World::new(view);
-        match read(view, &body)? {
-            Action::Drain(options) => nodes::drain(&mut world, options)?,
-            Action::Lose { node } => nodes::lose(&mut world, &node)?,
-            Action::Delete(options) if options.others.len() < MAX_OBJECTS => delete::delete(&mut world, options)?,
-            Action::Apply(options) if options.objects.len() <= MAX_OBJECTS => apply::apply(&mut world, options)?,
-            _ => return Err(StatusError::bad_request(format!("a plan takes at most {MAX_OBJECTS} objects"))),
-        }
-        world.settle()?;
-        world.report_waiting_rollouts()?;
-        let effects = world.finish();
-        Ok(Report { stuck: effects.iter().any(|effect| effect.stuck), effects, notes: view.notes() })
-    })
+    view::run(
+        turn,
+        (caller, explain.advisers.clone(), runtime.clone()),
+        move |view| {
+            let mut world = World::new(view);
+            match read(view, &body)? {
+                Action::Drain(options) => nodes::drain(&mut world, options)?,
+                Action::Lose { node } => nodes::lose(&mut world, &node)?,
+                Action::Delete(options) if options.others.len() < MAX_OBJECTS => {
+                    delete::delete(&mut world, options)?
+                }
+                Action::Apply(options) if options.objects.len() <= MAX_OBJECTS => {
+                    apply::apply(&mut world, options)?
+                }
+                _ => {
+                    return Err(StatusError::bad_request(format!(
+                        "a plan takes at most {MAX_OBJECTS} objects"
+                    )));
+                }
+            }
+            world.settle()?;
+            world.report_waiting_rollouts()?;
+            let effects = world.finish();
+            Ok(Report {
+                stuck: effects.iter().any(|effect| effect.stuck),
+                effects,
+                notes: view.notes(),
+            })
+        },
+    )
     .await
 }
 
 fn read(view: &View, body: &[u8]) -> Result<Action, StatusError> {
-    let no_plan = |error: &dyn std::fmt::Display| StatusError::bad_request(format!("this is no plan: {error}"));
+    let no_plan = |error: &dyn std::fmt::Display| {
+        StatusError::bad_request(format!("this is no plan: {error}"))
+    };
     // Two levels lie above each object.
-    let limits = Limits { depth: Limits::default().depth + 2, ..Limits::default() };
-    let parsed = parse_json(body, &limits).map_err(|error| no_plan(&error))?.value;
+    let limits = Limits {
+        depth: Limits::default().depth + 2,
+        ..Limits::default()
+    };
+    let parsed = parse_json(body, &limits)
+        .map_err(|error| no_plan(&error))?
+        .value;
     view.memory.take(&parsed, 1)?;
     serde_json::from_value(parsed).map_err(|error| no_plan(&error))
 }

@@ -13,27 +13,42 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Why it does not.
 pub fn loss(view: &View, node: &Value) -> Option<String> {
     let mut voters = view.voters(TIMEOUT);
-    // A member has the name of its node, unless one machine plays a whole cluster, or the store is not Keelson's.
+    // A member has the name of its node, unless one machine plays a whole cluster, or the store is
+    // not Keelson's.
     if !voters.iter().any(|(name, _)| name == meta::name(node)) {
         meta::label(node, SERVER_LABEL)?;
         // The first server's member keeps its own name. Counting Nodes would miss a witness.
-        let mut founders = voters.iter().filter(|(name, _)| name.starts_with("member-"));
+        let mut founders = voters
+            .iter()
+            .filter(|(name, _)| name.starts_with("member-"));
         if let (Some((founder, _)), None, 2..) = (founders.next(), founders.next(), voters.len()) {
             return without(founder, &voters);
         }
-        let servers = view.outlines(NODES, "").filter(|other| meta::label(other, SERVER_LABEL).is_some());
-        voters = servers.map(|server| (meta::name(&server).to_owned(), is_ready(&server))).collect();
+        let servers = view
+            .outlines(NODES, "")
+            .filter(|other| meta::label(other, SERVER_LABEL).is_some());
+        voters = servers
+            .map(|server| (meta::name(&server).to_owned(), is_ready(&server)))
+            .collect();
     }
     without(meta::name(node), &voters)
 }
 
 /// Each voter comes with whether it is up.
 fn without(lost: &str, voters: &[(String, bool)]) -> Option<String> {
-    let left = voters.iter().filter(|(name, is_up)| *is_up && name != lost).count();
+    let left = voters
+        .iter()
+        .filter(|(name, is_up)| *is_up && name != lost)
+        .count();
     match voters.len() {
         all if 2 * left > all => None,
-        _ if voters.iter().all(|(name, _)| name == lost) => Some("it is the only server".to_owned()),
-        all => Some(format!("only {left} of {all} servers would be up, and the store needs {}", all / 2 + 1)),
+        _ if voters.iter().all(|(name, _)| name == lost) => {
+            Some("it is the only server".to_owned())
+        }
+        all => Some(format!(
+            "only {left} of {all} servers would be up, and the store needs {}",
+            all / 2 + 1
+        )),
     }
 }
 
@@ -54,7 +69,10 @@ mod tests {
             ("abcD", false),
             ("abcdE", true),
         ] {
-            let voters: Vec<_> = servers.chars().map(|it| (it.to_lowercase().to_string(), it.is_lowercase())).collect();
+            let voters: Vec<_> = servers
+                .chars()
+                .map(|it| (it.to_lowercase().to_string(), it.is_lowercase()))
+                .collect();
             assert_eq!(without("a", &voters).is_none(), survives, "{servers}");
         }
     }

@@ -1,4 +1,5 @@
-//! What the objects of a file name, and whether that is there once all of the file is applied. The API server accepts them either way.
+//! What the objects of a file name, and whether that is there once all of the file is applied. The
+//! API server accepts them either way.
 
 use apiserver_validation::fields::Fields;
 use keelson_objects::meta;
@@ -20,19 +21,40 @@ pub fn check(world: &mut World, object: &Value) {
             Provision::Certain => {}
         },
         ("networking.k8s.io", "Ingress") => ingress(world, object),
-        (GATEWAY_API, "Gateway") => {
-            require_class(world, object, (GATEWAY_API, "gatewayclasses"), "GatewayClass", spec.text("gatewayClassName"))
-        }
+        (GATEWAY_API, "Gateway") => require_class(
+            world,
+            object,
+            (GATEWAY_API, "gatewayclasses"),
+            "GatewayClass",
+            spec.text("gatewayClassName"),
+        ),
         ("resource.k8s.io", kind @ ("ResourceClaim" | "ResourceClaimTemplate")) => {
-            let spec = if kind == "ResourceClaim" { spec } else { spec.sub("spec") };
+            let spec = if kind == "ResourceClaim" {
+                spec
+            } else {
+                spec.sub("spec")
+            };
             for request in spec.sub("devices").items("requests") {
                 let name = request.sub("exactly").text("deviceClassName");
-                require_class(world, object, ("resource.k8s.io", "deviceclasses"), "DeviceClass", name);
+                require_class(
+                    world,
+                    object,
+                    ("resource.k8s.io", "deviceclasses"),
+                    "DeviceClass",
+                    name,
+                );
             }
         }
         ("batch", "CronJob") => cron_job(world, object),
-        ("admissionregistration.k8s.io", "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration") => {
-            world.report(Type::Unforeseen, object, "what its webhooks say about later objects and new pods");
+        (
+            "admissionregistration.k8s.io",
+            "ValidatingWebhookConfiguration" | "MutatingWebhookConfiguration",
+        ) => {
+            world.report(
+                Type::Unforeseen,
+                object,
+                "what its webhooks say about later objects and new pods",
+            );
         }
         _ => {}
     }
@@ -46,21 +68,37 @@ fn require_class(world: &mut World, object: &Value, resource: Resource, kind: &s
 }
 
 fn ingress(world: &mut World, ingress: &Value) {
-    let (route, classes) = (Route::from_value(ingress), ("networking.k8s.io", "ingressclasses"));
-    require_class(world, ingress, classes, "IngressClass", &route.spec.ingress_class_name);
-    world.report(Type::Unforeseen, ingress, "whether another namespace has one of its hosts");
+    let (route, classes) = (
+        Route::from_value(ingress),
+        ("networking.k8s.io", "ingressclasses"),
+    );
+    require_class(
+        world,
+        ingress,
+        classes,
+        "IngressClass",
+        &route.spec.ingress_class_name,
+    );
+    world.report(
+        Type::Unforeseen,
+        ingress,
+        "whether another namespace has one of its hosts",
+    );
     for (name, port) in route.backends() {
         let service = Ref::new("Service", &route.namespace, name);
         let lack = match world.get(SERVICES, &service) {
             Lookup::Missing => "does not exist".to_owned(),
-            Lookup::Found(found) if Service::from_value(&found).lacks_port(&port) => format!("has no port {port}"),
+            Lookup::Found(found) if Service::from_value(&found).lacks_port(&port) => {
+                format!("has no port {port}")
+            }
             _ => continue,
         };
         return world.report(Type::NotServed, ingress, format!("{service} {lack}"));
     }
 }
 
-/// Its pods come later, when room and quotas are others. What they lack, and what admission has against them, will be the same.
+/// Its pods come later, when room and quotas are others. What they lack, and what admission has
+/// against them, will be the same.
 fn cron_job(world: &mut World, job: &Value) {
     let template = job.at(&["spec", "jobTemplate", "spec", "template"]);
     let metadata = json!({
@@ -69,20 +107,42 @@ fn cron_job(world: &mut World, job: &Value) {
         "ownerReferences": [meta::controller_reference(job, "batch/v1", "Job")],
     });
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template.sub("spec") });
-    match world.admission.admit_uncharged(&pod).map(|(_, pod)| world.lack_of(&pod)) {
+    match world
+        .admission
+        .admit_uncharged(&pod)
+        .map(|(_, pod)| world.lack_of(&pod))
+    {
         Ok(None) => {}
-        Ok(Some(why)) => world.report(Type::CannotStart, job, format!("its pods cannot start: {why}")),
+        Ok(Some(why)) => world.report(
+            Type::CannotStart,
+            job,
+            format!("its pods cannot start: {why}"),
+        ),
         Err((r#type, why)) => world.report(r#type, job, format!("its pods are not created: {why}")),
     }
 }
 
-/// A dry run allocates nothing, so it does not see that two Services of one file ask for the same port.
+/// A dry run allocates nothing, so it does not see that two Services of one file ask for the same
+/// port.
 pub fn take_node_ports(world: &mut World, service: &Value) -> Result<(), Rejection> {
-    let ports = service.sub("spec").items("ports").iter().filter(|_| group_and_kind(service) == ("", "Service"));
-    for port in ports.filter_map(|port| port.int("nodePort")).filter(|port| *port > 0) {
-        let holder = world.node_ports.entry(port).or_insert_with(|| Ref::of(service));
+    let ports = service
+        .sub("spec")
+        .items("ports")
+        .iter()
+        .filter(|_| group_and_kind(service) == ("", "Service"));
+    for port in ports
+        .filter_map(|port| port.int("nodePort"))
+        .filter(|port| *port > 0)
+    {
+        let holder = world
+            .node_ports
+            .entry(port)
+            .or_insert_with(|| Ref::of(service));
         if *holder != Ref::of(service) {
-            return Err((Type::Rejected, format!("{holder} of this file has the node port {port} already")));
+            return Err((
+                Type::Rejected,
+                format!("{holder} of this file has the node port {port} already"),
+            ));
         }
     }
     Ok(())

@@ -25,7 +25,8 @@ pub struct Tracked {
     pub failure: Option<String>,
     /// Pods on a lost node for which none has been created.
     pub unreplaced: Vec<Ref>,
-    /// Preempted pods for which none has been created. A new pod stands for one of these before it does for a lost one.
+    /// Preempted pods for which none has been created. A new pod stands for one of these before it
+    /// does for a lost one.
     pub preempted: usize,
 }
 
@@ -54,7 +55,8 @@ fields!(Spec: node_name, affinity);
 fields!(Status: phase, conditions, start_time, container_statuses);
 
 fn outline(entry: &Entry) -> Option<Value> {
-    let mut pod = serde_json::to_value(serde_json::from_slice::<Outline>(&entry.to_json()).ok()?).ok()?;
+    let mut pod =
+        serde_json::to_value(serde_json::from_slice::<Outline>(&entry.to_json()).ok()?).ok()?;
     // They are large, and tell only why a pod is not ready.
     if is_ready(&pod) {
         pod.object("status").remove_field("containerStatuses");
@@ -65,16 +67,22 @@ fn outline(entry: &Entry) -> Option<Value> {
 pub fn is_workload(object: &Value) -> bool {
     matches!(
         group_and_kind(object),
-        ("apps", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet")
-            | ("batch", "Job")
+        (
+            "apps",
+            "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet"
+        ) | ("batch", "Job")
             | ("", "ReplicationController")
     )
 }
 
 /// The workload whose controller decides about a pod or a ReplicaSet.
 pub fn owner_of(view: &View, object: &Value) -> Option<Value> {
-    let owner = view.controller_outline(object).filter(|owner| is_workload(owner) && !is_leaving(owner))?;
-    let above = (meta::kind(&owner) == "ReplicaSet").then(|| owner_of(view, &owner)).flatten();
+    let owner = view
+        .controller_outline(object)
+        .filter(|owner| is_workload(owner) && !is_leaving(owner))?;
+    let above = (meta::kind(&owner) == "ReplicaSet")
+        .then(|| owner_of(view, &owner))
+        .flatten();
     Some(above.unwrap_or(owner))
 }
 
@@ -87,22 +95,47 @@ impl Tracked {
             _ => Vec::new(),
         };
         let parts = view.memory.keep(parsed(&parts));
-        let parents = if kind == "Deployment" { &parts[..] } else { std::slice::from_ref(&owner) };
+        let parents = if kind == "Deployment" {
+            &parts[..]
+        } else {
+            std::slice::from_ref(&owner)
+        };
         let pods = parents.iter().flat_map(|parent| view.parts(PODS, parent));
-        // A Job's failure policy reads the containers' statuses. Other pods that are leaving will have gone.
+        // A Job's failure policy reads the containers' statuses. Other pods that are leaving will
+        // have gone.
         let pods = match kind {
             "Job" => view.memory.keep(pods.filter_map(|pod| pod.value().ok())),
-            _ => view.memory.keep(pods.filter_map(|pod| outline(&pod)).filter(|pod| !is_leaving(pod))),
+            _ => view.memory.keep(
+                pods.filter_map(|pod| outline(&pod))
+                    .filter(|pod| !is_leaving(pod)),
+            ),
         };
-        let nodes = (kind == "DaemonSet").then(|| view.outlines(NODES, "")).into_iter().flatten();
-        let nodes =
-            view.memory.keep(nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })));
+        let nodes = (kind == "DaemonSet")
+            .then(|| view.outlines(NODES, ""))
+            .into_iter()
+            .flatten();
+        let nodes = view.memory.keep(
+            nodes.map(|node| json!({ "metadata": node.sub("metadata"), "spec": node.sub("spec") })),
+        );
         let is_rolling = matches!(kind, "StatefulSet" | "DaemonSet");
-        Tracked { workload: Workload { owner, parts, pods, nodes }, is_due: true, is_rolling, ..Tracked::default() }
+        Tracked {
+            workload: Workload {
+                owner,
+                parts,
+                pods,
+                nodes,
+            },
+            is_due: true,
+            is_rolling,
+            ..Tracked::default()
+        }
     }
 
     pub fn pod(&mut self, name: &str) -> Option<&mut Value> {
-        self.workload.pods.iter_mut().find(|pod| meta::name(pod) == name)
+        self.workload
+            .pods
+            .iter_mut()
+            .find(|pod| meta::name(pod) == name)
     }
 
     pub fn add(&mut self, pod: Value) {

@@ -1,4 +1,5 @@
-//! The cluster as a plan has changed it so far, and the rounds in which controllers and scheduler react.
+//! The cluster as a plan has changed it so far, and the rounds in which controllers and scheduler
+//! react.
 //!
 //! Time is left out: a pod that ends is gone at once, and one that gets a node is ready at once.
 
@@ -63,7 +64,8 @@ pub struct World<'a> {
     /// The node ports that the Services of the plan's file request.
     pub node_ports: BTreeMap<i64, Ref>,
     volumes: claims::Volumes,
-    /// How long admission has taken for deletions and evictions. None: too long, and it is asked no more.
+    /// How long admission has taken for deletions and evictions. None: too long, and it is asked no
+    /// more.
     time_on_removals: Option<Duration>,
     effects: Vec<Effect>,
     new_pods: BTreeMap<PodKey, NewPod>,
@@ -76,7 +78,9 @@ pub struct World<'a> {
 impl Drop for World<'_> {
     fn drop(&mut self) {
         if self.has_simulation {
-            self.view.advisers.tell(Adviser::Scheduler, &scheduler::Question::End);
+            self.view
+                .advisers
+                .tell(Adviser::Scheduler, &scheduler::Question::End);
         }
     }
 }
@@ -84,13 +88,18 @@ impl Drop for World<'_> {
 fn is_scheduled_by(object: &Value) -> bool {
     matches!(
         group_and_kind(object),
-        ("", "Pod" | "Node" | "Namespace" | "PersistentVolumeClaim" | "PersistentVolume")
-            | ("storage.k8s.io", "StorageClass")
+        (
+            "",
+            "Pod" | "Node" | "Namespace" | "PersistentVolumeClaim" | "PersistentVolume"
+        ) | ("storage.k8s.io", "StorageClass")
     )
 }
 
 fn key(pod: &Value) -> PodKey {
-    PodKey { namespace: meta::namespace(pod).to_owned(), name: meta::name(pod).to_owned() }
+    PodKey {
+        namespace: meta::namespace(pod).to_owned(),
+        name: meta::name(pod).to_owned(),
+    }
 }
 
 impl<'a> World<'a> {
@@ -115,16 +124,24 @@ impl<'a> World<'a> {
     }
 
     /// Reads an object that the action names, with the caller's rights.
-    pub fn subject(&self, resource: Resource, namespace: &str, name: &str) -> Result<Value, StatusError> {
+    pub fn subject(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Value, StatusError> {
         let kind = self.view.kind(resource)?;
-        self.view.stored(&kind, namespace, name)?.ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
+        self.view
+            .stored(&kind, namespace, name)?
+            .ok_or_else(|| StatusError::not_found(&kind.as_group_resource(), name))
     }
 
     pub fn is_gone(&self, object: &Value) -> bool {
         self.gone.contains(meta::uid(object))
     }
 
-    /// Records an effect on an object. Check first that the user who asked for the plan may see the object.
+    /// Records an effect on an object. Check first that the user who asked for the plan may see the
+    /// object.
     pub fn report(&mut self, r#type: Type, object: &Value, message: impl Into<String>) {
         self.effects.push(Effect::of(r#type, object, message));
     }
@@ -135,13 +152,29 @@ impl<'a> World<'a> {
     }
 
     /// About a pod, if the caller may read it.
-    pub fn report_pod(&mut self, r#type: Type, pod: &Value, node: &str, message: impl Into<String>) {
-        if self.view.may_read(PODS, meta::namespace(pod), meta::name(pod)) {
-            let own = self.new_pods.get(&key(pod)).and_then(|new| self.workloads.get(new.owner.as_ref()?));
+    pub fn report_pod(
+        &mut self,
+        r#type: Type,
+        pod: &Value,
+        node: &str,
+        message: impl Into<String>,
+    ) {
+        if self
+            .view
+            .may_read(PODS, meta::namespace(pod), meta::name(pod))
+        {
+            let own = self
+                .new_pods
+                .get(&key(pod))
+                .and_then(|new| self.workloads.get(new.owner.as_ref()?));
             let stored = || self.view.workload_of(&Any::from_value(pod));
             let workload = own.map_or_else(stored, |tracked| Ref::of(&tracked.workload.owner));
             let workload = Some(workload).filter(|workload| workload.kind != "Pod");
-            self.effects.push(Effect { workload, node: node.to_owned(), ..Effect::of(r#type, pod, message) });
+            self.effects.push(Effect {
+                workload,
+                node: node.to_owned(),
+                ..Effect::of(r#type, pod, message)
+            });
         }
     }
 
@@ -153,20 +186,34 @@ impl<'a> World<'a> {
     }
 
     pub fn remove(&mut self, object: &Value) {
-        let Ref { kind, namespace, name } = Ref::of(object);
-        self.changes.extend(is_scheduled_by(object).then_some(Change::Remove { kind, namespace, name }));
+        let Ref {
+            kind,
+            namespace,
+            name,
+        } = Ref::of(object);
+        self.changes
+            .extend(is_scheduled_by(object).then_some(Change::Remove {
+                kind,
+                namespace,
+                name,
+            }));
     }
 
     /// Has the controller of a pod or a ReplicaSet sync it in the next round.
     pub fn track_owner_of(&mut self, object: &Value) -> Option<&mut Tracked> {
-        let is_owner_gone = meta::controller(object).is_some_and(|owner| self.gone.contains(owner.text("uid")));
+        let is_owner_gone =
+            meta::controller(object).is_some_and(|owner| self.gone.contains(owner.text("uid")));
         let owner = owner_of(self.view, object).filter(|owner| !self.is_gone(owner));
         // What becomes of another tenant's workload is neither shown nor needed.
         let owner = owner.filter(|owner| {
-            self.view.may_list(PODS, meta::namespace(owner)) && (!is_owner_gone || meta::kind(owner) == "Deployment")
+            self.view.may_list(PODS, meta::namespace(owner))
+                && (!is_owner_gone || meta::kind(owner) == "Deployment")
         })?;
         let view = self.view;
-        let tracked = self.workloads.entry(meta::uid(&owner).to_owned()).or_insert_with(|| Tracked::read(view, owner));
+        let tracked = self
+            .workloads
+            .entry(meta::uid(&owner).to_owned())
+            .or_insert_with(|| Tracked::read(view, owner));
         tracked.is_due = true;
         Some(tracked)
     }
@@ -181,7 +228,9 @@ impl<'a> World<'a> {
             self.remove(pod);
         }
         // What a quota has rejected may fit now.
-        self.workloads.values_mut().for_each(|tracked| tracked.is_due |= tracked.rejection.is_some());
+        self.workloads
+            .values_mut()
+            .for_each(|tracked| tracked.is_due |= tracked.rejection.is_some());
         if let Some(new) = self.new_pods.remove(&key(pod)) {
             if let Some(tracked) = new.owner.and_then(|owner| self.workloads.get_mut(&owner)) {
                 tracked.forget(meta::name(pod));
@@ -190,10 +239,16 @@ impl<'a> World<'a> {
             }
             return;
         }
-        let r#type = if end == End::Preempted { Type::PodPreempted } else { Type::PodEnds };
+        let r#type = if end == End::Preempted {
+            Type::PodPreempted
+        } else {
+            Type::PodEnds
+        };
         self.report_pod(r#type, pod, node_of(pod), message);
         let now = time::seconds(self.view.now);
-        let Some(tracked) = self.track_owner_of(pod) else { return self.has_no_workload(pod, end) };
+        let Some(tracked) = self.track_owner_of(pod) else {
+            return self.has_no_workload(pod, end);
+        };
         tracked.preempted += usize::from(end == End::Preempted);
         let is_of_job = meta::kind(&tracked.workload.owner) == "Job";
         if end == End::Lost {
@@ -202,24 +257,50 @@ impl<'a> World<'a> {
             return tracked.forget(meta::name(pod));
         }
         // A Job counts it as failed, and a StatefulSet waits for it.
-        let Some(known) = tracked.pod(meta::name(pod)) else { return };
+        let Some(known) = tracked.pod(meta::name(pod)) else {
+            return;
+        };
         meta::set_text(known, "deletionTimestamp", &now);
-        let conditions =
-            if end == End::Deleted { json!([]) } else { json!([{ "type": "DisruptionTarget", "status": "True" }]) };
-        let phase = if end == End::Lost { "Running" } else { "Failed" };
-        known.put("status", json!({ "phase": phase, "conditions": conditions }));
+        let conditions = if end == End::Deleted {
+            json!([])
+        } else {
+            json!([{ "type": "DisruptionTarget", "status": "True" }])
+        };
+        let phase = if end == End::Lost {
+            "Running"
+        } else {
+            "Failed"
+        };
+        known.put(
+            "status",
+            json!({ "phase": phase, "conditions": conditions }),
+        );
     }
 
     fn has_no_workload(&mut self, pod: &Value, end: End) {
         match meta::controller(pod) {
             _ if has_ended(pod) => {}
             None if end != End::Deleted => {
-                let r#type = if end == End::Preempted { Type::Warning } else { Type::NotReplaced };
-                self.report_pod(r#type, pod, "", "it has no controller, so it is gone for good")
+                let r#type = if end == End::Preempted {
+                    Type::Warning
+                } else {
+                    Type::NotReplaced
+                };
+                self.report_pod(
+                    r#type,
+                    pod,
+                    "",
+                    "it has no controller, so it is gone for good",
+                )
             }
             Some(owner) if !self.gone.contains(owner.text("uid")) => {
                 let owner = Ref::new(owner.text("kind"), "", owner.text("name"));
-                self.report_pod(Type::Unforeseen, pod, "", format!("whether the controller of {owner} replaces it"));
+                self.report_pod(
+                    Type::Unforeseen,
+                    pod,
+                    "",
+                    format!("whether the controller of {owner} replaces it"),
+                );
             }
             _ => {}
         }
@@ -234,22 +315,43 @@ impl<'a> World<'a> {
         }
         meta::set_text(&mut pod, "uid", &format!("planned-{}", self.pods_made));
         meta::set_text(&mut pod, "creationTimestamp", &time::seconds(self.view.now));
-        let lacks = self.create_ephemeral_claims(&pod)?.or_else(|| self.lack_of(&pod));
+        let lacks = self
+            .create_ephemeral_claims(&pod)?
+            .or_else(|| self.lack_of(&pod));
         pods::abridge(&mut pod);
         // Here, in its workload, and in the scheduler.
         self.view.memory.take(&pod, 3)?;
-        if let Some(tracked) = owner.as_ref().and_then(|owner| self.workloads.get_mut(owner)) {
+        if let Some(tracked) = owner
+            .as_ref()
+            .and_then(|owner| self.workloads.get_mut(owner))
+        {
             tracked.add(pod.clone());
         }
         let has_devices = !pod.sub("spec").items("resourceClaims").is_empty();
-        let outcome = has_devices.then(|| Outcome::Unknown("the allocation of its ResourceClaims".to_owned()));
+        let outcome = has_devices
+            .then(|| Outcome::Unknown("the allocation of its ResourceClaims".to_owned()));
         if !has_devices {
             self.put(pod.clone());
         }
         let (key, node) = (key(&pod), node_of(&pod).to_owned());
-        self.new_pods.insert(key.clone(), NewPod { pod, owner, outcome, lacks });
+        self.new_pods.insert(
+            key.clone(),
+            NewPod {
+                pod,
+                owner,
+                outcome,
+                lacks,
+            },
+        );
         if !node.is_empty() {
-            self.take(Decision { pod: key, outcome: Outcome::Placed { node, equals: 0, victims: Vec::new() } });
+            self.take(Decision {
+                pod: key,
+                outcome: Outcome::Placed {
+                    node,
+                    equals: 0,
+                    victims: Vec::new(),
+                },
+            });
         }
         Ok(())
     }
@@ -263,7 +365,9 @@ impl<'a> World<'a> {
                 return Ok(());
             }
         }
-        Err(StatusError::bad_request(format!("the plan has not come to rest after {MAX_ROUNDS} rounds")))
+        Err(StatusError::bad_request(format!(
+            "the plan has not come to rest after {MAX_ROUNDS} rounds"
+        )))
     }
 
     fn schedule(&mut self) -> Result<(), StatusError> {
@@ -271,34 +375,59 @@ impl<'a> World<'a> {
             return Ok(());
         }
         let begins = !std::mem::replace(&mut self.has_simulation, true);
-        let question = scheduler::Question::Simulate { begins, changes: std::mem::take(&mut self.changes) };
+        let question = scheduler::Question::Simulate {
+            begins,
+            changes: std::mem::take(&mut self.changes),
+        };
         let decisions: Vec<Decision> = self.view.ask(Adviser::Scheduler, &question, TIMEOUT)?;
-        decisions.into_iter().for_each(|decision| self.take(decision));
+        decisions
+            .into_iter()
+            .for_each(|decision| self.take(decision));
         Ok(())
     }
 
     fn pod(&self, key: &PodKey) -> Option<Value> {
-        self.new_pods.get(key).map(|new| new.pod.clone()).or_else(|| self.view.outline(PODS, &key.namespace, &key.name))
+        self.new_pods
+            .get(key)
+            .map(|new| new.pod.clone())
+            .or_else(|| self.view.outline(PODS, &key.namespace, &key.name))
     }
 
     fn take(&mut self, Decision { pod: key, outcome }: Decision) {
         if let Outcome::Placed { node, victims, .. } = &outcome {
-            let Some(mut pod) = self.pod(&key) else { return };
+            let Some(mut pod) = self.pod(&key) else {
+                return;
+            };
             let is_visible = self.view.may_list(PODS, &key.namespace);
             let reason = if is_visible {
-                format!("to make room for {}", Effect::of(Type::PodStarts, &pod, "").object)
+                format!(
+                    "to make room for {}",
+                    Effect::of(Type::PodStarts, &pod, "").object
+                )
             } else {
                 String::new()
             };
             for victim in victims {
-                let Some(victim) = self.pod(victim) else { continue };
-                if let Some(why) = self.rejection_of_deletion(Sender::Scheduler, &victim).filter(|_| is_visible) {
-                    self.report_pod(Type::Rejected, &pod, "", format!("it cannot preempt another pod: {why}"));
+                let Some(victim) = self.pod(victim) else {
+                    continue;
+                };
+                if let Some(why) = self
+                    .rejection_of_deletion(Sender::Scheduler, &victim)
+                    .filter(|_| is_visible)
+                {
+                    self.report_pod(
+                        Type::Rejected,
+                        &pod,
+                        "",
+                        format!("it cannot preempt another pod: {why}"),
+                    );
                 }
                 self.end_pod(&victim, End::Preempted, &reason);
             }
             let handler = self.lack_on_node(&pod, node);
-            self.new_pods.entry(key.clone()).and_modify(|new| new.lacks = new.lacks.take().or(handler));
+            self.new_pods
+                .entry(key.clone())
+                .and_modify(|new| new.lacks = new.lacks.take().or(handler));
             let now = time::seconds(self.view.now);
             pods::make_ready(&mut pod, node, &now);
             let owner = match self.new_pods.get_mut(&key) {
@@ -310,12 +439,20 @@ impl<'a> World<'a> {
                 }
                 None => {
                     self.budgets.shift(self.view, &pod, 1);
-                    self.report_pod(Type::PodStarts, &pod, self.shown(node), "it is waiting for a node now");
+                    self.report_pod(
+                        Type::PodStarts,
+                        &pod,
+                        self.shown(node),
+                        "it is waiting for a node now",
+                    );
                     owner_of(self.view, &pod).map(|owner| meta::uid(&owner).to_owned())
                 }
             };
             if let Some(tracked) = owner.and_then(|owner| self.workloads.get_mut(&owner)) {
-                tracked.pod(&key.name).into_iter().for_each(|known| pods::make_ready(known, node, &now));
+                tracked
+                    .pod(&key.name)
+                    .into_iter()
+                    .for_each(|known| pods::make_ready(known, node, &now));
                 tracked.is_due |= tracked.is_rolling;
             }
         }
@@ -325,6 +462,10 @@ impl<'a> World<'a> {
     }
 
     fn shown<'n>(&self, node: &'n str) -> &'n str {
-        if self.view.may_list(NODES, "") { node } else { "" }
+        if self.view.may_list(NODES, "") {
+            node
+        } else {
+            ""
+        }
     }
 }

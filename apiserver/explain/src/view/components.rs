@@ -39,7 +39,8 @@ const LOG_LINES: i64 = 5;
 const MAX_LOG_BYTES: usize = 16 << 10;
 const MAX_LINE_LENGTH: usize = 300;
 
-/// This is all the I/O of `why`, so its tests need no cluster. `None` means that something cannot be known.
+/// This is all the I/O of `why`, so its tests need no cluster. `None` means that something cannot
+/// be known.
 pub trait Components {
     fn has_time(&self) -> bool;
     /// With `flows`, the reply has connections alone, and also those that were accepted.
@@ -53,7 +54,8 @@ pub trait Components {
     /// Returns when the shared settings were changed.
     fn settings_applied(&self) -> Vec<Time>;
     fn servers(&self) -> Observed;
-    /// Returns why the authorizer would now deny the request of a service account in `namespace`, if it would.
+    /// Returns why the authorizer would now deny the request of a service account in `namespace`,
+    /// if it would.
     fn denial(&self, namespace: &str, access: &Access) -> Option<String>;
     /// Takes the parameters of `GET history`, and returns the oldest change first.
     fn changes(&self, parameters: &[(&str, &str)]) -> Vec<Change>;
@@ -65,20 +67,26 @@ pub trait Components {
     fn last_lines(&self, pod: &Pod, container: &str, previous: bool) -> Option<Vec<String>>;
     fn listeners(&self, pod: &Pod) -> Option<Vec<Listener>>;
     fn examine(&self, pod: &Pod) -> Option<Vec<Container>>;
-    /// Opens a TCP connection from the pod's network. Returns the error, which is empty if it came about.
+    /// Opens a TCP connection from the pod's network. Returns the error, which is empty if it came
+    /// about.
     fn dial(&self, pod: &Pod, to: SocketAddr) -> Result<String, StatusError>;
 }
 
 pub struct Live<'a> {
     view: &'a View,
     history: Option<Arc<History>>,
-    /// The nodes whose agents have let a call time out. More calls would use up the time that is needed to find out why.
+    /// The nodes whose agents have let a call time out. More calls would use up the time that is
+    /// needed to find out why.
     silent: RefCell<HashSet<String>>,
 }
 
 impl<'a> Live<'a> {
     pub fn new(view: &'a View, history: Option<Arc<History>>) -> Live<'a> {
-        Live { view, history, silent: RefCell::default() }
+        Live {
+            view,
+            history,
+            silent: RefCell::default(),
+        }
     }
 
     /// What a node knows of a pod takes the right to read the pod's log.
@@ -87,12 +95,18 @@ impl<'a> Live<'a> {
         pod: &Pod,
         call: impl Future<Output = Result<Reply, StatusError>> + Send + 'static,
     ) -> Option<Reply> {
-        let access = RequestInfo { subresource: "log", ..RequestInfo::get("", "pods", &pod.namespace, &pod.name) };
-        if self.view.require(access).is_err() || self.silent.borrow().contains(&pod.spec.node_name) {
+        let access = RequestInfo {
+            subresource: "log",
+            ..RequestInfo::get("", "pods", &pod.namespace, &pod.name)
+        };
+        if self.view.require(access).is_err() || self.silent.borrow().contains(&pod.spec.node_name)
+        {
             return None;
         }
         let reply = self.view.wait(AGENT_TIMEOUT, async { Ok(call.await) });
-        self.silent.borrow_mut().extend(reply.is_err().then(|| pod.spec.node_name.clone()));
+        self.silent
+            .borrow_mut()
+            .extend(reply.is_err().then(|| pod.spec.node_name.clone()));
         reply.ok()?.ok()
     }
 }
@@ -119,7 +133,10 @@ impl Components for Live<'_> {
     }
 
     fn settings_applied(&self) -> Vec<Time> {
-        self.history.iter().flat_map(|history| machines::settings_applied(self.view, history)).collect()
+        self.history
+            .iter()
+            .flat_map(|history| machines::settings_applied(self.view, history))
+            .collect()
     }
 
     fn servers(&self) -> Observed {
@@ -131,20 +148,35 @@ impl Components for Live<'_> {
     }
 
     fn changes(&self, parameters: &[(&str, &str)]) -> Vec<Change> {
-        match self.history.as_ref().map(|history| history::changes(self.view, history, parameters)) {
+        match self
+            .history
+            .as_ref()
+            .map(|history| history::changes(self.view, history, parameters))
+        {
             Some(Ok(changes)) => return changes,
             Some(Err(error)) if error.code() == 403 => {}
-            Some(Err(error)) => self.view.note(format!("Recent changes were not checked: {}.", error.status().message)),
-            None => self.view.note("This API server keeps no history, so recent changes were not checked."),
+            Some(Err(error)) => self.view.note(format!(
+                "Recent changes were not checked: {}.",
+                error.status().message
+            )),
+            None => self
+                .view
+                .note("This API server keeps no history, so recent changes were not checked."),
         }
         Vec::new()
     }
 
-    /// Everybody learns of alarms, as from any write. Members are named only for whoever may list the nodes.
+    /// Everybody learns of alarms, as from any write. Members are named only for whoever may list
+    /// the nodes.
     fn store(&self, with_members: bool) -> Option<Health> {
         let store = self.view.caller.cluster.store().clone();
         let names_members = with_members && self.view.may_list(NODES, "");
-        let health = self.view.wait(STORE_TIMEOUT, async move { Ok(store.health(names_members).await) }).ok()?;
+        let health = self
+            .view
+            .wait(STORE_TIMEOUT, async move {
+                Ok(store.health(names_members).await)
+            })
+            .ok()?;
         // Another implementation of etcd's API need not have its maintenance calls.
         health.map_or_else(|error| (!error.is_transient()).then(Health::default), Some)
     }
@@ -159,9 +191,21 @@ impl Components for Live<'_> {
         if !self.view.may_list(NODES, "") || !self.view.may_list(PODS, "") {
             return None;
         }
-        let question = Question::Unfit(PodKey { namespace: pod.namespace.clone(), name: pod.name.clone() });
-        let reply = self.view.ask(Adviser::Scheduler, &question, SCHEDULER_TIMEOUT);
-        reply.map_err(|error| self.view.note(format!("No details for each node: {}.", error.status().message))).ok()
+        let question = Question::Unfit(PodKey {
+            namespace: pod.namespace.clone(),
+            name: pod.name.clone(),
+        });
+        let reply = self
+            .view
+            .ask(Adviser::Scheduler, &question, SCHEDULER_TIMEOUT);
+        reply
+            .map_err(|error| {
+                self.view.note(format!(
+                    "No details for each node: {}.",
+                    error.status().message
+                ))
+            })
+            .ok()
     }
 
     fn last_lines(&self, pod: &Pod, container: &str, previous: bool) -> Option<Vec<String>> {
@@ -179,43 +223,83 @@ impl Components for Live<'_> {
         let (cluster, node) = (self.view.caller.cluster.clone(), pod.spec.node_name.clone());
         let log = self.ask_agent(pod, async move {
             let (mut agent, mut log) = (agents::agent(&cluster, &node).await?, Vec::new());
-            let mut chunks = agent.logs(request).await.map_err(StatusError::internal)?.into_inner();
+            let mut chunks = agent
+                .logs(request)
+                .await
+                .map_err(StatusError::internal)?
+                .into_inner();
             while let Some(chunk) = chunks.next().await.filter(|_| log.len() < MAX_LOG_BYTES) {
                 log.extend(chunk.map_err(StatusError::internal)?.data);
             }
             Ok(log)
         })?;
-        Some(String::from_utf8_lossy(&log).lines().map(|line| line.chars().take(MAX_LINE_LENGTH).collect()).collect())
+        Some(
+            String::from_utf8_lossy(&log)
+                .lines()
+                .map(|line| line.chars().take(MAX_LINE_LENGTH).collect())
+                .collect(),
+        )
     }
 
     fn listeners(&self, pod: &Pod) -> Option<Vec<Listener>> {
-        let (cluster, node, pod_uid) = (self.view.caller.cluster.clone(), pod.spec.node_name.clone(), pod.uid.clone());
+        let (cluster, node, pod_uid) = (
+            self.view.caller.cluster.clone(),
+            pod.spec.node_name.clone(),
+            pod.uid.clone(),
+        );
         self.ask_agent(pod, async move {
             let mut agent = InspectionClient::new(agents::channel(&cluster, &node).await?);
             let response = agent.listeners(ListenersRequest { pod_uid }).await;
-            Ok(response.map_err(StatusError::internal)?.into_inner().listeners)
+            Ok(response
+                .map_err(StatusError::internal)?
+                .into_inner()
+                .listeners)
         })
     }
 
     fn examine(&self, pod: &Pod) -> Option<Vec<Container>> {
-        let (cluster, node, pod_uid) = (self.view.caller.cluster.clone(), pod.spec.node_name.clone(), pod.uid.clone());
+        let (cluster, node, pod_uid) = (
+            self.view.caller.cluster.clone(),
+            pod.spec.node_name.clone(),
+            pod.uid.clone(),
+        );
         self.ask_agent(pod, async move {
             let mut agent = ObserverClient::new(agents::channel(&cluster, &node).await?);
-            Ok(agent.examine(ExamineRequest { pod_uid }).await.map_err(StatusError::internal)?.into_inner().containers)
+            Ok(agent
+                .examine(ExamineRequest { pod_uid })
+                .await
+                .map_err(StatusError::internal)?
+                .into_inner()
+                .containers)
         })
     }
 
     fn dial(&self, pod: &Pod, to: SocketAddr) -> Result<String, StatusError> {
         let of_pod = RequestInfo::get("", "pods", &pod.namespace, &pod.name);
-        self.view.require(RequestInfo { verb: "create", subresource: "exec", ..of_pod })?;
+        self.view.require(RequestInfo {
+            verb: "create",
+            subresource: "exec",
+            ..of_pod
+        })?;
         if pod.spec.node_name.is_empty() {
-            return Err(StatusError::bad_request(format!("pod {} does not have a host assigned", pod.name)));
+            return Err(StatusError::bad_request(format!(
+                "pod {} does not have a host assigned",
+                pod.name
+            )));
         }
-        let request = DialRequest { pod_uid: pod.uid.clone(), address: to.to_string() };
+        let request = DialRequest {
+            pod_uid: pod.uid.clone(),
+            address: to.to_string(),
+        };
         let (cluster, node) = (self.view.caller.cluster.clone(), pod.spec.node_name.clone());
         self.view.wait(3 * AGENT_TIMEOUT, async move {
             let mut agent = ObserverClient::new(agents::channel(&cluster, &node).await?);
-            Ok(agent.dial(request).await.map_err(|status| agents::rejection(&status))?.into_inner().error)
+            Ok(agent
+                .dial(request)
+                .await
+                .map_err(|status| agents::rejection(&status))?
+                .into_inner()
+                .error)
         })
     }
 }

@@ -1,4 +1,5 @@
-//! The history as `why` reads it: through the handler that serves the caller, and so with the same rights and hidden values.
+//! The history as `why` reads it: through the handler that serves the caller, and so with the same
+//! rights and hidden values.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;
@@ -68,14 +69,20 @@ impl From<Box<RawValue>> for Text {
 
 impl Text {
     pub fn string(&self) -> Option<String> {
-        if let Text::Short(json) = self { serde_json::from_str(json).ok() } else { None }
+        if let Text::Short(json) = self {
+            serde_json::from_str(json).ok()
+        } else {
+            None
+        }
     }
 }
 
 impl Change {
     /// Returns true if one of the cluster's own components has made the change.
     pub fn is_by_component(&self) -> bool {
-        ["system:kube-", "system:node:", "system:apiserver"].iter().any(|prefix| self.user.starts_with(prefix))
+        ["system:kube-", "system:node:", "system:apiserver"]
+            .iter()
+            .any(|prefix| self.user.starts_with(prefix))
     }
 
     pub fn object(&self) -> Ref {
@@ -87,8 +94,14 @@ impl Change {
     }
 
     pub fn author(&self) -> String {
-        match (self.user.as_str(), self.manager.as_str(), self.subresource.as_str()) {
-            ("system:kube-controller-manager", _, "scale") => "a HorizontalPodAutoscaler".to_owned(),
+        match (
+            self.user.as_str(),
+            self.manager.as_str(),
+            self.subresource.as_str(),
+        ) {
+            ("system:kube-controller-manager", _, "scale") => {
+                "a HorizontalPodAutoscaler".to_owned()
+            }
             (user, "", _) => user.to_owned(),
             (user, manager, _) => format!("{user} (with {manager})"),
         }
@@ -109,19 +122,32 @@ impl Display for Field {
             _ => None,
         });
         match shown {
-            [Some(old), Some(new)] if !self.hidden => write!(formatter, "{} from {old} to {new}", self.path),
+            [Some(old), Some(new)] if !self.hidden => {
+                write!(formatter, "{} from {old} to {new}", self.path)
+            }
             _ => self.path.fmt(formatter),
         }
     }
 }
 
-pub fn changes(view: &View, history: &Arc<History>, parameters: &[(&str, &str)]) -> Result<Vec<Change>, StatusError> {
+pub fn changes(
+    view: &View,
+    history: &Arc<History>,
+    parameters: &[(&str, &str)],
+) -> Result<Vec<Change>, StatusError> {
     #[derive(Deserialize)]
     struct Response {
         changes: Vec<Change>,
     }
-    let (history, caller, parameters) = (history.clone(), view.caller.clone(), Parameters::of(parameters));
-    let found = view.wait(TIMEOUT, async move { changes::list(&history, &caller, &parameters).await })?;
-    let response = serde_json::to_vec(&found).and_then(|json| serde_json::from_slice::<Response>(&json));
+    let (history, caller, parameters) = (
+        history.clone(),
+        view.caller.clone(),
+        Parameters::of(parameters),
+    );
+    let found = view.wait(TIMEOUT, async move {
+        changes::list(&history, &caller, &parameters).await
+    })?;
+    let response =
+        serde_json::to_vec(&found).and_then(|json| serde_json::from_slice::<Response>(&json));
     Ok(response.map_err(StatusError::internal)?.changes)
 }

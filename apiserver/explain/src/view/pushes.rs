@@ -1,4 +1,5 @@
-//! The catalog of pushed images. A caller learns only of the image that a pod gets, and finds its holders only by reading Nodes.
+//! The catalog of pushed images. A caller learns only of the image that a pod gets, and finds its
+//! holders only by reading Nodes.
 
 use keelson_pushed_images::catalog::{KEY, NAME, NAMESPACE};
 use keelson_pushed_images::{Catalog, whole_name};
@@ -17,15 +18,24 @@ pub struct Pushed {
 impl Pushes {
     pub fn read(view: &Visible) -> Pushes {
         let config = Config::each(view.source.entry(CONFIG_MAPS, NAMESPACE, NAME)).next();
-        Pushes(config.and_then(|config| Catalog::parse(config.data.get(KEY)?).ok()).unwrap_or_default())
+        Pushes(
+            config
+                .and_then(|config| Catalog::parse(config.data.get(KEY)?).ok())
+                .unwrap_or_default(),
+        )
     }
 
     pub fn find(&self, view: &Visible, pod: &Pod, image: &str) -> Option<Pushed> {
         let image = self.0.resolve(&pod.namespace, &whole_name(image))?;
         // An earlier namespace of that name may have been another tenant's.
-        let (scope, mut namespace) =
-            (&image.content.scope, Any::each(view.source.entry(NAMESPACES, "", &pod.namespace)));
+        let (scope, mut namespace) = (
+            &image.content.scope,
+            Any::each(view.source.entry(NAMESPACES, "", &pod.namespace)),
+        );
         let is_for_pod = scope.is_cluster() || namespace.any(|it| it.uid == scope.as_str());
-        is_for_pod.then(|| Pushed { time: image.pushed.clone().into(), holders: image.holders.clone() })
+        is_for_pod.then(|| Pushed {
+            time: image.pushed.clone().into(),
+            holders: image.holders.clone(),
+        })
     }
 }

@@ -24,7 +24,10 @@ pub struct Finding {
 
 impl Finding {
     pub fn new(state: impl Into<String>, problems: impl IntoIterator<Item = Problem>) -> Finding {
-        Finding { state: state.into(), problems: problems.into_iter().collect() }
+        Finding {
+            state: state.into(),
+            problems: problems.into_iter().collect(),
+        }
     }
 
     pub fn fine(state: impl Into<String>) -> Finding {
@@ -62,7 +65,8 @@ pub struct Problem {
     pub chain: Vec<Link>,
     /// The workloads and other objects that show the problem.
     pub affected: BTreeSet<Ref>,
-    /// Further objects that have a part in the cause. A question about one of them finds the problem too.
+    /// Further objects that have a part in the cause. A question about one of them finds the
+    /// problem too.
     pub involved: Vec<Ref>,
     pub is_advisory: bool,
     pub ruled_out: Vec<RuledOut>,
@@ -79,7 +83,8 @@ pub trait Locate: Into<Cause> {
     }
 
     fn at(self, object: Ref) -> Problem {
-        let (details, log_source, log, chain, affected, involved, key, is_shared) = Default::default();
+        let (details, log_source, log, chain, affected, involved, key, is_shared) =
+            Default::default();
         let (ruled_out, began, changes) = Default::default();
         let cause: Cause = self.into();
         let is_advisory = cause.is(Tag::Advisory);
@@ -105,14 +110,21 @@ pub trait Locate: Into<Cause> {
 impl<T: Into<Cause>> Locate for T {}
 
 impl Problem {
-    /// Problems with the same reason are one if they are of the same object, or of pods of one workload. A key tells them apart.
+    /// Problems with the same reason are one if they are of the same object, or of pods of one
+    /// workload. A key tells them apart.
     pub fn keyed(self, key: impl ToString) -> Problem {
-        Problem { key: key.to_string(), ..self }
+        Problem {
+            key: key.to_string(),
+            ..self
+        }
     }
 
     /// Makes the problem one with all of the same reason and key, whatever their objects are.
     pub fn shared(self, key: impl ToString) -> Problem {
-        Problem { is_shared: true, ..self.keyed(key) }
+        Problem {
+            is_shared: true,
+            ..self.keyed(key)
+        }
     }
 
     pub fn detail(mut self, detail: impl Into<Option<Detail>>) -> Problem {
@@ -134,24 +146,39 @@ impl Problem {
         Problem { began, ..self }
     }
 
-    /// Returns true if only the effect of something unknown was found. What lies behind a webhook is known from a detail.
+    /// Returns true if only the effect of something unknown was found. What lies behind a webhook
+    /// is known from a detail.
     pub fn is_symptom(&self) -> bool {
-        let explains = |it: &Detail| matches!(it, Detail::BehindWebhook(..) | Detail::NoWebhookService(_));
+        let explains =
+            |it: &Detail| matches!(it, Detail::BehindWebhook(..) | Detail::NoWebhookService(_));
         self.cause.is_symptom() && !self.details.iter().any(explains)
     }
 
     pub fn involved_nodes(&self) -> Vec<&str> {
-        self.involved.iter().filter(|it| it.kind == "Node").map(|it| &*it.name).collect()
+        self.involved
+            .iter()
+            .filter(|it| it.kind == "Node")
+            .map(|it| &*it.name)
+            .collect()
     }
 
-    /// Returns the pod at which the problem shows. The pods before the last in a chain are its clients, which have no part in the cause.
+    /// Returns the pod at which the problem shows. The pods before the last in a chain are its
+    /// clients, which have no part in the cause.
     pub fn pod(&self, view: &Visible) -> Option<Pod> {
-        let pod = self.chain.iter().rev().map(|link| &link.object).find(|it| it.kind == "Pod")?;
+        let pod = self
+            .chain
+            .iter()
+            .rev()
+            .map(|link| &link.object)
+            .find(|it| it.kind == "Pod")?;
         view.find(&pod.namespace, &pod.name)
     }
 
     pub fn advisory(self, is_advisory: bool) -> Problem {
-        Problem { is_advisory, ..self }
+        Problem {
+            is_advisory,
+            ..self
+        }
     }
 
     /// Replaces the cause with a deeper one, and keeps the former as its effect.
@@ -166,7 +193,10 @@ impl Problem {
 
     pub fn message(&self) -> String {
         let line = Vec::from_iter(self.cause.words(&self.object).0.split_whitespace()).join(" ");
-        line.trim_end_matches('.').chars().take(MAX_MESSAGE_LENGTH).collect()
+        line.trim_end_matches('.')
+            .chars()
+            .take(MAX_MESSAGE_LENGTH)
+            .collect()
     }
 }
 
@@ -189,11 +219,19 @@ pub fn merged(view: &Visible, problems: impl Iterator<Item = Problem>) -> Vec<Pr
     let (mut all, mut indices) = (Vec::<Problem>::new(), HashMap::new());
     for mut problem in problems {
         let owner = (!problem.is_shared).then(|| {
-            let Ref { kind, namespace, name } = &problem.object;
-            let pod = (kind == "Pod").then(|| view.lookup::<Any>(PODS, namespace, name).found()).flatten();
+            let Ref {
+                kind,
+                namespace,
+                name,
+            } = &problem.object;
+            let pod = (kind == "Pod")
+                .then(|| view.lookup::<Any>(PODS, namespace, name).found())
+                .flatten();
             pod.map_or_else(|| problem.object.clone(), |pod| view.workload_of(&pod))
         });
-        let index = *indices.entry((problem.cause.reason(), owner, problem.key.clone())).or_insert(all.len());
+        let index = *indices
+            .entry((problem.cause.reason(), owner, problem.key.clone()))
+            .or_insert(all.len());
         let Some(known) = all.get_mut(index) else {
             all.push(problem);
             continue;

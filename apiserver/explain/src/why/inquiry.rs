@@ -54,42 +54,70 @@ fn while_set<T>(flag: &Cell<bool>, value: bool, work: impl FnOnce() -> T) -> T {
 impl<'a> Inquiry<'a> {
     pub fn new(sources: Sources<'a>, is_direct: bool, diagnose: Diagnose) -> Inquiry<'a> {
         let (nodes, path, has_crossed) = Default::default();
-        Inquiry { sources, nodes, diagnose, path, is_direct: is_direct.into(), has_crossed }
+        Inquiry {
+            sources,
+            nodes,
+            diagnose,
+            path,
+            is_direct: is_direct.into(),
+            has_crossed,
+        }
     }
 
-    /// Finds what is wrong with an object that the caller may read. The object becomes the first link of each problem's chain.
+    /// Finds what is wrong with an object that the caller may read. The object becomes the first
+    /// link of each problem's chain.
     pub fn follow(&self, object: &Meta) -> Finding {
         if !self.sources.ask.has_time() {
             self.note("The request timed out before everything had been checked.");
             return Finding::default();
         }
-        let is_at_end = self.path.borrow().len() >= MAX_CHAIN_LENGTH || self.path.borrow().contains(&object.uid);
+        let is_at_end = self.path.borrow().len() >= MAX_CHAIN_LENGTH
+            || self.path.borrow().contains(&object.uid);
         if is_at_end || self.memory.check().is_err() {
             return Finding::default();
         }
         self.path.borrow_mut().push(object.uid.clone());
         let mut finding = (self.diagnose)(self, object).unwrap_or_else(|| {
-            self.note(format!("{} does not have the usual form of its kind, and was not checked.", object.to_ref()));
+            self.note(format!(
+                "{} does not have the usual form of its kind, and was not checked.",
+                object.to_ref()
+            ));
             Finding::fine("exists")
         });
         self.path.borrow_mut().pop();
         for problem in &mut finding.problems {
-            problem.chain.insert(0, Link { object: object.to_ref(), state: finding.state.clone() });
+            problem.chain.insert(
+                0,
+                Link {
+                    object: object.to_ref(),
+                    state: finding.state.clone(),
+                },
+            );
         }
         finding
     }
 
     pub fn follow_all(&self, objects: impl IntoIterator<Item = impl Object>) -> Vec<Problem> {
-        objects.into_iter().flat_map(|object| self.follow(&object).problems).collect()
+        objects
+            .into_iter()
+            .flat_map(|object| self.follow(&object).problems)
+            .collect()
     }
 
-    /// Follows something that a pod needs, without what that in turn was seen to need: all of a cluster is connected.
+    /// Follows something that a pod needs, without what that in turn was seen to need: all of a
+    /// cluster is connected.
     pub fn follow_server(&self, server: &Meta) -> Vec<Problem> {
         while_set(&self.has_crossed, true, || self.follow(server).problems)
     }
 
     /// Follows the object that `user` names, or reports that it is missing.
-    pub fn follow_named(&self, resource: Resource, namespace: &str, name: &str, user: &Meta) -> Vec<Problem> {
+    pub fn follow_named(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+        user: &Meta,
+    ) -> Vec<Problem> {
         match self.lookup::<Any>(resource, namespace, name).found() {
             Some(object) => self.follow(&object).problems,
             None => Vec::from_iter(self.if_missing(resource, namespace, name, user)),
@@ -104,7 +132,12 @@ impl<'a> Inquiry<'a> {
         result
     }
 
-    pub fn owned(&self, resource: Resource, owner: &Meta, selector: &LabelSelector) -> Vec<Arc<Entry>> {
+    pub fn owned(
+        &self,
+        resource: Resource,
+        owner: &Meta,
+        selector: &LabelSelector,
+    ) -> Vec<Arc<Entry>> {
         let mut entries = self.selected(resource, &owner.namespace, &selector.parse());
         entries.retain(|entry| mentions(entry, &owner.uid));
         entries
@@ -114,13 +147,23 @@ impl<'a> Inquiry<'a> {
         self.selected(PODS, &service.namespace, &service.selector())
     }
 
-    /// Returns the pods with which something may be wrong. The newest come first, and the failed ones last.
+    /// Returns the pods with which something may be wrong. The newest come first, and the failed
+    /// ones last.
     pub fn suspects(&self, mut pods: Vec<Arc<Entry>>) -> Vec<Pod> {
-        let mut well: Vec<_> = pods.extract_if(.., |pod| !triage::pod(&pod.to_json())).collect();
+        let mut well: Vec<_> = pods
+            .extract_if(.., |pod| !triage::pod(&pod.to_json()))
+            .collect();
         well.retain(|_| !self.has_crossed());
-        let noticed: Vec<_> = well.extract_if(.., |pod| self.sources.may_know_of(pod, &pod.to_json())).collect();
+        let noticed: Vec<_> = well
+            .extract_if(.., |pod| self.sources.may_know_of(pod, &pod.to_json()))
+            .collect();
         pods.truncate(MAX_PODS);
-        pods.extend(noticed.into_iter().chain(well.into_iter().filter(|_| self.is_direct())).take(MAX_HEALTHY_PODS));
+        pods.extend(
+            noticed
+                .into_iter()
+                .chain(well.into_iter().filter(|_| self.is_direct()))
+                .take(MAX_HEALTHY_PODS),
+        );
         let mut pods = self.memory.hold(Pod::each(pods));
         pods.sort_by_key(|pod| (pod.has_failed(), Reverse(pod.created)));
         pods
@@ -129,24 +172,61 @@ impl<'a> Inquiry<'a> {
     /// Returns the last event with this reason of any pod of a workload, which may be gone.
     pub fn event_of_sibling(&self, workload: &Ref, reason: &str) -> Option<Event> {
         // An event is named after its object, and a pod after its workload.
-        let (events, prefix) = (self.events_with_reason(&workload.namespace, reason), format!("{}-", workload.name));
-        Event::each(events.into_iter().rev().filter(|event| event.name().starts_with(&prefix))).next()
+        let (events, prefix) = (
+            self.events_with_reason(&workload.namespace, reason),
+            format!("{}-", workload.name),
+        );
+        Event::each(
+            events
+                .into_iter()
+                .rev()
+                .filter(|event| event.name().starts_with(&prefix)),
+        )
+        .next()
     }
 
-    pub fn if_missing(&self, resource: Resource, namespace: &str, name: &str, user: &Meta) -> Option<Problem> {
+    pub fn if_missing(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+        user: &Meta,
+    ) -> Option<Problem> {
         let is_missing = matches!(self.entry(resource, namespace, name), Lookup::Missing);
         is_missing.then(|| self.unless_found(resource, namespace, name, user.to_ref()))?
     }
 
-    /// Reports an object that a component has missed, unless the caller can see that it is there by now.
-    pub fn unless_found(&self, resource: Resource, namespace: &str, name: &str, user: Ref) -> Option<Problem> {
-        let kind = self.kind(resource).ok().filter(|_| self.entry(resource, namespace, name).found().is_none())?;
+    /// Reports an object that a component has missed, unless the caller can see that it is there by
+    /// now.
+    pub fn unless_found(
+        &self,
+        resource: Resource,
+        namespace: &str,
+        name: &str,
+        user: Ref,
+    ) -> Option<Problem> {
+        let kind = self
+            .kind(resource)
+            .ok()
+            .filter(|_| self.entry(resource, namespace, name).found().is_none())?;
         let others = self.entries_if_allowed(resource, namespace);
-        let others = List::if_any(others.iter().map(|entry| entry.name()).filter(|name| *name != "kube-root-ca.crt"));
-        let elsewhere = if self.is_direct() { self.search(resource, "", |it| it.name() == name) } else { Vec::new() };
+        let others = List::if_any(
+            others
+                .iter()
+                .map(|entry| entry.name())
+                .filter(|name| *name != "kube-root-ca.crt"),
+        );
+        let elsewhere = if self.is_direct() {
+            self.search(resource, "", |it| it.name() == name)
+        } else {
+            Vec::new()
+        };
         let problem = NotFound(user).at(Ref::new(&kind.kind, namespace, name));
-        let problem = problem.detail(others.map(|names| Detail::Others(resource.1.into(), namespace.into(), names)));
-        Some(problem.detail(List::if_any(elsewhere.iter().map(|entry| entry.namespace())).map(Detail::Elsewhere)))
+        let problem = problem
+            .detail(others.map(|names| Detail::Others(resource.1.into(), namespace.into(), names)));
+        Some(problem.detail(
+            List::if_any(elsewhere.iter().map(|entry| entry.namespace())).map(Detail::Elsewhere),
+        ))
     }
 
     /// A question about one object has time for what only a closer look finds.

@@ -1,10 +1,12 @@
 //! `GET /keelson/v1/why`: follows an object's trouble to its cause.
 //!
-//! A check is a function from typed objects to [`causes`], which have all the wording. It hands on to the objects behind its own
-//! through [`Inquiry::follow`]. It does no I/O: what no object says, it gets from [`Components`]. A state that passes by itself, such as
-//! an image that is being pulled or a server that has not opened its port yet, is not a cause.
+//! A check is a function from typed objects to [`causes`], which have all the wording. It hands on
+//! to the objects behind its own through [`Inquiry::follow`]. It does no I/O: what no object says,
+//! it gets from [`Components`]. A state that passes by itself, such as an image that is being
+//! pulled or a server that has not opened its port yet, is not a cause.
 //!
-//! What no check explains is reported as a [symptom](symptoms), with what was ruled out. The [`timeline`] adds what changed before it.
+//! What no check explains is reported as a [symptom](symptoms), with what was ruled out. The
+//! [`timeline`] adds what changed before it.
 
 mod admission;
 mod backups;
@@ -86,10 +88,21 @@ pub async fn why(
         _ => Some(parameters.object(&caller).await?.1.to_json()),
     };
     let history = explain.history.clone();
-    view::run(turn, (caller, explain.advisers.clone(), runtime.clone()), move |view| {
-        let object = json.map(|json| Any::parse(json).ok_or_else(|| StatusError::internal("the metadata is invalid")));
-        report(view, &Live::new(view, history), object.transpose()?.as_deref(), &parameters)
-    })
+    view::run(
+        turn,
+        (caller, explain.advisers.clone(), runtime.clone()),
+        move |view| {
+            let object = json.map(|json| {
+                Any::parse(json).ok_or_else(|| StatusError::internal("the metadata is invalid"))
+            });
+            report(
+                view,
+                &Live::new(view, history),
+                object.transpose()?.as_deref(),
+                &parameters,
+            )
+        },
+    )
     .await
 }
 
@@ -104,36 +117,58 @@ fn report(
         Some(object) if object.group_and_kind() == ("", "Namespace") => (&*object.name, false),
         Some(object) => (&*object.namespace, true),
     };
-    let inquiry = Inquiry::new(Sources::new(view, components, namespace), is_direct, diagnose);
+    let inquiry = Inquiry::new(
+        Sources::new(view, components, namespace),
+        is_direct,
+        diagnose,
+    );
     let (mut finding, allowed) = match (object, parameters.get("to")) {
         (None, _) => (overview::within(&inquiry, namespace), None),
         (Some(object), "") => {
-            let own = inquiry.follow(object).and(webhooks::of_object(&inquiry, object));
+            let own = inquiry
+                .follow(object)
+                .and(webhooks::of_object(&inquiry, object));
             (own.and(overview::touching(&inquiry, object)), None)
         }
         (Some(object), _) => network::connection::between(&inquiry, object, parameters)?,
     };
     between_nodes::add_to(&inquiry, object, &mut finding.problems);
-    let backups = if allowed.is_none() { backups::check(&inquiry, object, namespace) } else { Default::default() };
+    let backups = if allowed.is_none() {
+        backups::check(&inquiry, object, namespace)
+    } else {
+        Default::default()
+    };
     finding.problems.extend(backups.problems);
-    let mut causes =
-        finding::merged(view, nodes::store(&inquiry, object.is_none()).into_iter().chain(finding.problems));
+    let mut causes = finding::merged(
+        view,
+        nodes::store(&inquiry, object.is_none())
+            .into_iter()
+            .chain(finding.problems),
+    );
     if object.is_none() {
-        // A workload's symptom may follow from any cause in the list. That of a node or of the store does not.
+        // A workload's symptom may follow from any cause in the list. That of a node or of the
+        // store does not.
         causes.sort_by_key(|problem| problem.is_symptom() && !problem.object.namespace.is_empty());
     }
     if causes.len() > MAX_CAUSES {
-        view.note(format!("{} more are not shown.", counted(causes.len() - MAX_CAUSES, "cause")));
+        view.note(format!(
+            "{} more are not shown.",
+            counted(causes.len() - MAX_CAUSES, "cause")
+        ));
         causes.truncate(MAX_CAUSES);
     }
     if let Some(object) = object {
-        causes.iter_mut().take(WITH_EVIDENCE).for_each(|problem| pods::add_evidence(&inquiry, problem));
+        causes
+            .iter_mut()
+            .take(WITH_EVIDENCE)
+            .for_each(|problem| pods::add_evidence(&inquiry, problem));
         symptoms::ask_machines(&inquiry, object, &mut causes);
     }
     let told = changes::add_to(&inquiry, causes.iter_mut().take(WITH_CHANGES));
     for problem in causes.iter_mut().take(WITH_CHANGES) {
         symptoms::rule_out_nodes(&inquiry, problem);
-        // An overview has room for one change, which would pass for the cause in the place of the object's own.
+        // An overview has room for one change, which would pass for the cause in the place of the
+        // object's own.
         if object.is_some() || !problem.details.iter().any(causes::Detail::is_change) {
             timeline::add_to(&inquiry, problem, &told);
         }
@@ -158,33 +193,57 @@ fn diagnose(inquiry: &Inquiry, object: &Meta) -> Option<Finding> {
     let mut finding = match object.group_and_kind() {
         ("", "Pod") => pods::pod(inquiry, &object.read()?),
         ("apps", "Deployment") => workloads::deployment(inquiry, &object.read()?),
-        ("apps", "ReplicaSet" | "StatefulSet" | "DaemonSet") => workloads::set(inquiry, &object.read()?),
+        ("apps", "ReplicaSet" | "StatefulSet" | "DaemonSet") => {
+            workloads::set(inquiry, &object.read()?)
+        }
         ("", "ReplicationController") => workloads::set(inquiry, &object.read()?),
         ("batch", "Job") => workloads::batch::job(inquiry, &object.read()?),
         ("batch", "CronJob") => workloads::batch::cron_job(inquiry, &object.read()?),
-        ("autoscaling", "HorizontalPodAutoscaler") => workloads::autoscalers::autoscaler(inquiry, &object.read()?),
+        ("autoscaling", "HorizontalPodAutoscaler") => {
+            workloads::autoscalers::autoscaler(inquiry, &object.read()?)
+        }
         ("", "Service") => network::service(inquiry, &object.read()?),
-        ("networking.k8s.io", "NetworkPolicy") => network::policies::network_policy(inquiry, &object.read()?),
+        ("networking.k8s.io", "NetworkPolicy") => {
+            network::policies::network_policy(inquiry, &object.read()?)
+        }
         ("networking.k8s.io", "Ingress") => routes::ingress(inquiry, &object.read()?),
-        (GATEWAY_API, _) => routes::gateway_api(inquiry, &object.read()?, generic::custom(inquiry, &object.read()?)),
+        (GATEWAY_API, _) => routes::gateway_api(
+            inquiry,
+            &object.read()?,
+            generic::custom(inquiry, &object.read()?),
+        ),
         (RBAC, "RoleBinding" | "ClusterRoleBinding") => denials::binding(inquiry, &object.read()?),
-        ("", "ServiceAccount") => Finding::new("exists", denials::of_account(inquiry, object.to_ref(), |_| true)),
+        ("", "ServiceAccount") => Finding::new(
+            "exists",
+            denials::of_account(inquiry, object.to_ref(), |_| true),
+        ),
         (group, kind) if group == WEBHOOKS[0].0 && kind.ends_with("WebhookConfiguration") => {
             webhooks::configuration(inquiry, &object.read()?)
         }
         ("", "ConfigMap" | "Secret") => Finding::fine("exists"),
         ("", "PersistentVolumeClaim") => storage::claim(inquiry, &object.read()?),
         ("", "PersistentVolume") => storage::volume(inquiry, &object.read()?),
-        (keelson_volumes::storage::snapshots::GROUP, "VolumeSnapshot") => snapshots::snapshot(&object.read()?),
+        (keelson_volumes::storage::snapshots::GROUP, "VolumeSnapshot") => {
+            snapshots::snapshot(&object.read()?)
+        }
         ("", "Node") => nodes::node(inquiry, &object.read()?),
         ("policy", "PodDisruptionBudget") => nodes::budget(inquiry, &object.read()?),
-        ("", "Namespace") => Finding::new("is active", overview::within(inquiry, &object.name).problems),
+        ("", "Namespace") => Finding::new(
+            "is active",
+            overview::within(inquiry, &object.name).problems,
+        ),
         _ => generic::custom(inquiry, &object.read()?),
     };
     if inquiry.is_direct() && !inquiry.has_crossed() {
-        finding.problems.splice(..0, changes::conflicts(inquiry, Some(object)));
-        finding.problems.extend(generic::unknown_fields(inquiry, object));
-        finding.problems.extend(generic::warnings(inquiry, object, &finding.problems));
+        finding
+            .problems
+            .splice(..0, changes::conflicts(inquiry, Some(object)));
+        finding
+            .problems
+            .extend(generic::unknown_fields(inquiry, object));
+        finding
+            .problems
+            .extend(generic::warnings(inquiry, object, &finding.problems));
     }
     Some(finding)
 }

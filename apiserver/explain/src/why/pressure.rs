@@ -1,11 +1,13 @@
-//! Why a node evicts pods or has no room for them: a real shortage, or thresholds and reservations that leave too little.
+//! Why a node evicts pods or has no room for them: a real shortage, or thresholds and reservations
+//! that leave too little.
 
 use keelson_formats::quantity::Quantity;
 use keelson_questions::findings::Finding as Found;
 
 use super::prelude::*;
 
-/// Explains the condition `MemoryPressure`, `DiskPressure` or `PIDPressure` by the figures of the node's agent.
+/// Explains the condition `MemoryPressure`, `DiskPressure` or `PIDPressure` by the figures of the
+/// node's agent.
 pub fn condition(inquiry: &Inquiry, node: &Node, condition: &Condition) -> Problem {
     let (kind, recorded) = (&*condition.r#type, condition.message.clone());
     let findings = inquiry.sources.findings(&node.name);
@@ -14,10 +16,15 @@ pub fn condition(inquiry: &Inquiry, node: &Node, condition: &Condition) -> Probl
         _ => None,
     });
     let shortage = shortages.max_by_key(|shortage| shortage.is_excessive());
-    let effect = Detail::Effect(format!("it has {kind}: it evicts pods, and takes no new ones"));
+    let effect = Detail::Effect(format!(
+        "it has {kind}: it evicts pods, and takes no new ones"
+    ));
     if let Some(shortage) = shortage.clone().filter(|shortage| shortage.is_excessive()) {
         let signal = shortage.signal.clone();
-        return EvictionThreshold(shortage).of(node).shared(signal).detail(effect);
+        return EvictionThreshold(shortage)
+            .of(node)
+            .shared(signal)
+            .detail(effect);
     }
     if let Some(problem) = nothing_allocatable(node).filter(|_| kind == "MemoryPressure") {
         return problem.detail(effect);
@@ -31,7 +38,10 @@ pub fn condition(inquiry: &Inquiry, node: &Node, condition: &Condition) -> Probl
         ("DiskPressure", None) => DiskPressure(recorded),
         (_, None) => PIDPressure(recorded),
     };
-    cause.of(node).shared(&node.name).ruling_out(has_passed.then_some(RuledOut::Shortage))
+    cause
+        .of(node)
+        .shared(&node.name)
+        .ruling_out(has_passed.then_some(RuledOut::Shortage))
 }
 
 fn millis(amount: &str) -> Option<i64> {
@@ -40,12 +50,24 @@ fn millis(amount: &str) -> Option<i64> {
 
 /// The Node alone shows this, so an agent of any release is explained.
 pub fn nothing_allocatable(node: &Node) -> Option<Problem> {
-    let Status { capacity, allocatable, .. } = &node.status;
-    let all = [("memory", &capacity.memory, &allocatable.memory), ("cpu", &capacity.cpu, &allocatable.cpu)];
-    let is_spent =
-        |(_, all, left): &(_, &String, &String)| millis(all) > Some(0) && millis(left).is_some_and(|it| it <= 0);
+    let Status {
+        capacity,
+        allocatable,
+        ..
+    } = &node.status;
+    let all = [
+        ("memory", &capacity.memory, &allocatable.memory),
+        ("cpu", &capacity.cpu, &allocatable.cpu),
+    ];
+    let is_spent = |(_, all, left): &(_, &String, &String)| {
+        millis(all) > Some(0) && millis(left).is_some_and(|it| it <= 0)
+    };
     let (resource, all, _) = all.into_iter().find(is_spent)?;
-    Some(NothingAllocatable(resource, all.clone()).of(node).shared(resource))
+    Some(
+        NothingAllocatable(resource, all.clone())
+            .of(node)
+            .shared(resource),
+    )
 }
 
 /// Explains an eviction whose node has recovered, perhaps because a setting has been taken back.
@@ -54,11 +76,27 @@ pub fn past_eviction(pod: &Pod, node: Option<&Node>) -> Problem {
     if recorded::is_over_own_limit(&message) {
         return Evicted(message).of(pod).involving(pod.node());
     }
-    let excessive = recorded::eviction_threshold(&message).zip(node).and_then(|((resource, threshold), node)| {
-        let capacity = if resource == "memory" { &node.status.capacity.memory } else { &node.status.capacity.disk };
-        let is_excessive =
-            matches!(resource, "memory" | "ephemeral-storage") && millis(threshold)? > millis(capacity)? / 2;
-        is_excessive.then(|| EvictedByThreshold(pod.node(), resource.into(), threshold.into(), capacity.clone()))
-    });
-    excessive.unwrap_or(EvictedForNode(pod.node(), message)).of(pod).involving(pod.node())
+    let excessive = recorded::eviction_threshold(&message).zip(node).and_then(
+        |((resource, threshold), node)| {
+            let capacity = if resource == "memory" {
+                &node.status.capacity.memory
+            } else {
+                &node.status.capacity.disk
+            };
+            let is_excessive = matches!(resource, "memory" | "ephemeral-storage")
+                && millis(threshold)? > millis(capacity)? / 2;
+            is_excessive.then(|| {
+                EvictedByThreshold(
+                    pod.node(),
+                    resource.into(),
+                    threshold.into(),
+                    capacity.clone(),
+                )
+            })
+        },
+    );
+    excessive
+        .unwrap_or(EvictedForNode(pod.node(), message))
+        .of(pod)
+        .involving(pod.node())
 }

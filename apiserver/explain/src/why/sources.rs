@@ -1,4 +1,5 @@
-//! What the nodes, the API servers, the store and the history know. Each is asked when it is first needed, and once for a request.
+//! What the nodes, the API servers, the store and the history know. Each is asked when it is first
+//! needed, and once for a request.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -63,13 +64,19 @@ struct Known {
 #[derive(Default)]
 struct Noticed {
     uids: HashSet<String>,
-    /// For each namespace, the names of pods with denied requests, and of ConfigMaps and Secrets that have changed.
+    /// For each namespace, the names of pods with denied requests, and of ConfigMaps and Secrets
+    /// that have changed.
     names: HashMap<String, HashSet<String>>,
 }
 
 impl<'a> Sources<'a> {
     pub fn new(view: &'a Visible, ask: &'a dyn Components, namespace: &'a str) -> Sources<'a> {
-        Sources { view, ask, namespace, known: Known::default() }
+        Sources {
+            view,
+            ask,
+            namespace,
+            known: Known::default(),
+        }
     }
 
     pub fn nodes(&self) -> &OfNodes {
@@ -90,42 +97,84 @@ impl<'a> Sources<'a> {
     pub fn recent_changes(&self) -> &[Change] {
         self.known.recent.get_or_init(|| {
             let since = (self.view.now - RECENT).to_string();
-            self.ask.changes(&[("namespace", self.namespace), ("since", &since), ("limit", MAX_RECENT_CHANGES)])
+            self.ask.changes(&[
+                ("namespace", self.namespace),
+                ("since", &since),
+                ("limit", MAX_RECENT_CHANGES),
+            ])
         })
     }
 
-    /// Returns the changes by people and tools in all namespaces that the caller may read, the oldest first. The two bounds are ages.
+    /// Returns the changes by people and tools in all namespaces that the caller may read, the
+    /// oldest first. The two bounds are ages.
     pub fn changes_between(&self, oldest: i64, newest: i64) -> Rc<[Change]> {
         // Problems that have begun in the same minute share one search.
-        let (minutes, mut windows) = ([oldest / 60 + 1, newest.max(0) / 60], self.known.windows.borrow_mut());
+        let (minutes, mut windows) = (
+            [oldest / 60 + 1, newest.max(0) / 60],
+            self.known.windows.borrow_mut(),
+        );
         if windows.len() == MAX_WINDOWS && !windows.contains_key(&minutes) {
             return Rc::default();
         }
-        let time = |age: i64| self.view.now.checked_sub(SignedDuration::from_mins(age)).unwrap_or_default().to_string();
+        let time = |age: i64| {
+            self.view
+                .now
+                .checked_sub(SignedDuration::from_mins(age))
+                .unwrap_or_default()
+                .to_string()
+        };
         let [since, until] = minutes.map(time);
-        let read = || self.ask.changes(&[("since", &since), ("until", &until), ("limit", MAX_RECENT_CHANGES)]).into();
+        let read = || {
+            self.ask
+                .changes(&[
+                    ("since", &since),
+                    ("until", &until),
+                    ("limit", MAX_RECENT_CHANGES),
+                ])
+                .into()
+        };
         windows.entry(minutes).or_insert_with(read).clone()
     }
 
     /// Returns `None` if the node's agent has not responded.
     pub fn findings(&self, node: &str) -> Option<&[Finding]> {
-        self.known.findings.get_or_init(|| self.ask.agents()).get(node).map(Vec::as_slice)
+        self.known
+            .findings
+            .get_or_init(|| self.ask.agents())
+            .get(node)
+            .map(Vec::as_slice)
     }
 
     pub fn settings_applied(&self) -> &[Time] {
-        self.known.settings.get_or_init(|| self.ask.settings_applied())
+        self.known
+            .settings
+            .get_or_init(|| self.ask.settings_applied())
     }
 
     pub fn pushed(&self, pod: &Pod, image: &str) -> Option<Pushed> {
-        self.known.pushes.get_or_init(|| Pushes::read(self.view)).find(self.view, pod, image)
+        self.known
+            .pushes
+            .get_or_init(|| Pushes::read(self.view))
+            .find(self.view, pod, image)
     }
 
     /// Returns the rules of `coredns-custom`, or `None` if the caller may not read them.
     pub fn dns_rules(&self) -> Option<&Rules> {
         let read = || {
-            let own = self.view.outline(SERVICES, "kube-system", "kube-dns").unwrap_or_default();
-            let own = Vec::from_iter(own["spec"]["clusterIP"].as_str().and_then(|address| address.parse().ok()));
-            match self.view.lookup::<Config>(CONFIG_MAPS, keelson_corefile::NAMESPACE, keelson_corefile::NAME) {
+            let own = self
+                .view
+                .outline(SERVICES, "kube-system", "kube-dns")
+                .unwrap_or_default();
+            let own = Vec::from_iter(
+                own["spec"]["clusterIP"]
+                    .as_str()
+                    .and_then(|address| address.parse().ok()),
+            );
+            match self.view.lookup::<Config>(
+                CONFIG_MAPS,
+                keelson_corefile::NAMESPACE,
+                keelson_corefile::NAME,
+            ) {
                 Lookup::Found(config) => Some(keelson_corefile::read(&config.data, &own).0),
                 Lookup::Missing => Some(Rules::default()),
                 Lookup::Hidden => None,
@@ -138,12 +187,22 @@ impl<'a> Sources<'a> {
     pub fn history_of(&self, (group, resource): Resource, object: &Ref) -> Rc<[Change]> {
         let mut histories = self.known.histories.borrow_mut();
         if histories.len() == MAX_HISTORIES && !histories.contains_key(object) {
-            self.view.note(format!("The history of only {MAX_HISTORIES} objects was checked."));
+            self.view.note(format!(
+                "The history of only {MAX_HISTORIES} objects was checked."
+            ));
             return Rc::default();
         }
-        let named =
-            [("group", group), ("resource", resource), ("namespace", &object.namespace), ("name", &object.name)];
-        let read = || self.ask.changes(&[&named[..], &[("limit", MAX_CHANGES_PER_OBJECT)]].concat()).into();
+        let named = [
+            ("group", group),
+            ("resource", resource),
+            ("namespace", &object.namespace),
+            ("name", &object.name),
+        ];
+        let read = || {
+            self.ask
+                .changes(&[&named[..], &[("limit", MAX_CHANGES_PER_OBJECT)]].concat())
+                .into()
+        };
         histories.entry(object.clone()).or_insert_with(read).clone()
     }
 
@@ -157,27 +216,50 @@ impl<'a> Sources<'a> {
     pub fn listeners(&self, pod: &Pod) -> Option<Rc<[Listener]>> {
         let mut known = self.known.listeners.borrow_mut();
         if known.len() == MAX_INSPECTIONS && !known.contains_key(&pod.uid) {
-            self.view.note(format!("The listening ports of only {MAX_INSPECTIONS} pods were checked."));
+            self.view.note(format!(
+                "The listening ports of only {MAX_INSPECTIONS} pods were checked."
+            ));
             return None;
         }
-        known.entry(pod.uid.clone()).or_insert_with(|| self.ask.listeners(pod).map(Rc::from)).clone()
+        known
+            .entry(pod.uid.clone())
+            .or_insert_with(|| self.ask.listeners(pod).map(Rc::from))
+            .clone()
     }
 
     /// Returns false only if no source has anything about the pod. The pod is not parsed for that.
     pub fn may_know_of(&self, pod: &Entry, json: &[u8]) -> bool {
         let Noticed { uids, names } = self.known.noticed.get_or_init(|| self.notice());
-        let has =
-            |key, known: &HashSet<String>| !known.is_empty() && values_after(json, key).any(|it| known.contains(it));
+        let has = |key, known: &HashSet<String>| {
+            !known.is_empty() && values_after(json, key).any(|it| known.contains(it))
+        };
         // The second is the end of both `name` and `secretName`.
-        has(r#""uid":""#, uids) || names.get(pod.namespace()).is_some_and(|names| has(r#"ame":""#, names))
+        has(r#""uid":""#, uids)
+            || names
+                .get(pod.namespace())
+                .is_some_and(|names| has(r#"ame":""#, names))
     }
 
     fn notice(&self) -> Noticed {
-        let mut noticed = Noticed { uids: self.nodes().uids().map(str::to_owned).collect(), ..Noticed::default() };
-        let denied = self.servers().denials.iter().map(|it| (&it.namespace, &it.what.pod));
-        let changed = self.recent_changes().iter().filter(|it| matches!(&*it.kind, "ConfigMap" | "Secret"));
+        let mut noticed = Noticed {
+            uids: self.nodes().uids().map(str::to_owned).collect(),
+            ..Noticed::default()
+        };
+        let denied = self
+            .servers()
+            .denials
+            .iter()
+            .map(|it| (&it.namespace, &it.what.pod));
+        let changed = self
+            .recent_changes()
+            .iter()
+            .filter(|it| matches!(&*it.kind, "ConfigMap" | "Secret"));
         for (namespace, name) in denied.chain(changed.map(|it| (&it.namespace, &it.name))) {
-            noticed.names.entry(namespace.clone()).or_default().insert(name.clone());
+            noticed
+                .names
+                .entry(namespace.clone())
+                .or_default()
+                .insert(name.clone());
         }
         noticed
     }

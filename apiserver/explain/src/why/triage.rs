@@ -1,4 +1,5 @@
-//! Tells objects that are plainly well without parsing all of them, so that a large cluster takes little longer than its trouble.
+//! Tells objects that are plainly well without parsing all of them, so that a large cluster takes
+//! little longer than its trouble.
 //!
 //! Each function returns false only if the checks would find nothing in the object's status.
 
@@ -11,7 +12,8 @@ use serde::Deserialize;
 use crate::model::WorkloadStatus;
 use crate::objects::mentions;
 
-/// A pod is well if it runs, has all its conditions and has never lost a container, or if it has succeeded and stays.
+/// A pod is well if it runs, has all its conditions and has never lost a container, or if it has
+/// succeeded and stays.
 pub fn pod(json: &[u8]) -> bool {
     const TEXTS: [&str; 6] = [
         r#""status":{"#,
@@ -50,7 +52,12 @@ pub fn node(entry: &Entry) -> bool {
         LazyLock::new(|| [r#""memory":"0"#, r#""cpu":"0""#, r#""cpu":"-"#].map(Finder::new));
     let json = entry.to_json();
     let Outline { spec, status } = serde_json::from_slice(&json).unwrap_or_default();
-    let holding = status.conditions.0.iter().filter(|it| it.status == "True").map(|it| &it.r#type);
+    let holding = status
+        .conditions
+        .0
+        .iter()
+        .filter(|it| it.status == "True")
+        .map(|it| &it.r#type);
     let may_lack_room = NO_ROOM.iter().any(|finder| finder.find(&json).is_some());
     spec.unschedulable || holding.ne(["Ready"]) || may_lack_room
 }
@@ -58,7 +65,9 @@ pub fn node(entry: &Entry) -> bool {
 pub fn workload(entry: &Entry) -> bool {
     let Outline { spec, status } = serde_json::from_slice(&entry.to_json()).unwrap_or_default();
     let wanted = spec.replicas.unwrap_or(status.desired_number_scheduled);
-    let is_held = spec.paused || status.observed_generation == 0 || status.conditions.get("ReplicaFailure").is_some();
+    let is_held = spec.paused
+        || status.observed_generation == 0
+        || status.conditions.get("ReplicaFailure").is_some();
     is_held
         || [status.replicas, status.ready_replicas] != [wanted; 2]
         || ![0, wanted].contains(&status.updated_replicas)

@@ -1,4 +1,5 @@
-//! Runs the cases in this folder, whose README has the format. It is a module of `why`, since the causes are private.
+//! Runs the cases in this folder, whose README has the format. It is a module of `why`, since the
+//! causes are private.
 
 mod paths;
 mod world;
@@ -22,7 +23,11 @@ fn side(case: &str, is_broken: bool) -> String {
         let (broken, healthy) = choice.split_once('|').expect("a choice has two sides");
         text.extend([if is_broken { broken } else { healthy }, rest]);
     }
-    let (own, other) = if is_broken { ("\n! ", "\n+ ") } else { ("\n+ ", "\n! ") };
+    let (own, other) = if is_broken {
+        ("\n! ", "\n+ ")
+    } else {
+        ("\n+ ", "\n! ")
+    };
     text.replace(own, "\n").replace(other, "\n# ")
 }
 
@@ -32,32 +37,77 @@ fn check(variant: &str, case: &str) -> Result<(), String> {
         true => Ok(()),
         false => Err(format!("{what}: {}", serde_json::json!(report))),
     };
-    let questions = Some(broken.setting("ask")).filter(|it| !it.is_empty()).unwrap_or(vec!["pod/p"]);
+    let questions = Some(broken.setting("ask"))
+        .filter(|it| !it.is_empty())
+        .unwrap_or(vec!["pod/p"]);
     for question in &questions {
         let (found, healthy) = (broken.ask(question), twin.ask(question));
-        ensure(found.causes.first().is_some_and(|it| it.cause.names()[0] == variant), question, &found)?;
+        ensure(
+            found
+                .causes
+                .first()
+                .is_some_and(|it| it.cause.names()[0] == variant),
+            question,
+            &found,
+        )?;
         ensure(healthy.healthy, "the twin", &healthy)?;
     }
     let (report, overview) = (broken.ask(questions[0]), broken.ask("all"));
     let text = serde_json::json!(report).to_string().replace("\\\"", "\"");
-    broken.setting("says").iter().try_for_each(|it| ensure(text.contains(it), it, &report))?;
-    broken.setting("never").iter().try_for_each(|it| ensure(!text.contains(it), it, &report))?;
-    let only_looks = ["see ", "run `", "ask ", "tell "].iter().any(|verb| report.causes[0].advice().starts_with(verb));
-    ensure(only_looks || !report.causes[0].is_symptom(), "the advice for a symptom says where to look", &report)?;
+    broken
+        .setting("says")
+        .iter()
+        .try_for_each(|it| ensure(text.contains(it), it, &report))?;
+    broken
+        .setting("never")
+        .iter()
+        .try_for_each(|it| ensure(!text.contains(it), it, &report))?;
+    let only_looks = ["see ", "run `", "ask ", "tell "]
+        .iter()
+        .any(|verb| report.causes[0].advice().starts_with(verb));
+    ensure(
+        only_looks || !report.causes[0].is_symptom(),
+        "the advice for a symptom says where to look",
+        &report,
+    )?;
     let is_listed = !report.causes[0].is_advisory && broken.setting("unlisted").is_empty();
     let mut expected = broken.setting("listed");
     expected.extend((is_listed && expected.is_empty()).then(|| report.causes[0].cause.reason()));
-    ensure(overview.causes.iter().map(|it| it.cause.reason()).eq(expected), "the overview", &overview)
+    ensure(
+        overview
+            .causes
+            .iter()
+            .map(|it| it.cause.reason())
+            .eq(expected),
+        "the overview",
+        &overview,
+    )
 }
 
 fn run(file: &str, variants: &[&str]) {
-    let (text, mut untested, mut failures) = (read(file), BTreeSet::from_iter(variants.iter().copied()), Vec::new());
-    for (title, case) in text.split("=== ").skip(1).map(|it| it.split_at(it.find('\n').expect("a case has lines"))) {
+    let (text, mut untested, mut failures) = (
+        read(file),
+        BTreeSet::from_iter(variants.iter().copied()),
+        Vec::new(),
+    );
+    for (title, case) in text
+        .split("=== ")
+        .skip(1)
+        .map(|it| it.split_at(it.find('\n').expect("a case has lines")))
+    {
         let variant = title.split(':').next().unwrap_or_default();
         untested.remove(variant);
-        failures.extend(check(variant, case).err().map(|failure| format!("{title}, {failure}")));
+        failures.extend(
+            check(variant, case)
+                .err()
+                .map(|failure| format!("{title}, {failure}")),
+        );
     }
-    assert!(failures.is_empty() && untested.is_empty(), "{}\nwithout a case: {untested:?}", failures.join("\n"));
+    assert!(
+        failures.is_empty() && untested.is_empty(),
+        "{}\nwithout a case: {untested:?}",
+        failures.join("\n")
+    );
 }
 
 macro_rules! files {

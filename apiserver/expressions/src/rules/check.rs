@@ -1,4 +1,5 @@
-//! Validates the rules of a CustomResourceDefinition: that they are not empty, that their types fit, and what they can cost.
+//! Validates the rules of a CustomResourceDefinition: that they are not empty, that their types
+//! fit, and what they can cost.
 
 use apiserver_schema::structural::{ListType, Schema as Structural};
 use apiserver_validation::fields::Fields;
@@ -24,12 +25,30 @@ pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {
         return;
     }
     let structure = Structural::read(Some(schema));
-    let Some(Declared { schema: declared, .. }) = declare(&structure, true) else { return };
-    let mut checker = Checker { total: 0, most_expensive: Vec::new(), errors };
-    let subject =
-        Subject { structure: &structure, declared: &declared, is_root: true, count: Some(1), uncomparable: None };
+    let Some(Declared {
+        schema: declared, ..
+    }) = declare(&structure, true)
+    else {
+        return;
+    };
+    let mut checker = Checker {
+        total: 0,
+        most_expensive: Vec::new(),
+        errors,
+    };
+    let subject = Subject {
+        structure: &structure,
+        declared: &declared,
+        is_root: true,
+        count: Some(1),
+        uncomparable: None,
+    };
     checker.walk(schema, subject, path);
-    let Checker { total, mut most_expensive, .. } = checker;
+    let Checker {
+        total,
+        mut most_expensive,
+        ..
+    } = checker;
     if total > MAX_SCHEMA_COST {
         most_expensive.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
         for (_, subject) in most_expensive.iter().take(NAMED) {
@@ -64,15 +83,29 @@ fn check_texts(schema: &Value, path: &Path, errors: &mut Errors) {
         if text.is_empty() {
             errors.required(&path.child("rule"), "rule is not specified");
         } else if !message.is_empty() && message.trim().is_empty() {
-            errors.invalid(&path.child("message"), message, "must be non-empty if specified");
+            errors.invalid(
+                &path.child("message"),
+                message,
+                "must be non-empty if specified",
+            );
         } else if has_lines(message.trim()) {
-            errors.invalid(&path.child("message"), message, "must not contain line breaks");
+            errors.invalid(
+                &path.child("message"),
+                message,
+                "must not contain line breaks",
+            );
         } else if has_lines(text) && message.is_empty() {
-            errors.required(&path.child("message"), "message must be specified if rule contains line breaks");
+            errors.required(
+                &path.child("message"),
+                "message must be specified if rule contains line breaks",
+            );
         }
         let expression = rule.text("messageExpression");
         if !expression.is_empty() && expression.trim().is_empty() {
-            errors.required(&path.child("messageExpression"), "messageExpression must be non-empty if specified");
+            errors.required(
+                &path.child("messageExpression"),
+                "messageExpression must be non-empty if specified",
+            );
         }
         let reasons = REASONS.map(|(name, _)| name);
         if rule.present("reason") && !reasons.contains(&rule.text("reason")) {
@@ -109,7 +142,8 @@ struct Subject<'p> {
     is_root: bool,
     /// How often it can be there. None: nothing limits it but the size of a request.
     count: Option<u64>,
-    /// The outermost list or map around it of which no item is known to be the one that was there before.
+    /// The outermost list or map around it of which no item is known to be the one that was there
+    /// before.
     uncomparable: Option<&'p Path<'p>>,
 }
 
@@ -124,22 +158,55 @@ impl Checker<'_> {
     fn walk(&mut self, schema: &Value, subject: Subject<'_>, path: &Path) {
         self.check_rules(schema, subject, path);
         let structure = subject.structure;
-        let most = |name: &str| schema.int(name).map(|most| u64::try_from(most).unwrap_or(0));
+        let most = |name: &str| {
+            schema
+                .int(name)
+                .map(|most| u64::try_from(most).unwrap_or(0))
+        };
         let times = |most: Option<u64>| Some(subject.count?.saturating_mul(most?));
         let here = (!matches!(structure.list, ListType::Map(_))).then_some(path);
         let each = [
-            ("items", structure.items.as_deref(), times(most("maxItems")), subject.uncomparable.or(here)),
-            ("additionalProperties", structure.values(), times(most("maxProperties")), subject.uncomparable),
+            (
+                "items",
+                structure.items.as_deref(),
+                times(most("maxItems")),
+                subject.uncomparable.or(here),
+            ),
+            (
+                "additionalProperties",
+                structure.values(),
+                times(most("maxProperties")),
+                subject.uncomparable,
+            ),
         ];
         for (name, below, count, uncomparable) in each {
-            let Some((below, declared)) = below.zip(element(subject.declared)) else { continue };
-            let subject = Subject { structure: below, declared: &declared, is_root: false, count, uncomparable };
+            let Some((below, declared)) = below.zip(element(subject.declared)) else {
+                continue;
+            };
+            let subject = Subject {
+                structure: below,
+                declared: &declared,
+                is_root: false,
+                count,
+                uncomparable,
+            };
             self.walk(schema.sub(name), subject, &path.child(name));
         }
         for (name, property) in structure.properties() {
-            let Some(declared) = field(subject.declared, name, property) else { continue };
-            let subject = Subject { structure: property, declared: &declared, is_root: false, ..subject };
-            self.walk(schema.sub("properties").sub(name), subject, &path.child("properties").key(name));
+            let Some(declared) = field(subject.declared, name, property) else {
+                continue;
+            };
+            let subject = Subject {
+                structure: property,
+                declared: &declared,
+                is_root: false,
+                ..subject
+            };
+            self.walk(
+                schema.sub("properties").sub(name),
+                subject,
+                &path.child("properties").key(name),
+            );
         }
     }
 
@@ -166,25 +233,37 @@ impl Checker<'_> {
             }
             match &rule.message_program {
                 Some(Ok(program)) => {
-                    self.observe("estimated messageExpression cost", program.estimate().max, &message_path);
+                    self.observe(
+                        "estimated messageExpression cost",
+                        program.estimate().max,
+                        &message_path,
+                    );
                 }
-                Some(Err(why)) => self.errors.invalid(&message_path, given.clone(), why.as_str()),
+                Some(Err(why)) => self
+                    .errors
+                    .invalid(&message_path, given.clone(), why.as_str()),
                 None => {}
             }
             if let Some(around) = subject.uncomparable.filter(|_| rule.uses_old) {
-                let detail =
-                    format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {around}");
+                let detail = format!(
+                    "oldSelf cannot be used on the uncorrelatable portion of the schema within {around}"
+                );
                 self.errors.invalid(&rule_path, given.text("rule"), detail);
             } else if !rule.uses_old && given.present("optionalOldSelf") {
                 let detail = "may not be set if oldSelf is not used in rule";
-                self.errors.invalid(&path.child("optionalOldSelf"), given.sub("optionalOldSelf").clone(), detail);
+                self.errors.invalid(
+                    &path.child("optionalOldSelf"),
+                    given.sub("optionalOldSelf").clone(),
+                    detail,
+                );
             }
         }
     }
 
     fn observe(&mut self, what: &str, cost: u64, path: &Path) {
         if cost > MAX_RULE_COST {
-            self.errors.forbidden(path, too_expensive(what, cost, MAX_RULE_COST));
+            self.errors
+                .forbidden(path, too_expensive(what, cost, MAX_RULE_COST));
         }
         self.total = self.total.saturating_add(cost);
         if cost >= MAX_SCHEMA_COST / 100 {

@@ -1,4 +1,5 @@
-//! How expressions see the nodes of a structural schema, and how large what stands there can get in one request.
+//! How expressions see the nodes of a structural schema, and how large what stands there can get in
+//! one request.
 
 use apiserver_schema::structural::{ListType, Schema as Structural, Type};
 use keelson_cel::{ListKind, ListSchema, Schema, Shape};
@@ -17,11 +18,17 @@ pub struct Declared {
 }
 
 fn declared(shape: Shape, least: u64, most: u64) -> Declared {
-    Declared { schema: Schema { most, ..Schema::new(shape) }, least }
+    Declared {
+        schema: Schema {
+            most,
+            ..Schema::new(shape)
+        },
+        least,
+    }
 }
 
-/// `is_whole`: it is an object with a kind and metadata of its own. None: expressions do not see it, for its schema says
-/// too little.
+/// `is_whole`: it is an object with a kind and metadata of its own. None: expressions do not see
+/// it, for its schema says too little.
 pub fn declare(node: &Structural, is_whole: bool) -> Option<Declared> {
     let mut found = if node.int_or_string {
         let most = longest(node).map_or(MAX_REQUEST_BYTES - 2, |longest| longest * 4);
@@ -54,16 +61,31 @@ fn longest(node: &Structural) -> Option<u64> {
 
 fn string(node: &Structural) -> Declared {
     let rules = node.rules.as_deref();
-    match rules.and_then(|rules| rules.format.as_deref()).unwrap_or_default() {
-        "byte" => declared(Shape::Bytes, 2, longest(node).unwrap_or(MAX_REQUEST_BYTES - 2)),
+    match rules
+        .and_then(|rules| rules.format.as_deref())
+        .unwrap_or_default()
+    {
+        "byte" => declared(
+            Shape::Bytes,
+            2,
+            longest(node).unwrap_or(MAX_REQUEST_BYTES - 2),
+        ),
         "duration" => declared(Shape::Duration, 3, MAX_TIME),
         "date" => declared(Shape::Date, 12, 12),
         "date-time" => declared(Shape::DateTime, 21, MAX_TIME),
         _ => {
             let allowed = rules.map_or(&[][..], |rules| &rules.allowed);
-            let chosen = allowed.iter().filter_map(Value::as_str).map(|text| text.len() as u64).max();
+            let chosen = allowed
+                .iter()
+                .filter_map(Value::as_str)
+                .map(|text| text.len() as u64)
+                .max();
             let given = longest(node).map(|longest| longest.saturating_mul(4));
-            declared(Shape::String, 2, given.or(chosen).unwrap_or(MAX_REQUEST_BYTES - 2))
+            declared(
+                Shape::String,
+                2,
+                given.or(chosen).unwrap_or(MAX_REQUEST_BYTES - 2),
+            )
         }
     }
 }
@@ -71,20 +93,40 @@ fn string(node: &Structural) -> Declared {
 fn array(node: &Structural) -> Option<Declared> {
     let items = node.items.as_deref()?;
     let item = declare(items, items.is_embedded)?;
-    let most = node.rules.as_ref().and_then(|rules| limit(rules.item_count.most));
+    let most = node
+        .rules
+        .as_ref()
+        .and_then(|rules| limit(rules.item_count.most));
     let most = most.unwrap_or((MAX_REQUEST_BYTES - 2) / (item.least + 1));
     let kind = match &node.list {
         ListType::Atomic => ListKind::Atomic,
         ListType::Set => ListKind::Set,
         ListType::Map(keys) => ListKind::Map(keys.to_vec()),
     };
-    Some(declared(Shape::List(ListSchema { element: item.schema, kind }.into()), 2, most))
+    Some(declared(
+        Shape::List(
+            ListSchema {
+                element: item.schema,
+                kind,
+            }
+            .into(),
+        ),
+        2,
+        most,
+    ))
 }
 
 fn map(node: &Structural, values: &Structural) -> Option<Declared> {
     let value = declare(values, values.is_embedded)?;
-    let most = node.rules.as_ref().and_then(|rules| limit(rules.property_count.most));
-    Some(declared(Shape::Map(value.schema.into()), 2, most.unwrap_or((MAX_REQUEST_BYTES - 2) / (value.least + 6))))
+    let most = node
+        .rules
+        .as_ref()
+        .and_then(|rules| limit(rules.property_count.most));
+    Some(declared(
+        Shape::Map(value.schema.into()),
+        2,
+        most.unwrap_or((MAX_REQUEST_BYTES - 2) / (value.least + 6)),
+    ))
 }
 
 fn text() -> Schema {
@@ -93,16 +135,25 @@ fn text() -> Schema {
 
 /// The metadata that validation rules see.
 fn names_only() -> Schema {
-    Schema::object("object", ["name", "generateName"].map(|name| (name.into(), text())))
+    Schema::object(
+        "object",
+        ["name", "generateName"].map(|name| (name.into(), text())),
+    )
 }
 
 /// `metadata`: it is an object with a kind, and with this metadata.
 pub fn object(node: &Structural, metadata: Option<Schema>) -> Declared {
-    let required = |name: &str| node.rules.as_ref().is_some_and(|rules| rules.required.iter().any(|it| **it == *name));
+    let required = |name: &str| {
+        node.rules
+            .as_ref()
+            .is_some_and(|rules| rules.required.iter().any(|it| **it == *name))
+    };
     let mut least = 2;
     let mut fields: Vec<(Box<str>, Schema)> = Vec::new();
     for (name, property) in node.properties() {
-        let Some(field) = declare(property, property.is_embedded) else { continue };
+        let Some(field) = declare(property, property.is_embedded) else {
+            continue;
+        };
         if required(name) && property.default.is_none() {
             least += name.len() as u64 + field.least + 4;
         }
@@ -113,5 +164,8 @@ pub fn object(node: &Structural, metadata: Option<Schema>) -> Declared {
         fields.push(("metadata".into(), metadata));
         fields.extend(["apiVersion", "kind"].map(|name| (name.into(), text())));
     }
-    Declared { schema: Schema::object("object", fields), least }
+    Declared {
+        schema: Schema::object("object", fields),
+        least,
+    }
 }

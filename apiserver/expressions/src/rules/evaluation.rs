@@ -24,7 +24,9 @@ pub struct Verdict {
 
 impl Rules {
     fn root(&self, schema: &Structural) -> Option<&Node> {
-        self.0.get_or_init(|| compile(schema, &declare(schema, true)?.schema)).as_ref()
+        self.0
+            .get_or_init(|| compile(schema, &declare(schema, true)?.schema))
+            .as_ref()
     }
 
     pub fn is_empty(&self, schema: &Structural) -> bool {
@@ -32,21 +34,52 @@ impl Rules {
     }
 
     pub fn evaluate(&self, schema: &Structural, object: &Json, old: Option<&Json>) -> Verdict {
-        let mut evaluate = Evaluator { verdict: Verdict::default(), budget: RUNTIME_BUDGET };
+        let mut evaluate = Evaluator {
+            verdict: Verdict::default(),
+            budget: RUNTIME_BUDGET,
+        };
         if let Some(root) = self.root(schema) {
             // The verdict says what ended it.
-            let _ = evaluate.visit(root, None, Pair { new: object, old, above: None });
+            let _ = evaluate.visit(
+                root,
+                None,
+                Pair {
+                    new: object,
+                    old,
+                    above: None,
+                },
+            );
         }
         evaluate.verdict
     }
 }
 
-/// What the rules at and below a node have against its default. All defaults of a schema share one budget.
-pub fn evaluate_default(structure: &Structural, default: &Json, path: &Path<'_>, budget: &mut u64) -> Vec<FieldError> {
-    let node = declare(structure, structure.is_embedded).and_then(|declared| compile(structure, &declared.schema));
-    let Some(node) = node.filter(|_| *budget > 0) else { return Vec::new() };
-    let mut evaluate = Evaluator { verdict: Verdict::default(), budget: *budget };
-    let ended = evaluate.visit(&node, Some(path), Pair { new: default, old: None, above: None });
+/// What the rules at and below a node have against its default. All defaults of a schema share one
+/// budget.
+pub fn evaluate_default(
+    structure: &Structural,
+    default: &Json,
+    path: &Path<'_>,
+    budget: &mut u64,
+) -> Vec<FieldError> {
+    let node = declare(structure, structure.is_embedded)
+        .and_then(|declared| compile(structure, &declared.schema));
+    let Some(node) = node.filter(|_| *budget > 0) else {
+        return Vec::new();
+    };
+    let mut evaluate = Evaluator {
+        verdict: Verdict::default(),
+        budget: *budget,
+    };
+    let ended = evaluate.visit(
+        &node,
+        Some(path),
+        Pair {
+            new: default,
+            old: None,
+            above: None,
+        },
+    );
     *budget = if ended.is_ok() { evaluate.budget } else { 0 };
     evaluate.verdict.errors
 }
@@ -71,11 +104,18 @@ struct Pair<'v> {
 impl<'v> Pair<'v> {
     fn below(self, new: &'v Json, old: Option<&'v Json>) -> Pair<'v> {
         let old = old.filter(|old| !old.is_null());
-        Pair { new, old, above: self.old.map(|old| (self.new, old)).or(self.above) }
+        Pair {
+            new,
+            old,
+            above: self.old.map(|old| (self.new, old)).or(self.above),
+        }
     }
 
     fn is_unchanged(self) -> bool {
-        self.old.map(|old| (self.new, old)).or(self.above).is_some_and(|(new, old)| new == old)
+        self.old
+            .map(|old| (self.new, old))
+            .or(self.above)
+            .is_some_and(|(new, old)| new == old)
     }
 }
 
@@ -89,9 +129,16 @@ impl Evaluator {
         }
         match (pair.new, &node.each, path) {
             (Json::Array(items), Some(each), Some(path)) => {
-                let old = pair.old.and_then(Json::as_array).filter(|_| !node.keys.is_empty());
+                let old = pair
+                    .old
+                    .and_then(Json::as_array)
+                    .filter(|_| !node.keys.is_empty());
                 for (index, item) in items.iter().enumerate() {
-                    let is_same = |old: &&Json| node.keys.iter().all(|key| item.get(&**key) == old.get(&**key));
+                    let is_same = |old: &&Json| {
+                        node.keys
+                            .iter()
+                            .all(|key| item.get(&**key) == old.get(&**key))
+                    };
                     let old = old.and_then(|old| old.iter().find(is_same));
                     self.visit(each, Some(&path.index(index)), pair.below(item, old))?;
                 }
@@ -104,7 +151,9 @@ impl Evaluator {
             }
             (Json::Object(members), None, _) => {
                 for (name, node) in &node.properties {
-                    let Some(value) = members.get(&**name) else { continue };
+                    let Some(value) = members.get(&**name) else {
+                        continue;
+                    };
                     let old = pair.old.and_then(|old| old.get(&**name));
                     let path = path.map_or_else(|| Path::root(name), |path| path.child(name));
                     self.visit(node, Some(&path), pair.below(value, old))?;
@@ -117,7 +166,8 @@ impl Evaluator {
 
     fn ask(&mut self, node: &Node, path: Option<&Path<'_>>, pair: Pair<'_>) -> Result<(), Over> {
         let here = || path.map_or_else(|| "<nil>".to_owned(), ToString::to_string);
-        let failed = |detail: String| error(ErrorKind::Invalid, here(), Some(node.of.into()), detail);
+        let failed =
+            |detail: String| error(ErrorKind::Invalid, here(), Some(node.of.into()), detail);
         let exhausted = || failed(format!("validation failed due to {EXHAUSTED}"));
         if self.budget == 0 {
             return self.end(exhausted());
@@ -126,7 +176,9 @@ impl Evaluator {
             let program = match &rule.program {
                 Some(Ok(program)) => program,
                 Some(Err(why)) => {
-                    self.verdict.errors.push(failed(format!("rule compile error: {why}")));
+                    self.verdict
+                        .errors
+                        .push(failed(format!("rule compile error: {why}")));
                     continue;
                 }
                 None => continue,
@@ -136,7 +188,9 @@ impl Evaluator {
             }
             let scope = scope(node, rule, pair);
             let outcome = program.run(&scope);
-            let Some(left) = self.budget.checked_sub(outcome.cost) else { return self.end(exhausted()) };
+            let Some(left) = self.budget.checked_sub(outcome.cost) else {
+                return self.end(exhausted());
+            };
             self.budget = left;
             match outcome.result {
                 Ok(Value::Bool(true)) => continue,
@@ -166,7 +220,10 @@ impl Evaluator {
             };
             let (found, is_over) = match self.explain(rule, &scope) {
                 Ok(detail) => (rule.complain(structure, pair.new, detail), false),
-                Err(why) => (error(ErrorKind::Invalid, structure, Some(node.of.into()), why), true),
+                Err(why) => (
+                    error(ErrorKind::Invalid, structure, Some(node.of.into()), why),
+                    true,
+                ),
             };
             if !rule.uses_old && pair.is_unchanged() {
                 self.verdict.warnings.push(found.to_string());
@@ -190,7 +247,8 @@ impl Evaluator {
         if let Some(Ok(program)) = &rule.message_program {
             let outcome = program.run(scope);
             let left = self.budget.checked_sub(outcome.cost);
-            self.budget = left.ok_or_else(|| format!("messageExpression evaluation failed due to {EXHAUSTED}"))?;
+            self.budget = left
+                .ok_or_else(|| format!("messageExpression evaluation failed due to {EXHAUSTED}"))?;
             match outcome.result {
                 Err(keelson_cel::Error::CostLimit) => {
                     return Err(format!(
@@ -201,13 +259,20 @@ impl Evaluator {
                 Err(_) => {}
                 Ok(value) => {
                     let message = value.as_str().unwrap_or_default().trim();
-                    if !message.is_empty() && message.len() <= MAX_MESSAGE_LENGTH && !message.contains('\n') {
+                    if !message.is_empty()
+                        && message.len() <= MAX_MESSAGE_LENGTH
+                        && !message.contains('\n')
+                    {
                         return Ok(message.to_owned());
                     }
                 }
             }
         }
-        Ok(if rule.message.is_empty() { format!("failed rule: {}", rule.text) } else { rule.message.to_string() })
+        Ok(if rule.message.is_empty() {
+            format!("failed rule: {}", rule.text)
+        } else {
+            rule.message.to_string()
+        })
     }
 }
 
@@ -226,7 +291,12 @@ fn scope<'a>(node: &'a Node, rule: &Rule, pair: Pair<'a>) -> Scope<'a> {
 }
 
 fn error(kind: ErrorKind, field: String, bad_value: Option<Json>, detail: String) -> FieldError {
-    FieldError { kind, field, bad_value, detail }
+    FieldError {
+        kind,
+        field,
+        bad_value,
+        detail,
+    }
 }
 
 impl Rule {

@@ -1,6 +1,8 @@
-//! `x-kubernetes-validations`: rules that the objects of a custom kind fulfil, as its schema has them.
+//! `x-kubernetes-validations`: rules that the objects of a custom kind fulfil, as its schema has
+//! them.
 //!
-//! [`check`] validates the rules themselves when a definition is written; [`Rules::evaluate`] evaluates them on objects.
+//! [`check`] validates the rules themselves when a definition is written; [`Rules::evaluate`]
+//! evaluates them on objects.
 
 mod check;
 pub(crate) mod declare;
@@ -38,12 +40,24 @@ struct Node {
 
 /// None: there are no rules at or below this node.
 fn compile(node: &Structural, schema: &Schema) -> Option<Node> {
-    let rules = node.expressions.as_deref().and_then(serde_json::Value::as_array);
-    let rules: Vec<Rule> = rules.into_iter().flatten().map(|rule| Rule::compile(rule, node, schema)).collect();
+    let rules = node
+        .expressions
+        .as_deref()
+        .and_then(serde_json::Value::as_array);
+    let rules: Vec<Rule> = rules
+        .into_iter()
+        .flatten()
+        .map(|rule| Rule::compile(rule, node, schema))
+        .collect();
     let below = node.items.as_deref().or(node.values());
-    let each = below.and_then(|below| compile(below, &element(schema)?)).map(Box::new);
+    let each = below
+        .and_then(|below| compile(below, &element(schema)?))
+        .map(Box::new);
     let property = |(name, property): (&str, &Structural)| {
-        Some((name.into(), compile(property, &field(schema, name, property)?)?))
+        Some((
+            name.into(),
+            compile(property, &field(schema, name, property)?)?,
+        ))
     };
     let properties: Vec<(Box<str>, Node)> = node.properties().filter_map(property).collect();
     let is_needed = !rules.is_empty() || each.is_some() || !properties.is_empty();
@@ -51,7 +65,14 @@ fn compile(node: &Structural, schema: &Schema) -> Option<Node> {
         apiserver_schema::structural::ListType::Map(keys) => keys.to_vec(),
         _ => Vec::new(),
     };
-    is_needed.then(|| Node { rules, schema: schema.clone(), of: node.of.name(), keys, properties, each })
+    is_needed.then(|| Node {
+        rules,
+        schema: schema.clone(),
+        of: node.of.name(),
+        keys,
+        properties,
+        each,
+    })
 }
 
 /// How expressions see the items of a list or the values of a map.
@@ -65,7 +86,9 @@ fn element(schema: &Schema) -> Option<Schema> {
 
 /// How they see a field, also one that has no name there.
 fn field(schema: &Schema, name: &str, property: &Structural) -> Option<Schema> {
-    let Shape::Object(object) = &schema.shape else { return None };
+    let Shape::Object(object) = &schema.shape else {
+        return None;
+    };
     match escape(name) {
         Some(name) => Some(object.fields.get(&*name)?.schema.clone()),
         None => Some(declare(property, property.is_embedded)?.schema),

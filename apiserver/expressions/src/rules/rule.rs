@@ -53,18 +53,31 @@ impl Rule {
             false => environment.json("oldSelf", schema.clone()),
         };
         let compile = |text: &str, wanted: Type, prefix: &str, misfit: &str| {
-            let program =
-                environment.compile(text).map_err(|issues| format!("{prefix}compilation failed: {issues}"))?;
-            if *program.result() == wanted { Ok(program) } else { Err(misfit.to_owned()) }
+            let program = environment
+                .compile(text)
+                .map_err(|issues| format!("{prefix}compilation failed: {issues}"))?;
+            if *program.result() == wanted {
+                Ok(program)
+            } else {
+                Err(misfit.to_owned())
+            }
         };
         let text = rule.text("rule");
-        let program =
-            (!text.trim().is_empty()).then(|| compile(text, Type::Bool, "", "cel expression must evaluate to a bool"));
+        let program = (!text.trim().is_empty()).then(|| {
+            compile(
+                text,
+                Type::Bool,
+                "",
+                "cel expression must evaluate to a bool",
+            )
+        });
         let message_text = rule.text("messageExpression");
         let wrong = "messageExpression must evaluate to a string";
         let message_program = (!message_text.is_empty() && matches!(program, Some(Ok(_))))
             .then(|| compile(message_text, Type::String, "messageExpression ", wrong));
-        let reason = REASONS.iter().find(|(name, _)| *name == rule.text("reason"));
+        let reason = REASONS
+            .iter()
+            .find(|(name, _)| *name == rule.text("reason"));
         Rule {
             uses_old: matches!(&program, Some(Ok(program)) if program.uses(OLD_SELF)),
             text: text.trim().into(),
@@ -74,12 +87,18 @@ impl Rule {
             message_program,
             is_old_optional,
             reason: reason.map_or(Reason::Invalid, |(_, reason)| *reason),
-            field_path: field_path::normalize(node, rule.text("fieldPath")).unwrap_or_default().into(),
+            field_path: field_path::normalize(node, rule.text("fieldPath"))
+                .unwrap_or_default()
+                .into(),
         }
     }
 
     /// As errors call it.
     pub fn name(&self) -> &str {
-        if self.message.is_empty() { &self.text } else { &self.message }
+        if self.message.is_empty() {
+            &self.text
+        } else {
+            &self.message
+        }
     }
 }

@@ -34,9 +34,17 @@ impl Question {
     /// A GET of this server's own, by one who may see everything. The path is not escaped yet.
     pub fn new(path: &str) -> Question {
         let mut url = Url::parse("https://extension.invalid").expect("a URL");
-        url.path_segments_mut().expect("it has a host").extend(path.split('/').filter(|segment| !segment.is_empty()));
+        url.path_segments_mut()
+            .expect("it has a host")
+            .extend(path.split('/').filter(|segment| !segment.is_empty()));
         let user = Arc::new(User::new("system:kube-aggregator", &[User::MASTERS]));
-        Question { user, method: Method::GET, body: Body::default(), timeout: Duration::from_secs(5), url }
+        Question {
+            user,
+            method: Method::GET,
+            body: Body::default(),
+            timeout: Duration::from_secs(5),
+            url,
+        }
     }
 
     /// With one more parameter, unless that is empty.
@@ -58,11 +66,19 @@ impl Question {
         cluster: &Cluster,
         remote: &Remote,
     ) -> Result<Response<Incoming>, apiserver_outbound::Error> {
-        let destination =
-            apiserver_cluster::reach::endpoint_of_service(cluster, &remote.namespace, &remote.service, remote.port)
-                .await;
+        let destination = apiserver_cluster::reach::endpoint_of_service(
+            cluster,
+            &remote.namespace,
+            &remote.service,
+            remote.port,
+        )
+        .await;
         let uri = destination?.uri(&self.url[url::Position::BeforePath..]);
-        let content_type = if self.body.content_type.is_empty() { "application/json" } else { &self.body.content_type };
+        let content_type = if self.body.content_type.is_empty() {
+            "application/json"
+        } else {
+            &self.body.content_type
+        };
         let mut request = Request::builder()
             .method(&self.method)
             .uri(uri?)
@@ -79,22 +95,32 @@ impl Question {
 
     /// The beginning of a good response. Any other is an error.
     #[keelson_process::boxed]
-    pub(super) async fn open(&self, cluster: &Cluster, remote: &Remote) -> Result<Response<Incoming>, StatusError> {
+    pub(super) async fn open(
+        &self,
+        cluster: &Cluster,
+        remote: &Remote,
+    ) -> Result<Response<Incoming>, StatusError> {
         let response = self.send(cluster, remote).await.map_err(unreached)?;
         if response.status().is_success() {
             return Ok(response);
         }
         let (code, page) = self.whole(response).await?;
-        Err(match serde_json::from_slice::<Status>(&page).map(StatusError::from) {
-            Ok(error) if error.code() >= 400 => error,
-            // Also for a bare 404: that an object is gone, only who speaks the API can say.
-            _ => StatusError::service_unavailable(apiserver_outbound::complaint(code, &page)),
-        })
+        Err(
+            match serde_json::from_slice::<Status>(&page).map(StatusError::from) {
+                Ok(error) if error.code() >= 400 => error,
+                // Also for a bare 404: that an object is gone, only who speaks the API can say.
+                _ => StatusError::service_unavailable(apiserver_outbound::complaint(code, &page)),
+            },
+        )
     }
 
     /// Code and body of a good response.
     #[keelson_process::boxed]
-    pub async fn ask(&self, cluster: &Cluster, remote: &Remote) -> Result<(u16, Bytes), StatusError> {
+    pub async fn ask(
+        &self,
+        cluster: &Cluster,
+        remote: &Remote,
+    ) -> Result<(u16, Bytes), StatusError> {
         self.whole(self.open(cluster, remote).await?).await
     }
 
@@ -106,9 +132,15 @@ impl Question {
 
     async fn whole(&self, response: Response<Incoming>) -> Result<(u16, Bytes), StatusError> {
         let code = response.status().as_u16();
-        let body =
-            tokio::time::timeout(self.timeout, Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect()).await;
-        Ok((code, body.map_err(unreached)?.map_err(unreached)?.to_bytes()))
+        let body = tokio::time::timeout(
+            self.timeout,
+            Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect(),
+        )
+        .await;
+        Ok((
+            code,
+            body.map_err(unreached)?.map_err(unreached)?.to_bytes(),
+        ))
     }
 }
 

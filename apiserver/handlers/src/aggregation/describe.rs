@@ -1,4 +1,5 @@
-//! What an extension API server serves: its discovery and OpenAPI documents, read and cut to the version that it is registered for.
+//! What an extension API server serves: its discovery and OpenAPI documents, read and cut to the
+//! version that it is registered for.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,11 @@ pub fn silent(remote: &Remote) -> Extension {
 pub async fn describe(cluster: &Cluster, remote: &Remote) -> Result<Extension, StatusError> {
     let root = remote.root();
     let [list, v2, v3] = [&*root, "/openapi/v2", "/openapi/v3"].map(Question::new);
-    let (list, v2, v3) = tokio::join!(list.read(cluster, remote), v2.read(cluster, remote), v3.read(cluster, remote));
+    let (list, v2, v3) = tokio::join!(
+        list.read(cluster, remote),
+        v2.read(cluster, remote),
+        v3.read(cluster, remote)
+    );
     let list = ResourceList::deserialize(list?).map_err(StatusError::internal)?;
     // Many servers publish no schemas.
     let v3 = v3.unwrap_or_default();
@@ -35,8 +40,15 @@ pub async fn describe(cluster: &Cluster, remote: &Remote) -> Result<Extension, S
     Ok(Extension {
         is_current: true,
         resources: resources(remote, list.resources.unwrap_or_default()),
-        openapi_v2: v2.map(|document| own_part(&document, &root)).unwrap_or_default(),
-        openapi_v3: address.map(|address| address.find('?').map_or("", |start| &address[start..]).to_owned()),
+        openapi_v2: v2
+            .map(|document| own_part(&document, &root))
+            .unwrap_or_default(),
+        openapi_v3: address.map(|address| {
+            address
+                .find('?')
+                .map_or("", |start| &address[start..])
+                .to_owned()
+        }),
         ..silent(remote)
     })
 }
@@ -61,17 +73,23 @@ struct Listed {
     categories: Option<Vec<String>>,
 }
 
-/// Converts a resource list to aggregated discovery, where subresources are nested in their resource. Metrics are subresources of resources that are not served.
+/// Converts a resource list to aggregated discovery, where subresources are nested in their
+/// resource. Metrics are subresources of resources that are not served.
 fn resources(remote: &Remote, list: Vec<Listed>) -> Vec<Value> {
     let mut found: BTreeMap<String, Value> = BTreeMap::new();
     for listed in list {
         let (name, subresource) = listed.name.split_once('/').unwrap_or((&listed.name, ""));
-        let scope = if listed.namespaced { "Namespaced" } else { "Cluster" };
-        let bare =
-            || json!({ "resource": name, "responseKind": {}, "scope": scope, "singularResource": "", "verbs": [] });
+        let scope = if listed.namespaced {
+            "Namespaced"
+        } else {
+            "Cluster"
+        };
+        let bare = || json!({ "resource": name, "responseKind": {}, "scope": scope, "singularResource": "", "verbs": [] });
         let resource = found.entry(name.to_owned()).or_insert_with(bare);
-        let (group, version) =
-            (listed.group.as_ref().unwrap_or(&remote.group), listed.version.as_ref().unwrap_or(&remote.version));
+        let (group, version) = (
+            listed.group.as_ref().unwrap_or(&remote.group),
+            listed.version.as_ref().unwrap_or(&remote.version),
+        );
         let kind = json!({ "group": group, "version": version, "kind": listed.kind });
         let verbs = listed.verbs.unwrap_or_default();
         if subresource.is_empty() {
@@ -82,7 +100,8 @@ fn resources(remote: &Remote, list: Vec<Listed>) -> Vec<Value> {
             resource.put("categories", listed.categories);
             continue;
         }
-        let subresource = json!({ "subresource": subresource, "responseKind": kind, "verbs": verbs });
+        let subresource =
+            json!({ "subresource": subresource, "responseKind": kind, "verbs": verbs });
         match &mut resource["subresources"] {
             Value::Array(others) => others.push(subresource),
             none => *none = json!([subresource]),
@@ -91,23 +110,30 @@ fn resources(remote: &Remote, list: Vec<Listed>) -> Vec<Value> {
     found.into_values().collect()
 }
 
-/// The paths below the root, with the parameters that they refer to written out, and the definitions that they need. Empty if
-/// one of these is missing: clients would refuse the whole merged document.
+/// The paths below the root, with the parameters that they refer to written out, and the
+/// definitions that they need. Empty if one of these is missing: clients would refuse the whole
+/// merged document.
 fn own_part(document: &Value, root: &str) -> Bytes {
     let below = format!("{root}/");
     let mut paths = document.map("paths").cloned().unwrap_or_default();
     paths.retain(|path, _| path.starts_with(&below));
     let mut wanted = Vec::new();
-    paths.values_mut().for_each(|item| resolve(item, document.sub("parameters"), &mut wanted));
+    paths
+        .values_mut()
+        .for_each(|item| resolve(item, document.sub("parameters"), &mut wanted));
     let mut definitions = Map::new();
     while let Some(name) = wanted.pop() {
         if !definitions.contains_key(&name) {
-            let Some(mut definition) = document.sub("definitions").get(&name).cloned() else { return Bytes::new() };
+            let Some(mut definition) = document.sub("definitions").get(&name).cloned() else {
+                return Bytes::new();
+            };
             resolve(&mut definition, &Value::Null, &mut wanted);
             definitions.insert(name, definition);
         }
     }
-    json!({ "paths": paths, "definitions": definitions }).to_string().into()
+    json!({ "paths": paths, "definitions": definitions })
+        .to_string()
+        .into()
 }
 
 fn resolve(value: &mut Value, mut parameters: &Value, wanted: &mut Vec<String>) {
@@ -116,10 +142,19 @@ fn resolve(value: &mut Value, mut parameters: &Value, wanted: &mut Vec<String>) 
         // One that refers to itself would have no end.
         parameters = &Value::Null;
     }
-    wanted.extend(value.text("$ref").strip_prefix("#/definitions/").map(str::to_owned));
+    wanted.extend(
+        value
+            .text("$ref")
+            .strip_prefix("#/definitions/")
+            .map(str::to_owned),
+    );
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| resolve(item, parameters, wanted)),
-        Value::Object(members) => members.values_mut().for_each(|member| resolve(member, parameters, wanted)),
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| resolve(item, parameters, wanted)),
+        Value::Object(members) => members
+            .values_mut()
+            .for_each(|member| resolve(member, parameters, wanted)),
         _ => {}
     }
 }

@@ -1,4 +1,5 @@
-//! How an extension API server learns who asks: by headers, which it believes from whoever shows the front proxy's certificate.
+//! How an extension API server learns who asks: by headers, which it believes from whoever shows
+//! the front proxy's certificate.
 
 use apiserver_registry::user::User;
 
@@ -13,7 +14,11 @@ pub fn headers(user: &User) -> Vec<(String, String)> {
     if !user.uid.is_empty() {
         headers.push((UID.to_owned(), user.uid.clone()));
     }
-    headers.extend(user.groups.iter().map(|group| (GROUP.to_owned(), group.clone())));
+    headers.extend(
+        user.groups
+            .iter()
+            .map(|group| (GROUP.to_owned(), group.clone())),
+    );
     for (key, values) in &user.extra {
         let name = format!("{EXTRA}{}", escaped(key));
         headers.extend(values.iter().map(|value| (name.clone(), value.clone())));
@@ -41,9 +46,13 @@ mod tests {
     #[test]
     fn users_are_told_by_headers() {
         let mut user = User::new("bob", &["a", "b"]);
-        user.extra.insert("acme.com/project".to_owned(), vec!["x".to_owned()]);
+        user.extra
+            .insert("acme.com/project".to_owned(), vec!["x".to_owned()]);
         let headers = headers(&user);
-        let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let headers: Vec<(&str, &str)> = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect();
         let expected = [
             ("X-Remote-User", "bob"),
             ("X-Remote-Group", "a"),

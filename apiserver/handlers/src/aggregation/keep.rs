@@ -1,4 +1,5 @@
-//! What goes on beside requests: APIServices for this server's own versions, and a probe of the other servers.
+//! What goes on beside requests: APIServices for this server's own versions, and a probe of the
+//! other servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,14 +46,23 @@ pub async fn keep(cluster: &Cluster) {
 }
 
 fn changes_of(cluster: &Cluster, resources: &[(&str, &str)]) -> Vec<Receiver<u64>> {
-    let kinds = resources.iter().filter_map(|(group, resource)| cluster.registry().served_resource(group, resource));
+    let kinds = resources
+        .iter()
+        .filter_map(|(group, resource)| cluster.registry().served_resource(group, resource));
     kinds.map(|kind| cluster.cache().changes(&kind)).collect()
 }
 
 async fn next_change(changes: &mut [Receiver<u64>], at_most: Duration) {
     tokio::time::sleep(PAUSE).await;
-    let _ =
-        tokio::time::timeout(at_most, select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())))).await;
+    let _ = tokio::time::timeout(
+        at_most,
+        select_all(
+            changes
+                .iter_mut()
+                .map(|changes| Box::pin(changes.changed())),
+        ),
+    )
+    .await;
 }
 
 async fn keep_own(cluster: &Cluster) {
@@ -84,8 +94,14 @@ struct Other {
 
 /// A server that keeps its probe waiting holds up no other's.
 async fn keep_others(cluster: &Cluster) {
-    let mut changes =
-        changes_of(cluster, &[(GROUP, RESOURCE), ("", "services"), ("discovery.k8s.io", "endpointslices")]);
+    let mut changes = changes_of(
+        cluster,
+        &[
+            (GROUP, RESOURCE),
+            ("", "services"),
+            ("discovery.k8s.io", "endpointslices"),
+        ],
+    );
     let registered = Remotes::default();
     let mut others: BTreeMap<String, Other> = BTreeMap::new();
     let mut probes = FuturesUnordered::new();
@@ -93,10 +109,18 @@ async fn keep_others(cluster: &Cluster) {
         let mut last = std::mem::take(&mut others);
         for remote in registered.all(cluster) {
             let now = Instant::now();
-            let new = || Other { extension: Arc::new(describe::silent(&remote)), seen: None, next: Some(now) };
+            let new = || Other {
+                extension: Arc::new(describe::silent(&remote)),
+                seen: None,
+                next: Some(now),
+            };
             let mut other = last.remove(&remote.name).unwrap_or_else(new);
             let seen = Some((remote.clone(), known(cluster, &remote)));
-            if probes.len() < AT_ONCE && other.next.is_some_and(|next| next <= now || other.seen != seen) {
+            if probes.len() < AT_ONCE
+                && other
+                    .next
+                    .is_some_and(|next| next <= now || other.seen != seen)
+            {
                 (other.seen, other.next) = (seen, None);
                 probes.push(probe(cluster, remote.clone()));
             }
@@ -104,13 +128,26 @@ async fn keep_others(cluster: &Cluster) {
         }
         publish(cluster, &others);
         // Without other servers, Services are of no interest.
-        let (watched, at_most) = if others.is_empty() { (1, ASK_EVERY) } else { (changes.len(), ASK_AGAIN) };
+        let (watched, at_most) = if others.is_empty() {
+            (1, ASK_EVERY)
+        } else {
+            (changes.len(), ASK_AGAIN)
+        };
         let (name, verdict, extension) = tokio::select! {
             Some(found) = probes.next() => found,
             () = next_change(&mut changes[..watched], at_most) => continue,
         };
-        let Some(other) = others.get_mut(&name) else { continue };
-        other.next = Some(Instant::now() + if extension.is_current { ASK_EVERY } else { ASK_AGAIN });
+        let Some(other) = others.get_mut(&name) else {
+            continue;
+        };
+        other.next = Some(
+            Instant::now()
+                + if extension.is_current {
+                    ASK_EVERY
+                } else {
+                    ASK_AGAIN
+                },
+        );
         other.extension = Arc::new(extension);
         // First, so that who has waited for the condition finds the kinds.
         publish(cluster, &others);
@@ -121,7 +158,12 @@ async fn keep_others(cluster: &Cluster) {
 }
 
 fn publish(cluster: &Cluster, others: &BTreeMap<String, Other>) {
-    cluster.registry().extend(others.values().map(|other| other.extension.clone()).collect());
+    cluster.registry().extend(
+        others
+            .values()
+            .map(|other| other.extension.clone())
+            .collect(),
+    );
 }
 
 async fn probe(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Extension) {
@@ -145,15 +187,23 @@ async fn probe(cluster: &Cluster, remote: Arc<Remote>) -> (String, Verdict, Exte
 
 /// Puts the verdict into the object's status, if it says something new.
 async fn tell(cluster: &Cluster, name: &str, verdict: &Verdict) -> Result<(), StatusError> {
-    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else {
+        return Ok(());
+    };
     let request = Request::for_status(&kind, name);
     let now = time::now_seconds();
     let change = |object: &mut Value| {
         let conditions = object.sub("status").items("conditions");
-        let (mut own, others): (Vec<Value>, Vec<Value>) =
-            conditions.iter().cloned().partition(|condition| condition.text("type") == "Available");
+        let (mut own, others): (Vec<Value>, Vec<Value>) = conditions
+            .iter()
+            .cloned()
+            .partition(|condition| condition.text("type") == "Available");
         let before = own.pop().unwrap_or_default();
-        let since = if before.text("status") == verdict.status { before.text("lastTransitionTime") } else { &now };
+        let since = if before.text("status") == verdict.status {
+            before.text("lastTransitionTime")
+        } else {
+            &now
+        };
         let condition = json!({
             "type": "Available",
             "status": verdict.status,
@@ -162,7 +212,9 @@ async fn tell(cluster: &Cluster, name: &str, verdict: &Verdict) -> Result<(), St
             "message": verdict.message,
         });
         if condition != before {
-            object.object("status").put("conditions", [others, vec![condition]].concat());
+            object
+                .object("status")
+                .put("conditions", [others, vec![condition]].concat());
         }
         Ok(())
     };

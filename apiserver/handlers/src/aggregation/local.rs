@@ -42,10 +42,14 @@ const PRIORITIES: &[(&str, i64)] = &[
 const CUSTOM: (i64, i64) = (1_000, 100);
 
 fn known(group: &str) -> Option<i64> {
-    PRIORITIES.iter().find(|(name, _)| *name == group).map(|(_, priority)| *priority)
+    PRIORITIES
+        .iter()
+        .find(|(name, _)| *name == group)
+        .map(|(_, priority)| *priority)
 }
 
-/// Returns the priorities of a group that this server serves itself, and of one of its versions. Higher ones come first in discovery.
+/// Returns the priorities of a group that this server serves itself, and of one of its versions.
+/// Higher ones come first in discovery.
 pub fn priorities(group: &str, version: &str) -> (i64, i64) {
     let of_version = match (group, version) {
         ("", _) => 1,
@@ -59,10 +63,13 @@ pub fn priorities(group: &str, version: &str) -> (i64, i64) {
 }
 
 fn wanted(group: &str, version: &str) -> Value {
-    let managed = if known(group).is_some() { "onstart" } else { "true" };
+    let managed = if known(group).is_some() {
+        "onstart"
+    } else {
+        "true"
+    };
     let (group_priority, version_priority) = priorities(group, version);
-    let mut spec =
-        json!({ "version": version, "groupPriorityMinimum": group_priority, "versionPriority": version_priority });
+    let mut spec = json!({ "version": version, "groupPriorityMinimum": group_priority, "versionPriority": version_priority });
     if !group.is_empty() {
         spec["group"] = group.into();
     }
@@ -71,27 +78,49 @@ fn wanted(group: &str, version: &str) -> Value {
 
 /// Makes what is missing, and removes what stands for versions that are served no more.
 pub async fn list(cluster: &Cluster) -> Result<(), StatusError> {
-    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else { return Ok(()) };
+    let Some(kind) = cluster.registry().served_resource(GROUP, RESOURCE) else {
+        return Ok(());
+    };
     let present = cluster.cache().snapshot(&kind);
     // Another server may have listed a custom version already that this one only begins to serve.
     cluster.kinds_settled().await;
     let kinds = cluster.registry().present();
-    // APIServices themselves are told of by the aggregator. The name for metrics stays free, or metrics-server could not be installed.
-    let served = kinds.iter().filter(|kind| kind.group != GROUP && kind.group != "metrics.k8s.io");
-    let served: BTreeMap<String, Value> =
-        served.map(|kind| (format!("{}.{}", kind.version, kind.group), wanted(&kind.group, &kind.version))).collect();
+    // APIServices themselves are told of by the aggregator. The name for metrics stays free, or
+    // metrics-server could not be installed.
+    let served = kinds
+        .iter()
+        .filter(|kind| kind.group != GROUP && kind.group != "metrics.k8s.io");
+    let served: BTreeMap<String, Value> = served
+        .map(|kind| {
+            (
+                format!("{}.{}", kind.version, kind.group),
+                wanted(&kind.group, &kind.version),
+            )
+        })
+        .collect();
     for (name, object) in &served {
         if present.get(name).is_none() {
-            match cluster.call(Request::to_create(&kind, "", name, object)).await {
+            match cluster
+                .call(Request::to_create(&kind, "", name, object))
+                .await
+            {
                 Err(error) if !error.is_already_exists() => return Err(error),
                 _ => {}
             }
         }
     }
-    for entry in present.iter().filter(|entry| !served.contains_key(entry.name())) {
+    for entry in present
+        .iter()
+        .filter(|entry| !served.contains_key(entry.name()))
+    {
         let object = entry.value()?;
-        if object.at(&["metadata", "labels"]).present(MANAGED) && object.at(&["spec", "service"]).is_null() {
-            match cluster.call(Request::own(Verb::Delete, &kind, "", entry.name())).await {
+        if object.at(&["metadata", "labels"]).present(MANAGED)
+            && object.at(&["spec", "service"]).is_null()
+        {
+            match cluster
+                .call(Request::own(Verb::Delete, &kind, "", entry.name()))
+                .await
+            {
                 Err(error) if !error.is_not_found() => return Err(error),
                 _ => {}
             }
@@ -108,12 +137,21 @@ mod tests {
     fn versions_have_upstreams_names_and_priorities() {
         let priorities = |object: &Value| {
             let spec = object.sub("spec");
-            (spec.int("groupPriorityMinimum"), spec.int("versionPriority"))
+            (
+                spec.int("groupPriorityMinimum"),
+                spec.int("versionPriority"),
+            )
         };
         let core = wanted("", "v1");
-        assert_eq!((core["metadata"]["name"].as_str(), priorities(&core)), (Some("v1."), (Some(18_000), Some(1))));
+        assert_eq!(
+            (core["metadata"]["name"].as_str(), priorities(&core)),
+            (Some("v1."), (Some(18_000), Some(1)))
+        );
         let apps = wanted("apps", "v1");
-        assert_eq!((apps["metadata"]["name"].as_str(), priorities(&apps)), (Some("v1.apps"), (Some(17_800), Some(15))));
+        assert_eq!(
+            (apps["metadata"]["name"].as_str(), priorities(&apps)),
+            (Some("v1.apps"), (Some(17_800), Some(15)))
+        );
         let custom = wanted("example.com", "v1");
         assert_eq!(
             (priorities(&custom), &custom["metadata"]["labels"][MANAGED]),

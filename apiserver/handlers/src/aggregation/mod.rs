@@ -1,9 +1,12 @@
-//! Groups that extension API servers serve: an APIService says behind which Service a version of a group is found.
+//! Groups that extension API servers serve: an APIService says behind which Service a version of a
+//! group is found.
 //!
-//! - [`Remotes`]: what requests are looked up in. Without an APIService that names a Service, that is one comparison.
-//! - [`keep`]: the versions of this server are listed as APIServices too, and whether the others respond is probed.
-//!   What they serve goes into the registry, for discovery and OpenAPI.
-//! - [`Question`], [`watch()`]: requests that do not come as HTTP, which are this server's own and its components'.
+//! - [`Remotes`]: what requests are looked up in. Without an APIService that names a Service, that
+//!   is one comparison.
+//! - [`keep`]: the versions of this server are listed as APIServices too, and whether the others
+//!   respond is probed. What they serve goes into the registry, for discovery and OpenAPI.
+//! - [`Question`], [`watch()`]: requests that do not come as HTTP, which are this server's own and
+//!   its components'.
 
 mod ask;
 mod available;

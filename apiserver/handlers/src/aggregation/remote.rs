@@ -41,7 +41,9 @@ impl Remote {
         let conditions = object.sub("status").items("conditions");
         let (name, namespace) = (service.text("name"), service.text("namespace"));
         let trust = Trust {
-            ca: BASE64_STANDARD.decode(spec.text("caBundle")).unwrap_or_default(),
+            ca: BASE64_STANDARD
+                .decode(spec.text("caBundle"))
+                .unwrap_or_default(),
             anybody: spec.flag("insecureSkipTLSVerify") == Some(true),
         };
         Some(Remote {
@@ -50,13 +52,19 @@ impl Remote {
             version: spec.text("version").to_owned(),
             namespace: namespace.to_owned(),
             service: name.to_owned(),
-            port: service.int("port").and_then(|port| u16::try_from(port).ok()).unwrap_or(HTTPS),
-            is_available: conditions
-                .iter()
-                .any(|condition| condition.text("type") == "Available" && condition.text("status") == "True"),
+            port: service
+                .int("port")
+                .and_then(|port| u16::try_from(port).ok())
+                .unwrap_or(HTTPS),
+            is_available: conditions.iter().any(|condition| {
+                condition.text("type") == "Available" && condition.text("status") == "True"
+            }),
             group_priority: spec.int("groupPriorityMinimum").unwrap_or(0),
             version_priority: spec.int("versionPriority").unwrap_or(0),
-            access: Access { server_name: format!("{name}.{namespace}.svc"), trust },
+            access: Access {
+                server_name: format!("{name}.{namespace}.svc"),
+                trust,
+            },
         })
     }
 
@@ -76,11 +84,17 @@ impl Remote {
 
     /// A client that shows who this server is, so that the other believes what it says of users.
     pub fn client(&self, cluster: &Cluster) -> Result<Client, apiserver_outbound::Error> {
-        let own = cluster.settings().proxy_client.as_ref().map(TlsFiles::load).transpose();
+        let own = cluster
+            .settings()
+            .proxy_client
+            .as_ref()
+            .map(TlsFiles::load)
+            .transpose();
         apiserver_cluster::reach::client(
             cluster,
             &self.access,
-            own.map_err(apiserver_outbound::Error::configuration)?.as_ref(),
+            own.map_err(apiserver_outbound::Error::configuration)?
+                .as_ref(),
             None,
         )
     }
@@ -104,14 +118,22 @@ impl Remotes {
 
     pub fn all(&self, cluster: &Cluster) -> Vec<Arc<Remote>> {
         let all = self.by_version(cluster).unwrap_or_default();
-        all.values().flat_map(|versions| versions.values().cloned()).collect()
+        all.values()
+            .flat_map(|versions| versions.values().cloned())
+            .collect()
     }
 }
 
 fn read(services: &Snapshot) -> ByVersion {
     let mut found = ByVersion::new();
-    for remote in services.iter().filter_map(|entry| Remote::of(&entry.value().ok()?)) {
-        found.entry(remote.group.clone()).or_default().insert(remote.version.clone(), Arc::new(remote));
+    for remote in services
+        .iter()
+        .filter_map(|entry| Remote::of(&entry.value().ok()?))
+    {
+        found
+            .entry(remote.group.clone())
+            .or_default()
+            .insert(remote.version.clone(), Arc::new(remote));
     }
     found
 }
@@ -129,8 +151,14 @@ mod tests {
         assert!(Remote::of(&object).is_none());
         object["spec"]["service"] = json!({"name": "metrics-server", "namespace": "kube-system"});
         let remote = Remote::of(&object).expect("a remote");
-        assert_eq!((remote.host(), remote.port), ("metrics-server.kube-system.svc", 443));
-        assert_eq!((remote.root().as_str(), remote.is_available), ("/apis/metrics.k8s.io/v1beta1", false));
+        assert_eq!(
+            (remote.host(), remote.port),
+            ("metrics-server.kube-system.svc", 443)
+        );
+        assert_eq!(
+            (remote.root().as_str(), remote.is_available),
+            ("/apis/metrics.k8s.io/v1beta1", false)
+        );
         object["status"] = json!({"conditions": [{"type": "Available", "status": "True"}]});
         assert!(Remote::of(&object).expect("a remote").is_available);
     }

@@ -1,4 +1,5 @@
-//! What extension API servers believe: the ConfigMap from which they learn the CAs of clients and of the front proxy.
+//! What extension API servers believe: the ConfigMap from which they learn the CAs of clients and
+//! of the front proxy.
 
 use apiserver_cluster::Cluster;
 use apiserver_cluster::certificates::bundle;
@@ -17,8 +18,13 @@ const NAME: &str = bundle::CONFIG_MAP.1;
 /// Puts right what is not.
 pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
     let data = data(&cluster.settings().trusted).map_err(StatusError::internal)?;
-    let Some(kind) = cluster.registry().served_resource("", "configmaps") else { return Ok(()) };
-    let present = cluster.cached("", "configmaps", NAMESPACE, NAME).map(|entry| entry.value()).transpose()?;
+    let Some(kind) = cluster.registry().served_resource("", "configmaps") else {
+        return Ok(());
+    };
+    let present = cluster
+        .cached("", "configmaps", NAMESPACE, NAME)
+        .map(|entry| entry.value())
+        .transpose()?;
     match present {
         Some(present) if *present.sub("data") == data => Ok(()),
         Some(_) => {
@@ -27,11 +33,17 @@ pub async fn publish(cluster: &Cluster) -> Result<(), StatusError> {
                 Ok(())
             };
             let request = Request::own(Verb::Update, &kind, NAMESPACE, NAME);
-            cluster.modify(&request, &kind, NAMESPACE, NAME, change).await.map(drop)
+            cluster
+                .modify(&request, &kind, NAMESPACE, NAME, change)
+                .await
+                .map(drop)
         }
         None => {
             let map = json!({ "metadata": { "name": NAME }, "data": data });
-            match cluster.call(Request::to_create(&kind, NAMESPACE, NAME, &map)).await {
+            match cluster
+                .call(Request::to_create(&kind, NAMESPACE, NAME, &map))
+                .await
+            {
                 Err(error) if !error.is_already_exists() => Err(error),
                 _ => Ok(()),
             }
@@ -46,8 +58,14 @@ fn data(trusted: &Trusted) -> std::io::Result<Value> {
         let names: Vec<&str> = trusted.proxy_names.iter().map(String::as_str).collect();
         for (key, value) in [
             ("requestheader-allowed-names", list(&names)),
-            ("requestheader-client-ca-file", keelson_formats::text::read(proxies)?),
-            ("requestheader-extra-headers-prefix", list(&[identity::EXTRA])),
+            (
+                "requestheader-client-ca-file",
+                keelson_formats::text::read(proxies)?,
+            ),
+            (
+                "requestheader-extra-headers-prefix",
+                list(&[identity::EXTRA]),
+            ),
             ("requestheader-group-headers", list(&[identity::GROUP])),
             ("requestheader-uid-headers", list(&[identity::UID])),
             ("requestheader-username-headers", list(&[identity::USER])),

@@ -16,8 +16,9 @@ use super::remote::Remote;
 
 const MAX_EVENT_BYTES: usize = 16 << 20;
 
-/// WatchEvents about what `list` asks for, after a resourceVersion. Without one the present state comes first, and a bookmark ends it
-/// (KEP-3157); that is made of a list here, since few extension servers can send it.
+/// WatchEvents about what `list` asks for, after a resourceVersion. Without one the present state
+/// comes first, and a bookmark ends it (KEP-3157); that is made of a list here, since few extension
+/// servers can send it.
 #[keelson_process::boxed]
 pub async fn watch(
     cluster: &Cluster,
@@ -32,20 +33,35 @@ pub async fn watch(
             let mut present = list.read(cluster, remote).await?;
             let version = meta::resource_version(&present).to_owned();
             initial.extend(
-                present.items_mut("items").iter_mut().map(|item| json!({ "type": "ADDED", "object": item.take() })),
+                present
+                    .items_mut("items")
+                    .iter_mut()
+                    .map(|item| json!({ "type": "ADDED", "object": item.take() })),
             );
-            let metadata =
-                json!({ "resourceVersion": version, "annotations": { "k8s.io/initial-events-end": "true" } });
+            let metadata = json!({ "resourceVersion": version, "annotations": { "k8s.io/initial-events-end": "true" } });
             initial.push(json!({ "type": "BOOKMARK", "object": { "metadata": metadata } }));
             version
         }
     };
-    let question = list.with("watch", "true").with("allowWatchBookmarks", "true").with("resourceVersion", &after);
-    let pieces = question.open(cluster, remote).await?.into_body().into_data_stream();
+    let question = list
+        .with("watch", "true")
+        .with("allowWatchBookmarks", "true")
+        .with("resourceVersion", &after);
+    let pieces = question
+        .open(cluster, remote)
+        .await?
+        .into_body()
+        .into_data_stream();
     let reader = StreamReader::new(TryStreamExt::map_err(pieces, std::io::Error::other));
-    let events = FramedRead::new(reader, LinesCodec::new_with_max_length(MAX_EVENT_BYTES)).map(|line| {
-        let event: Value = serde_json::from_str(&line.map_err(unreached)?).map_err(unreached)?;
-        if event.sub("object").is_object() { Ok(event) } else { Err(unreached("an event without an object")) }
-    });
+    let events =
+        FramedRead::new(reader, LinesCodec::new_with_max_length(MAX_EVENT_BYTES)).map(|line| {
+            let event: Value =
+                serde_json::from_str(&line.map_err(unreached)?).map_err(unreached)?;
+            if event.sub("object").is_object() {
+                Ok(event)
+            } else {
+                Err(unreached("an event without an object"))
+            }
+        });
     Ok(stream::iter(initial).map(Ok).chain(events).boxed())
 }

@@ -26,19 +26,33 @@ pub const MAX_CANDIDATES: usize = 8;
 pub fn ready_nodes(cluster: &Cluster) -> Ready {
     let located = |node: &Value| {
         let address = cloud::primary_ip(node).and_then(|address| address.parse().ok());
-        let is_behind_nat = address.is_some_and(|address| keelson_mesh::is_overlay_address(meta::name(node), address));
-        Node::new(meta::name(node), |key| meta::label(node, key), is_behind_nat)
+        let is_behind_nat = address
+            .is_some_and(|address| keelson_mesh::is_overlay_address(meta::name(node), address));
+        Node::new(
+            meta::name(node),
+            |key| meta::label(node, key),
+            is_behind_nat,
+        )
     };
-    Ready(of_nodes(cluster, |node| is_ready(node).then(|| located(node))))
+    Ready(of_nodes(cluster, |node| {
+        is_ready(node).then(|| located(node))
+    }))
 }
 
 pub fn outdated_nodes(cluster: &Cluster) -> Vec<String> {
-    of_nodes(cluster, |node| meta::annotation(node, CAPABLE).is_none().then(|| meta::name(node).to_owned()))
+    of_nodes(cluster, |node| {
+        meta::annotation(node, CAPABLE)
+            .is_none()
+            .then(|| meta::name(node).to_owned())
+    })
 }
 
 fn of_nodes<T>(cluster: &Cluster, read: impl Fn(&Value) -> Option<T>) -> Vec<T> {
     let nodes = cluster.snapshot("", "nodes").unwrap_or_default();
-    nodes.iter().filter_map(|node| read(&node.value().ok()?)).collect()
+    nodes
+        .iter()
+        .filter_map(|node| read(&node.value().ok()?))
+        .collect()
 }
 
 pub async fn call<Reply: DeserializeOwned>(
@@ -48,11 +62,19 @@ pub async fn call<Reply: DeserializeOwned>(
     body: &impl Serialize,
     timeout: Duration,
 ) -> Result<Reply, StatusError> {
-    let reply = send(cluster, node, route, json!(body).to_string().into(), timeout).await?;
+    let reply = send(
+        cluster,
+        node,
+        route,
+        json!(body).to_string().into(),
+        timeout,
+    )
+    .await?;
     serde_json::from_slice(&reply).map_err(StatusError::internal)
 }
 
-/// Fails with 503 if another attempt may succeed, and with 400 if the node has rejected the request.
+/// Fails with 503 if another attempt may succeed, and with 400 if the node has rejected the
+/// request.
 pub async fn send(
     cluster: &Cluster,
     node: &str,
@@ -64,19 +86,45 @@ pub async fn send(
     let why = match outcome.unwrap_or_else(|_| Err("it does not respond".into())) {
         Ok((StatusCode::OK, reply)) => return Ok(reply),
         Ok((_, reply)) => String::from_utf8_lossy(&reply).into_owned(),
-        Err(error) => return Err(StatusError::service_unavailable(format!("node {node}: {error}"))),
+        Err(error) => {
+            return Err(StatusError::service_unavailable(format!(
+                "node {node}: {error}"
+            )));
+        }
     };
     Err(StatusError::bad_request(format!("node {node}: {why:.500}")))
 }
 
-async fn exchange(cluster: &Cluster, node: &str, route: &Route, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
-    let object = cluster.cached("", "nodes", "", node).ok_or("there is no such node")?.value()?;
+async fn exchange(
+    cluster: &Cluster,
+    node: &str,
+    route: &Route,
+    body: Bytes,
+) -> Result<(StatusCode, Bytes), BoxError> {
+    let object = cluster
+        .cached("", "nodes", "", node)
+        .ok_or("there is no such node")?
+        .value()?;
     let (host, port) = reach::agents::agent_address(&object).ok_or("it has no address")?;
-    let uri = Destination::Host { host: host.to_owned(), port }.uri(&route.path())?;
+    let uri = Destination::Host {
+        host: host.to_owned(),
+        port,
+    }
+    .uri(&route.path())?;
     let (client, request) = (
         reach::own::agent_client(cluster, node, host)?,
         http::Request::post(uri).body(apiserver_outbound::body(body))?,
     );
-    let (head, reply) = client.send(request).await.map_err(|error| apiserver_outbound::in_words(&error))?.into_parts();
-    Ok((head.status, Limited::new(reply, CHUNK_BYTES as usize).collect().await?.to_bytes()))
+    let (head, reply) = client
+        .send(request)
+        .await
+        .map_err(|error| apiserver_outbound::in_words(&error))?
+        .into_parts();
+    Ok((
+        head.status,
+        Limited::new(reply, CHUNK_BYTES as usize)
+            .collect()
+            .await?
+            .to_bytes(),
+    ))
 }

@@ -21,16 +21,24 @@ pub fn exists(cluster: &Cluster) -> bool {
 }
 
 pub fn read(cluster: &Cluster) -> Result<Catalog, StatusError> {
-    cluster.cached("", RESOURCE, NAMESPACE, NAME).map_or(Ok(Catalog::default()), |entry| parse(&entry.value()?))
+    cluster
+        .cached("", RESOURCE, NAMESPACE, NAME)
+        .map_or(Ok(Catalog::default()), |entry| parse(&entry.value()?))
 }
 
 pub async fn create_if_missing(cluster: &Cluster) -> Result<(), StatusError> {
     if exists(cluster) {
         return Ok(());
     }
-    let kind = cluster.registry().served_resource("", RESOURCE).ok_or_else(StatusError::no_such_resource)?;
+    let kind = cluster
+        .registry()
+        .served_resource("", RESOURCE)
+        .ok_or_else(StatusError::no_such_resource)?;
     let object = json!({"metadata": {"name": NAME}, "data": {KEY: Catalog::default().to_json()}});
-    match cluster.call(Request::to_create(&kind, NAMESPACE, NAME, &object)).await {
+    match cluster
+        .call(Request::to_create(&kind, NAMESPACE, NAME, &object))
+        .await
+    {
         Err(error) if !error.is_already_exists() => Err(error),
         _ => Ok(()),
     }
@@ -41,14 +49,26 @@ pub async fn modify(
     cluster: &Cluster,
     mut change: impl FnMut(&mut Catalog) -> Result<(), StatusError> + Send,
 ) -> Result<(), StatusError> {
-    let kind = cluster.registry().served_resource("", RESOURCE).ok_or_else(StatusError::no_such_resource)?;
+    let kind = cluster
+        .registry()
+        .served_resource("", RESOURCE)
+        .ok_or_else(StatusError::no_such_resource)?;
     let apply = |object: &mut Value| {
         let mut catalog = parse(object)?;
         change(&mut catalog)?;
         object["data"][KEY] = catalog.to_json().into();
         Ok(())
     };
-    cluster.modify(&Request::own(Verb::Update, &kind, NAMESPACE, NAME), &kind, NAMESPACE, NAME, apply).await.map(drop)
+    cluster
+        .modify(
+            &Request::own(Verb::Update, &kind, NAMESPACE, NAME),
+            &kind,
+            NAMESPACE,
+            NAME,
+            apply,
+        )
+        .await
+        .map(drop)
 }
 
 /// Returns `None` if there is no such namespace. The empty name stands for the whole cluster.
@@ -56,6 +76,11 @@ pub fn scope_of(cluster: &Cluster, namespace: &str) -> Option<Scope> {
     if namespace.is_empty() {
         return Some(Scope::cluster());
     }
-    let object = cluster.cached("", "namespaces", "", namespace)?.value().ok()?;
-    Scope::try_from(meta::uid(&object).to_owned()).ok().filter(|scope| !scope.is_cluster())
+    let object = cluster
+        .cached("", "namespaces", "", namespace)?
+        .value()
+        .ok()?;
+    Scope::try_from(meta::uid(&object).to_owned())
+        .ok()
+        .filter(|scope| !scope.is_cluster())
 }

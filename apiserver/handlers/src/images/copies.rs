@@ -1,4 +1,5 @@
-//! Keeps two copies of each image on ready nodes of different sites, and removes the images of namespaces that are gone.
+//! Keeps two copies of each image on ready nodes of different sites, and removes the images of
+//! namespaces that are gone.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -50,22 +51,41 @@ async fn reconcile(cluster: &Cluster, ready: &Ready) -> Result<(), StatusError> 
     // The cache of namespaces must be at least as new as the catalog.
     cluster.caught_up().await?;
     let plan = |image: &Image, found: &Survey| {
-        placement::plan(image, ready, |node| Some(found.get(node)?.contains(&image.content)))
+        placement::plan(image, ready, |node| {
+            Some(found.get(node)?.contains(&image.content))
+        })
     };
     let names = ready.0.iter().map(|node| node.name.clone());
-    let (holders, others) = names.partition(|node| before.images.iter().any(|image| image.holders.contains(node)));
+    let (holders, others) = names.partition(|node| {
+        before
+            .images
+            .iter()
+            .any(|image| image.holders.contains(node))
+    });
     let mut found = survey(cluster, &before, holders).await;
-    if before.images.iter().any(|image| plan(image, &found).is_short) {
+    if before
+        .images
+        .iter()
+        .any(|image| plan(image, &found).is_short)
+    {
         found.extend(survey(cluster, &before, others).await);
     }
     for image in &before.images {
-        let is_orphan = catalog::scope_of(cluster, &image.namespace).as_ref() != Some(&image.content.scope);
+        let is_orphan =
+            catalog::scope_of(cluster, &image.namespace).as_ref() != Some(&image.content.scope);
         let sources = Vec::from_iter(
-            found.iter().filter(|(_, whole)| whole.contains(&image.content)).map(|(node, _)| node.clone()),
+            found
+                .iter()
+                .filter(|(_, whole)| whole.contains(&image.content))
+                .map(|(node, _)| node.clone()),
         );
         if !is_orphan && !sources.is_empty() && plan(image, &found).is_short {
-            let hold = Hold { content: image.content.clone(), sources };
-            let mut candidates = placement::candidates(&before, &hold.content.scope, ready, &hold.sources);
+            let hold = Hold {
+                content: image.content.clone(),
+                sources,
+            };
+            let mut candidates =
+                placement::candidates(&before, &hold.content.scope, ready, &hold.sources);
             candidates.retain(|node| found.contains_key(node));
             if let Some(node) = add_copy(cluster, candidates, &hold).await {
                 found.entry(node).or_default().insert(hold.content);
@@ -91,24 +111,36 @@ async fn reconcile(cluster: &Cluster, ready: &Ready) -> Result<(), StatusError> 
 async fn survey(cluster: &Cluster, catalog: &Catalog, nodes: Vec<String>) -> Survey {
     let all = &Vec::from_iter(catalog.images.iter().map(|image| image.content.clone()));
     let ask = |node: String| async move {
-        let whole = agents::call(cluster, &node, &Route::Survey, all, SHORT_TIMEOUT).await.ok()?;
+        let whole = agents::call(cluster, &node, &Route::Survey, all, SHORT_TIMEOUT)
+            .await
+            .ok()?;
         Some((node, whole))
     };
-    let replies = stream::iter(nodes).map(ask).buffer_unordered(PARALLEL_SURVEYS).collect::<Vec<_>>().boxed();
+    let replies = stream::iter(nodes)
+        .map(ask)
+        .buffer_unordered(PARALLEL_SURVEYS)
+        .collect::<Vec<_>>()
+        .boxed();
     replies.await.into_iter().flatten().collect()
 }
 
-/// Has the first of the candidates that can do so copy the image. Returns that node, if it has finished in time.
+/// Has the first of the candidates that can do so copy the image. Returns that node, if it has
+/// finished in time.
 pub async fn add_copy(cluster: &Cluster, candidates: Vec<String>, hold: &Hold) -> Option<String> {
     let attempts = async {
         for node in candidates.into_iter().take(MAX_CANDIDATES) {
             // A node that has just failed still counts as ready, and must not use up the time.
-            if agents::send(cluster, &node, &Route::Survey, "[]".into(), SHORT_TIMEOUT).await.is_err() {
+            if agents::send(cluster, &node, &Route::Survey, "[]".into(), SHORT_TIMEOUT)
+                .await
+                .is_err()
+            {
                 continue;
             }
             match agents::call::<u64>(cluster, &node, &Route::Hold, hold, LONG_TIMEOUT).await {
                 Ok(_) => return Some(node),
-                Err(error) => tracing::warn!(%error, digest = %hold.content.top.digest, "cannot copy a pushed image"),
+                Err(error) => {
+                    tracing::warn!(%error, digest = %hold.content.top.digest, "cannot copy a pushed image")
+                }
             }
         }
         None

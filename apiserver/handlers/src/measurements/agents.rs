@@ -41,10 +41,16 @@ pub struct Agents(parking_lot::Mutex<HashMap<String, Slot>>);
 
 impl Agents {
     /// What these nodes respond; those that do not are left out.
-    pub async fn ask(self: &Arc<Agents>, cluster: &Cluster, nodes: Vec<String>) -> HashMap<String, Arc<Reading>> {
+    pub async fn ask(
+        self: &Arc<Agents>,
+        cluster: &Cluster,
+        nodes: Vec<String>,
+    ) -> HashMap<String, Arc<Reading>> {
         let asked = stream::iter(nodes).map(|node| async move {
             let response = tokio::time::timeout(TIMEOUT, self.ask_one(cluster, &node)).await;
-            match response.unwrap_or_else(|_| Err(StatusError::timeout("the node agent does not respond", 0))) {
+            match response
+                .unwrap_or_else(|_| Err(StatusError::timeout("the node agent does not respond", 0)))
+            {
                 Ok(reading) => Some((node, reading)),
                 Err(error) => {
                     tracing::debug!(node, %error, "what a node uses is not known");
@@ -52,12 +58,21 @@ impl Agents {
                 }
             }
         });
-        asked.buffer_unordered(CONCURRENT).filter_map(std::future::ready).collect().await
+        asked
+            .buffer_unordered(CONCURRENT)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
     }
 
-    async fn ask_one(self: &Arc<Agents>, cluster: &Cluster, node: &str) -> Result<Arc<Reading>, StatusError> {
+    async fn ask_one(
+        self: &Arc<Agents>,
+        cluster: &Cluster,
+        node: &str,
+    ) -> Result<Arc<Reading>, StatusError> {
         let slot = self.slot(node);
-        // The lock lets only one of several concurrent requests query the node. The others reuse its response.
+        // The lock lets only one of several concurrent requests query the node. The others reuse
+        // its response.
         let mut known = slot.lock().await;
         let mut client = match known.take() {
             Some(fresh) if fresh.asked.elapsed() < FRESH => {
@@ -68,10 +83,19 @@ impl Agents {
             Some(old) => old.client,
             None => apiserver_cluster::reach::agents::agent(cluster, node).await?,
         };
-        let response =
-            client.measure(MeasureRequest {}).await.map_err(|status| StatusError::internal(status.message()))?;
-        let reading = Arc::new(Reading { at: Timestamp::now(), measurement: response.into_inner() });
-        *known = Some(Known { client, asked: Instant::now(), reading: reading.clone() });
+        let response = client
+            .measure(MeasureRequest {})
+            .await
+            .map_err(|status| StatusError::internal(status.message()))?;
+        let reading = Arc::new(Reading {
+            at: Timestamp::now(),
+            measurement: response.into_inner(),
+        });
+        *known = Some(Known {
+            client,
+            asked: Instant::now(),
+            reading: reading.clone(),
+        });
         Ok(reading)
     }
 
@@ -80,9 +104,9 @@ impl Agents {
         let mut slots = self.0.lock();
         if slots.is_empty() {
             let agents = self.clone();
-            keelson_process::spawn(
-                async move { keelson_process::supervised!("idle-agents", agents.forget_idle()).await },
-            );
+            keelson_process::spawn(async move {
+                keelson_process::supervised!("idle-agents", agents.forget_idle()).await
+            });
         }
         slots.entry(node.to_owned()).or_default().clone()
     }
@@ -93,7 +117,11 @@ impl Agents {
             let mut slots = self.0.lock();
             // Whoever holds a slot is asking just now.
             slots.retain(|_, slot| {
-                slot.try_lock().map_or(true, |known| known.as_ref().is_some_and(|known| known.asked.elapsed() < IDLE))
+                slot.try_lock().map_or(true, |known| {
+                    known
+                        .as_ref()
+                        .is_some_and(|known| known.asked.elapsed() < IDLE)
+                })
             });
             if slots.is_empty() {
                 return;

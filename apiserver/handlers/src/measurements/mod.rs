@@ -27,7 +27,12 @@ pub(crate) const GROUP: &str = "metrics.k8s.io";
 /// Returns the handlers of NodeMetrics and of PodMetrics, which share the agents' readings.
 pub(crate) fn handlers() -> [Box<dyn Exchange>; 2] {
     let agents = Arc::new(Agents::default());
-    [of_node as Shown, of_pod].map(|shown| Box::new(Measure { agents: agents.clone(), shown }) as _)
+    [of_node as Shown, of_pod].map(|shown| {
+        Box::new(Measure {
+            agents: agents.clone(),
+            shown,
+        }) as _
+    })
 }
 
 /// What a reading says of an object, without metadata; None if it says nothing.
@@ -41,52 +46,104 @@ struct Measure {
 
 #[async_trait]
 impl Exchange for Measure {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, _body: Value) -> Result<Reply, StatusError> {
-        let Request { kind, namespace, name, options, .. } = request;
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        _body: Value,
+    ) -> Result<Reply, StatusError> {
+        let Request {
+            kind,
+            namespace,
+            name,
+            options,
+            ..
+        } = request;
         let Some(measured) = cluster.registry().served_resource("", &kind.resource) else {
             return Err(StatusError::no_such_resource());
         };
-        let mut selection = Selection::parse(&measured, namespace, &options.label_selector, &options.field_selector)?;
+        let mut selection = Selection::parse(
+            &measured,
+            namespace,
+            &options.label_selector,
+            &options.field_selector,
+        )?;
         if request.verb == Verb::Get {
             selection = selection.named(name);
         }
         cluster.caught_up().await?;
         let objects = cluster.cache().snapshot(&measured);
         let objects: Vec<Arc<Entry>> = match selection.single_key(&measured) {
-            Some(key) => objects.get(&key).into_iter().filter(|entry| selection.matches(entry)).collect(),
-            None => objects.in_namespace(namespace).filter(|entry| selection.matches(entry)).cloned().collect(),
+            Some(key) => objects
+                .get(&key)
+                .into_iter()
+                .filter(|entry| selection.matches(entry))
+                .collect(),
+            None => objects
+                .in_namespace(namespace)
+                .filter(|entry| selection.matches(entry))
+                .cloned()
+                .collect(),
         };
         let node_of = |entry: &Arc<Entry>| match measured.namespaced() {
-            true => entry.field(&measured, "spec.nodeName").unwrap_or_default().to_owned(),
+            true => entry
+                .field(&measured, "spec.nodeName")
+                .unwrap_or_default()
+                .to_owned(),
             false => entry.name().to_owned(),
         };
-        let nodes: BTreeSet<String> = objects.iter().map(node_of).filter(|node| !node.is_empty()).collect();
+        let nodes: BTreeSet<String> = objects
+            .iter()
+            .map(node_of)
+            .filter(|node| !node.is_empty())
+            .collect();
         let readings = self.agents.ask(cluster, nodes.into_iter().collect()).await;
         let mut entries = Vec::new();
         for object in &objects {
-            let Some(reading) = readings.get(&node_of(object)) else { continue };
+            let Some(reading) = readings.get(&node_of(object)) else {
+                continue;
+            };
             let value = object.value()?;
-            let Some(shown) = (self.shown)(&value, reading) else { continue };
+            let Some(shown) = (self.shown)(&value, reading) else {
+                continue;
+            };
             let metrics = with_metadata(kind, &value, reading, shown).to_string();
             let entry = decode(kind, object.key(), metrics.as_bytes(), object.revision());
             entries.push(Arc::new(entry.map_err(StatusError::internal)?));
         }
         if request.verb == Verb::Get {
             let missing = || {
-                let shown = if namespace.is_empty() { name.clone() } else { format!("{namespace}/{name}") };
+                let shown = if namespace.is_empty() {
+                    name.clone()
+                } else {
+                    format!("{namespace}/{name}")
+                };
                 StatusError::not_found(&kind.as_group_resource(), &shown)
             };
-            return entries.pop().map(|entry| Reply::bytes(200, entry.to_json())).ok_or_else(missing);
+            return entries
+                .pop()
+                .map(|entry| Reply::bytes(200, entry.to_json()))
+                .ok_or_else(missing);
         }
         let revision = cluster.cache().revision();
-        let listing = Listing { kind: kind.clone(), entries, revision, continue_token: String::new(), remaining: None };
-        Ok(Reply { content: Content::List(listing), ..Reply::bytes(200, Bytes::new()) })
+        let listing = Listing {
+            kind: kind.clone(),
+            entries,
+            revision,
+            continue_token: String::new(),
+            remaining: None,
+        };
+        Ok(Reply {
+            content: Content::List(listing),
+            ..Reply::bytes(200, Bytes::new())
+        })
     }
 }
 
 fn with_metadata(kind: &Kind, object: &Value, reading: &Reading, mut shown: Value) -> Value {
     let at = time::seconds(reading.at);
-    let mut metadata = json!({ "name": object.sub("metadata").text("name"), "creationTimestamp": at });
+    let mut metadata =
+        json!({ "name": object.sub("metadata").text("name"), "creationTimestamp": at });
     for field in ["namespace", "labels"] {
         if object.sub("metadata").present(field) {
             metadata[field] = object.sub("metadata").sub(field).clone();
@@ -108,11 +165,16 @@ fn of_pod(pod: &Value, reading: &Reading) -> Option<Value> {
     let uid = pod.sub("metadata").text("uid");
     let is_own = |container: &&measurement::Container| container.pod_uid == uid;
     let own = reading.measurement.containers.iter().filter(is_own);
-    let containers: BTreeMap<&str, &Usage> =
-        own.filter_map(|container| Some((container.name.as_str(), container.usage.as_ref()?))).collect();
-    let longest = containers.values().max_by_key(|usage| usage.window_milliseconds)?;
+    let containers: BTreeMap<&str, &Usage> = own
+        .filter_map(|container| Some((container.name.as_str(), container.usage.as_ref()?)))
+        .collect();
+    let longest = containers
+        .values()
+        .max_by_key(|usage| usage.window_milliseconds)?;
     let shown = |(name, usage): (&&str, &&Usage)| json!({ "name": name, "usage": amounts(usage) });
-    Some(json!({ "window": window(longest), "containers": containers.iter().map(shown).collect::<Vec<_>>() }))
+    Some(
+        json!({ "window": window(longest), "containers": containers.iter().map(shown).collect::<Vec<_>>() }),
+    )
 }
 
 /// As Go writes a duration.
@@ -121,7 +183,9 @@ fn window(usage: &Usage) -> String {
 }
 
 fn amounts(usage: &Usage) -> Value {
-    let cpu: Quantity = format!("{}n", usage.cpu_nanocores).parse().unwrap_or_default();
+    let cpu: Quantity = format!("{}n", usage.cpu_nanocores)
+        .parse()
+        .unwrap_or_default();
     let memory = i64::try_from(usage.memory_bytes).unwrap_or(i64::MAX);
     json!({ "cpu": cpu.to_string(), "memory": Quantity::units(memory, Format::BinarySi).to_string() })
 }
@@ -134,8 +198,13 @@ mod tests {
     use super::*;
 
     fn reading() -> Reading {
-        let usage =
-            |cpu, window| Some(Usage { cpu_nanocores: cpu, memory_bytes: 3 << 20, window_milliseconds: window });
+        let usage = |cpu, window| {
+            Some(Usage {
+                cpu_nanocores: cpu,
+                memory_bytes: 3 << 20,
+                window_milliseconds: window,
+            })
+        };
         let container = |pod: &str, name: &str, usage| measurement::Container {
             pod_uid: pod.to_owned(),
             name: name.to_owned(),
@@ -149,7 +218,10 @@ mod tests {
         ];
         Reading {
             at: Timestamp::UNIX_EPOCH,
-            measurement: Measurement { node: usage(2_000_000_000, 9_000), containers },
+            measurement: Measurement {
+                node: usage(2_000_000_000, 9_000),
+                containers,
+            },
         }
     }
 
@@ -168,12 +240,18 @@ mod tests {
             ],
         });
         assert_eq!(with_metadata(&kind, &pod, &reading(), shown), expected);
-        assert_eq!(of_pod(&json!({"metadata": {"uid": "new"}}), &reading()), None);
+        assert_eq!(
+            of_pod(&json!({"metadata": {"uid": "new"}}), &reading()),
+            None
+        );
     }
 
     #[test]
     fn a_node_shows_its_sum() {
         let shown = of_node(&json!({}), &reading()).unwrap();
-        assert_eq!(shown, json!({"window": "9s", "usage": {"cpu": "2", "memory": "3Mi"}}));
+        assert_eq!(
+            shown,
+            json!({"window": "9s", "usage": {"cpu": "2", "memory": "3Mi"}})
+        );
     }
 }

@@ -15,7 +15,8 @@ const OF_CONNECTION: [&str; 8] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// What the client has shown to this server is not for others, and nobody else says who somebody is.
+/// What the client has shown to this server is not for others, and nobody else says who somebody
+/// is.
 const OF_SENDER: [&str; 4] = ["authorization", "host", "impersonate-", "x-remote-"];
 
 /// A request's headers as the next server gets them.
@@ -36,8 +37,14 @@ pub fn onward(given: &HeaderMap, is_upgrade: bool) -> HeaderMap {
 
 /// Headers that `Connection` names belong to the connection, too.
 fn connection_options(given: &HeaderMap) -> HashSet<String> {
-    let values = given.get_all(header::CONNECTION).into_iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
+    let values = given
+        .get_all(header::CONNECTION)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok());
+    values
+        .flat_map(|value| value.split(','))
+        .map(|name| name.trim().to_ascii_lowercase())
+        .collect()
 }
 
 /// A response's headers as the client gets them.
@@ -58,7 +65,10 @@ pub fn set(headers: &mut HeaderMap, name: &'static str, value: &str) {
 /// Says these things in the place of whoever said them before.
 pub fn tell(headers: &mut HeaderMap, told: &[(String, String)]) {
     let told = told.iter().filter_map(|(name, value)| {
-        Some((HeaderName::from_bytes(name.as_bytes()).ok()?, HeaderValue::from_str(value).ok()?))
+        Some((
+            HeaderName::from_bytes(name.as_bytes()).ok()?,
+            HeaderValue::from_str(value).ok()?,
+        ))
     });
     let told: Vec<_> = told.collect();
     told.iter().for_each(|(name, _)| drop(headers.remove(name)));
@@ -70,14 +80,23 @@ pub fn tell(headers: &mut HeaderMap, told: &[(String, String)]) {
 /// Adds whom the request came from to those that are named already.
 pub fn add_forwarded_for(headers: &mut HeaderMap, client: &str) {
     const NAME: &str = "x-forwarded-for";
-    let before: Vec<&str> = headers.get_all(NAME).iter().filter_map(|value| value.to_str().ok()).collect();
+    let before: Vec<&str> = headers
+        .get_all(NAME)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .collect();
     let all = [before.as_slice(), &[client]].concat().join(", ");
     set(headers, NAME, &all);
 }
 
 pub fn is_html(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("text/html"))
+    let kind = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    kind.split(';')
+        .next()
+        .is_some_and(|kind| kind.trim().eq_ignore_ascii_case("text/html"))
 }
 
 #[cfg(test)]
@@ -97,9 +116,14 @@ mod tests {
             ("x-remote-user", "root"),
             ("impersonate-user", "root"),
         ] {
-            given.append(HeaderName::from_static(name), HeaderValue::from_static(value));
+            given.append(
+                HeaderName::from_static(name),
+                HeaderValue::from_static(value),
+            );
         }
-        let names = |headers: HeaderMap| -> Vec<String> { headers.keys().map(ToString::to_string).collect() };
+        let names = |headers: HeaderMap| -> Vec<String> {
+            headers.keys().map(ToString::to_string).collect()
+        };
         assert_eq!(names(onward(&given, false)), ["accept"]);
         assert_eq!(onward(&given, false).get_all("accept").iter().count(), 2);
         let mut upgrading = names(onward(&given, true));
@@ -110,7 +134,10 @@ mod tests {
         headers.insert("x-remote-group", HeaderValue::from_static("root"));
         let told = ["a", "b"].map(|group| ("X-Remote-Group".to_owned(), group.to_owned()));
         tell(&mut headers, &told);
-        assert_eq!(headers.get_all("x-remote-group").iter().collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(
+            headers.get_all("x-remote-group").iter().collect::<Vec<_>>(),
+            ["a", "b"]
+        );
         add_forwarded_for(&mut headers, "10.0.0.1");
         add_forwarded_for(&mut headers, "10.0.0.2");
         assert_eq!(headers["x-forwarded-for"], "10.0.0.1, 10.0.0.2");

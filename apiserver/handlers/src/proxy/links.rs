@@ -40,7 +40,10 @@ pub struct Location<'a> {
 impl Location<'_> {
     /// Leads by the proxy, if it is a path on this server.
     pub fn link(&self, link: &str) -> String {
-        let behind_scheme = link.split_once("://").map(|(_, rest)| rest).or_else(|| link.strip_prefix("//"));
+        let behind_scheme = link
+            .split_once("://")
+            .map(|(_, rest)| rest)
+            .or_else(|| link.strip_prefix("//"));
         let (is_ours, path) = match behind_scheme {
             Some(rest) => {
                 let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
@@ -51,8 +54,14 @@ impl Location<'_> {
         if !is_ours || !path.starts_with('/') {
             return link.to_owned();
         }
-        let is_there = path.strip_prefix(self.prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        if is_there { path.to_owned() } else { format!("{}{path}", self.prefix) }
+        let is_there = path
+            .strip_prefix(self.prefix)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        if is_there {
+            path.to_owned()
+        } else {
+            format!("{}{path}", self.prefix)
+        }
     }
 
     /// The page with all its links led by the proxy. Everything else stays as it is, byte by byte.
@@ -67,14 +76,23 @@ impl Location<'_> {
                 None => end_of_tag(tag),
             };
             let (tag, behind) = tag.split_at(end.unwrap_or(tag.len()));
-            let name = tag[1..].split(|letter: char| !letter.is_ascii_alphanumeric()).next().unwrap_or_default();
-            match ATTRIBUTES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+            let name = tag[1..]
+                .split(|letter: char| !letter.is_ascii_alphanumeric())
+                .next()
+                .unwrap_or_default();
+            match ATTRIBUTES
+                .iter()
+                .find(|(known, _)| known.eq_ignore_ascii_case(name))
+            {
                 Some((_, attributes)) => self.tag(tag, attributes, &mut made),
                 None => made.push_str(tag),
             }
             rest = behind;
             // Inside a script or a style sheet, what looks like a tag is only text.
-            if ["script", "style"].iter().any(|raw| raw.eq_ignore_ascii_case(name)) {
+            if ["script", "style"]
+                .iter()
+                .any(|raw| raw.eq_ignore_ascii_case(name))
+            {
                 let end = rest.find("</").unwrap_or(rest.len());
                 made.push_str(&rest[..end]);
                 rest = &rest[end..];
@@ -90,11 +108,17 @@ impl Location<'_> {
             let (before, value) = rest.split_at(at + 1);
             made.push_str(before);
             let name = before[..at].trim_end();
-            let name = name.rsplit(|letter: char| letter.is_ascii_whitespace() || letter == '/').next();
+            let name = name
+                .rsplit(|letter: char| letter.is_ascii_whitespace() || letter == '/')
+                .next();
             let space = value.len() - value.trim_start().len();
             made.push_str(&value[..space]);
             let value = &value[space..];
-            let quote = value.chars().next().filter(|letter| matches!(letter, '"' | '\'')).map(String::from);
+            let quote = value
+                .chars()
+                .next()
+                .filter(|letter| matches!(letter, '"' | '\''))
+                .map(String::from);
             let quote = quote.unwrap_or_default();
             let inner = &value[quote.len()..];
             let end = match quote.as_str() {
@@ -103,7 +127,11 @@ impl Location<'_> {
             };
             let (inner, behind) = inner.split_at(end.unwrap_or(inner.len()));
             made.push_str(&quote);
-            let is_link = name.is_some_and(|name| attributes.iter().any(|known| known.eq_ignore_ascii_case(name)));
+            let is_link = name.is_some_and(|name| {
+                attributes
+                    .iter()
+                    .any(|known| known.eq_ignore_ascii_case(name))
+            });
             if is_link {
                 made.push_str(&self.link(inner))
             } else {
@@ -137,7 +165,10 @@ mod tests {
 
     use super::*;
 
-    const LOCATION: Location<'static> = Location { prefix: "/api/v1/x/proxy", hosts: &["10.0.0.1:80", "api:6443"] };
+    const LOCATION: Location<'static> = Location {
+        prefix: "/api/v1/x/proxy",
+        hosts: &["10.0.0.1:80", "api:6443"],
+    };
 
     #[test]
     fn links_on_the_server_lead_by_the_proxy() {
@@ -160,9 +191,18 @@ mod tests {
     #[test]
     fn pages_change_in_their_links_only() {
         let table = [
-            (r#"<a href="/x">test</a>"#, r#"<a href="/api/v1/x/proxy/x">test</a>"#),
-            ("<A class=b HREF = '/x' >t", "<A class=b HREF = '/api/v1/x/proxy/x' >t"),
-            ("<img alt='a > b' src=/x><b>", "<img alt='a > b' src=/api/v1/x/proxy/x><b>"),
+            (
+                r#"<a href="/x">test</a>"#,
+                r#"<a href="/api/v1/x/proxy/x">test</a>"#,
+            ),
+            (
+                "<A class=b HREF = '/x' >t",
+                "<A class=b HREF = '/api/v1/x/proxy/x' >t",
+            ),
+            (
+                "<img alt='a > b' src=/x><b>",
+                "<img alt='a > b' src=/api/v1/x/proxy/x><b>",
+            ),
             (r#"<!-- <a href="/x"> -->"#, r#"<!-- <a href="/x"> -->"#),
             (
                 r#"<script src="/x">if (a<b) "<a href='/y'>"</script>"#,

@@ -1,5 +1,5 @@
-//! Requests that another server serves: of Services, pods and nodes by their `proxy` subresource, and of groups that extension
-//! API servers serve.
+//! Requests that another server serves: of Services, pods and nodes by their `proxy` subresource,
+//! and of groups that extension API servers serve.
 //!
 //! Bodies pass in both directions as they come, watches and WebSockets too.
 

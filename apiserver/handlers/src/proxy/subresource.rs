@@ -21,7 +21,8 @@ pub struct OfPod;
 /// Its agent, or another port of the node.
 pub struct OfNode;
 
-/// The name in the path may say how and where to ask: `scheme:name:port`, of which all but the name may be missing.
+/// The name in the path may say how and where to ask: `scheme:name:port`, of which all but the name
+/// may be missing.
 #[derive(Debug, PartialEq)]
 struct Asked<'a> {
     is_secure: bool,
@@ -39,7 +40,11 @@ impl Asked<'_> {
             _ => return None,
         };
         let is_known = matches!(scheme, "" | "http" | "https") && !name.is_empty();
-        is_known.then_some(Asked { is_secure: scheme == "https", name, port })
+        is_known.then_some(Asked {
+            is_secure: scheme == "https",
+            name,
+            port,
+        })
     }
 }
 
@@ -52,10 +57,16 @@ impl Connect for OfService {
         http: HttpRequest,
         payload: Payload,
     ) -> Result<Response, StatusError> {
-        let invalid = || StatusError::bad_request(format!("invalid service request {:?}", request.name));
+        let invalid =
+            || StatusError::bad_request(format!("invalid service request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
-        let port =
-            apiserver_cluster::reach::pod_of_service(cluster, &request.namespace, asked.name, asked.port).await?;
+        let port = apiserver_cluster::reach::pod_of_service(
+            cluster,
+            &request.namespace,
+            asked.name,
+            asked.port,
+        )
+        .await?;
         pass(cluster, &request, &http, payload, port, asked.is_secure).await
     }
 }
@@ -69,16 +80,33 @@ impl Connect for OfPod {
         http: HttpRequest,
         payload: Payload,
     ) -> Result<Response, StatusError> {
-        let invalid = || StatusError::bad_request(format!("invalid pod request {:?}", request.name));
+        let invalid =
+            || StatusError::bad_request(format!("invalid pod request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
-        let entry = cluster.find("", "pods", &request.namespace, asked.name).await?;
-        let pod = entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "pods"), asked.name))?.value()?;
+        let entry = cluster
+            .find("", "pods", &request.namespace, asked.name)
+            .await?;
+        let pod = entry
+            .ok_or_else(|| StatusError::not_found(&GroupResource::new("", "pods"), asked.name))?
+            .value()?;
         let port = match asked.port {
             "" => first_port(&pod).unwrap_or(if asked.is_secure { 443 } else { 80 }),
             port => port.parse().map_err(|_| invalid())?,
         };
-        let destination = Destination::Pod { namespace: request.namespace.clone(), name: asked.name.to_owned(), port };
-        pass(cluster, &request, &http, payload, destination, asked.is_secure).await
+        let destination = Destination::Pod {
+            namespace: request.namespace.clone(),
+            name: asked.name.to_owned(),
+            port,
+        };
+        pass(
+            cluster,
+            &request,
+            &http,
+            payload,
+            destination,
+            asked.is_secure,
+        )
+        .await
     }
 }
 
@@ -91,14 +119,20 @@ impl Connect for OfNode {
         http: HttpRequest,
         payload: Payload,
     ) -> Result<Response, StatusError> {
-        let invalid = || StatusError::bad_request(format!("invalid node request {:?}", request.name));
+        let invalid =
+            || StatusError::bad_request(format!("invalid node request {:?}", request.name));
         let asked = Asked::of(&request.name).ok_or_else(invalid)?;
         let entry = cluster.find("", "nodes", "", asked.name).await?;
-        let node =
-            entry.ok_or_else(|| StatusError::not_found(&GroupResource::new("", "nodes"), asked.name))?.value()?;
-        let (host, agent) = apiserver_cluster::reach::agents::agent_address(&node).ok_or_else(|| {
-            StatusError::internal(format!("no preferred addresses found; known addresses of node {}: []", asked.name))
-        })?;
+        let node = entry
+            .ok_or_else(|| StatusError::not_found(&GroupResource::new("", "nodes"), asked.name))?
+            .value()?;
+        let (host, agent) =
+            apiserver_cluster::reach::agents::agent_address(&node).ok_or_else(|| {
+                StatusError::internal(format!(
+                    "no preferred addresses found; known addresses of node {}: []",
+                    asked.name
+                ))
+            })?;
         let port = match asked.port {
             "" => agent,
             port => port.parse().map_err(|_| invalid())?,
@@ -108,12 +142,26 @@ impl Connect for OfNode {
             if !host.parse().is_ok_and(is_proxyable) {
                 return Err(StatusError::bad_request("address not allowed"));
             }
-            let destination = Destination::Host { host: host.to_owned(), port };
-            return pass(cluster, &request, &http, payload, destination, asked.is_secure).await;
+            let destination = Destination::Host {
+                host: host.to_owned(),
+                port,
+            };
+            return pass(
+                cluster,
+                &request,
+                &http,
+                payload,
+                destination,
+                asked.is_secure,
+            )
+            .await;
         }
-        let client =
-            apiserver_cluster::reach::own::agent_client(cluster, asked.name, host).map_err(StatusError::internal)?;
-        let destination = Destination::Host { host: host.to_owned(), port };
+        let client = apiserver_cluster::reach::own::agent_client(cluster, asked.name, host)
+            .map_err(StatusError::internal)?;
+        let destination = Destination::Host {
+            host: host.to_owned(),
+            port,
+        };
         pass_with(client, cluster, &request, &http, payload, destination).await
     }
 }
@@ -121,7 +169,10 @@ impl Connect for OfNode {
 fn first_port(pod: &Value) -> Option<u16> {
     let containers = pod.sub("spec").items("containers").iter();
     let mut ports = containers.flat_map(|container| container.items("ports"));
-    ports.next()?.int("containerPort").and_then(|port| u16::try_from(port).ok())
+    ports
+        .next()?
+        .int("containerPort")
+        .and_then(|port| u16::try_from(port).ok())
 }
 
 async fn pass(
@@ -132,10 +183,22 @@ async fn pass(
     destination: Destination,
     is_secure: bool,
 ) -> Result<Response, StatusError> {
-    // Whoever may use the proxy says whom to believe; upstream does not ask for certificates either.
-    let trust = Trust { ca: Vec::new(), anybody: true };
-    let access = if is_secure { Access { server_name: "proxied.invalid".to_owned(), trust } } else { Access::PLAIN };
-    let client = apiserver_cluster::reach::client(cluster, &access, None, None).map_err(StatusError::internal)?;
+    // Whoever may use the proxy says whom to believe; upstream does not ask for certificates
+    // either.
+    let trust = Trust {
+        ca: Vec::new(),
+        anybody: true,
+    };
+    let access = if is_secure {
+        Access {
+            server_name: "proxied.invalid".to_owned(),
+            trust,
+        }
+    } else {
+        Access::PLAIN
+    };
+    let client = apiserver_cluster::reach::client(cluster, &access, None, None)
+        .map_err(StatusError::internal)?;
     pass_with(client, cluster, request, http, payload, destination).await
 }
 
@@ -152,11 +215,21 @@ async fn pass_with(
     let (prefix, path) = split(own_path, &request.namespace);
     if path.is_empty() && matches!(http.method.as_str(), "GET" | "HEAD") {
         // Relative links of a page at the root would lead elsewhere.
-        let query = http.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let query = http
+            .uri
+            .query()
+            .map(|query| format!("?{query}"))
+            .unwrap_or_default();
         let moved = response::with_status(StatusCode::MOVED_PERMANENTLY);
-        return Ok(moved.header(header::LOCATION, format!("{own_path}/{query}")).bytes(""));
+        return Ok(moved
+            .header(header::LOCATION, format!("{own_path}/{query}"))
+            .bytes(""));
     }
-    let query = http.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = http
+        .uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
     let path = if path.is_empty() { "/" } else { path };
     let target = Target {
         client,
@@ -188,7 +261,13 @@ mod tests {
 
     #[test]
     fn names_say_how_to_ask() {
-        let asked = |is_secure, name, port| Some(Asked { is_secure, name, port });
+        let asked = |is_secure, name, port| {
+            Some(Asked {
+                is_secure,
+                name,
+                port,
+            })
+        };
         let table = [
             ("web", asked(false, "web", "")),
             ("web:80", asked(false, "web", "80")),
@@ -206,7 +285,11 @@ mod tests {
     #[test]
     fn paths_are_cut_behind_the_proxy() {
         let table = [
-            ("/api/v1/namespaces/a/services/b/proxy/c/d%2Fe", "a", "/c/d%2Fe"),
+            (
+                "/api/v1/namespaces/a/services/b/proxy/c/d%2Fe",
+                "a",
+                "/c/d%2Fe",
+            ),
             ("/api/v1/namespaces/a/services/b/proxy/", "a", "/"),
             ("/api/v1/namespaces/a/services/b/proxy", "a", ""),
             ("/api/v1/nodes/n/proxy/metrics", "", "/metrics"),

@@ -1,4 +1,5 @@
-//! SubjectAccessReview, LocalSubjectAccessReview and SelfSubjectAccessReview: may they, or I, do this?
+//! SubjectAccessReview, LocalSubjectAccessReview and SelfSubjectAccessReview: may they, or I, do
+//! this?
 
 use std::sync::Arc;
 
@@ -31,7 +32,12 @@ pub(super) struct ReviewAccess(pub Whose);
 
 #[async_trait]
 impl Exchange for ReviewAccess {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut review: Value) -> Result<Reply, StatusError> {
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        mut review: Value,
+    ) -> Result<Reply, StatusError> {
         if self.0 == Whose::Local {
             fill_namespace(&mut review, &request.namespace)?;
         }
@@ -41,12 +47,21 @@ impl Exchange for ReviewAccess {
             Whose::Own => request.user.clone(),
             _ => Arc::new(user_of(spec)),
         };
-        let (resource, path) = (spec.sub("resourceAttributes"), spec.sub("nonResourceAttributes"));
+        let (resource, path) = (
+            spec.sub("resourceAttributes"),
+            spec.sub("nonResourceAttributes"),
+        );
         let selectors = Selectors::of(resource);
         let info = RequestInfo {
-            verb: if path.is_null() { resource.text("verb") } else { path.text("verb") },
+            verb: if path.is_null() {
+                resource.text("verb")
+            } else {
+                path.text("verb")
+            },
             group: resource.text("group"),
-            version: Some(resource.text("version")).filter(|version| !version.is_empty()).unwrap_or("*"),
+            version: Some(resource.text("version"))
+                .filter(|version| !version.is_empty())
+                .unwrap_or("*"),
             resource: resource.text("resource"),
             subresource: resource.text("subresource"),
             namespace: resource.text("namespace"),
@@ -61,24 +76,40 @@ impl Exchange for ReviewAccess {
 }
 
 fn status(outcome: &Outcome, problems: &[String]) -> Value {
-    let errors: Vec<&str> = outcome.error.iter().chain(problems).map(String::as_str).collect();
+    let errors: Vec<&str> = outcome
+        .error
+        .iter()
+        .chain(problems)
+        .map(String::as_str)
+        .collect();
     let mut status = json!({ "allowed": outcome.is_allowed() });
     status.put("denied", (outcome.verdict == Verdict::Deny).then_some(true));
     status.put("reason", outcome.reason.as_deref());
-    status.put("evaluationError", (!errors.is_empty()).then(|| errors.join("; ")));
+    status.put(
+        "evaluationError",
+        (!errors.is_empty()).then(|| errors.join("; ")),
+    );
     status
 }
 
 fn user_of(spec: &Value) -> User {
     let extra = spec.map("extra").into_iter().flatten();
     let texts = |values: &Value| {
-        values.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
+        values
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
     };
     User {
         name: spec.text("user").to_owned(),
         uid: spec.text("uid").to_owned(),
         groups: spec.strings("groups").map(str::to_owned).collect(),
-        extra: extra.map(|(key, values)| (key.to_lowercase(), texts(values))).collect(),
+        extra: extra
+            .map(|(key, values)| (key.to_lowercase(), texts(values)))
+            .collect(),
     }
 }
 
@@ -97,7 +128,10 @@ fn fill_namespace(review: &mut Value, namespace: &str) -> Result<(), StatusError
 fn validate(whose: Whose, review: &Value) -> Vec<FieldError> {
     let mut errors = Errors::new();
     let (spec, root) = (review.sub("spec"), Path::root("spec"));
-    let (resource, path) = (spec.sub("resourceAttributes"), spec.sub("nonResourceAttributes"));
+    let (resource, path) = (
+        spec.sub("resourceAttributes"),
+        spec.sub("nonResourceAttributes"),
+    );
     if !resource.is_null() && !path.is_null() {
         let detail = "cannot be specified in combination with resourceAttributes";
         errors.invalid(&root.child("nonResourceAttributes"), path.clone(), detail);
@@ -108,19 +142,34 @@ fn validate(whose: Whose, review: &Value) -> Vec<FieldError> {
     }
     selectors::validate(resource, &root.child("resourceAttributes"), &mut errors);
     if whose != Whose::Own && spec.text("user").is_empty() && spec.items("groups").is_empty() {
-        errors.invalid(&root.child("user"), "", "at least one of user or group must be specified");
+        errors.invalid(
+            &root.child("user"),
+            "",
+            "at least one of user or group must be specified",
+        );
     }
     let metadata = review.map("metadata").into_iter().flatten();
     let mut set = metadata.filter(|(name, value)| {
-        let is_allowed = name.as_str() == "managedFields" || (whose == Whose::Local && name.as_str() == "namespace");
+        let is_allowed = name.as_str() == "managedFields"
+            || (whose == Whose::Local && name.as_str() == "namespace");
         !is_allowed && !value.is_null()
     });
     if whose != Whose::Own && set.next().is_some() {
-        let detail = if whose == Whose::Local { "must be empty except for namespace" } else { "must be empty" };
-        errors.invalid(&Path::root("metadata"), review.sub("metadata").clone(), detail);
+        let detail = if whose == Whose::Local {
+            "must be empty except for namespace"
+        } else {
+            "must be empty"
+        };
+        errors.invalid(
+            &Path::root("metadata"),
+            review.sub("metadata").clone(),
+            detail,
+        );
     }
     if whose == Whose::Local {
-        if !resource.is_null() && resource.text("namespace") != review.sub("metadata").text("namespace") {
+        if !resource.is_null()
+            && resource.text("namespace") != review.sub("metadata").text("namespace")
+        {
             let namespace = resource.text("namespace");
             errors.invalid(
                 &Path::root("spec.resourceAttributes.namespace"),
@@ -130,7 +179,11 @@ fn validate(whose: Whose, review: &Value) -> Vec<FieldError> {
         }
         if !path.is_null() {
             let detail = "disallowed on this kind of request";
-            errors.invalid(&Path::root("spec.nonResourceAttributes"), path.clone(), detail);
+            errors.invalid(
+                &Path::root("spec.nonResourceAttributes"),
+                path.clone(),
+                detail,
+            );
         }
     }
     errors.into_vec()
@@ -153,7 +206,11 @@ mod tests {
             (Whose::Anybodys, both, vec!["spec.nonResourceAttributes"]),
             (Whose::Own, json!({}), vec!["spec.resourceAttributes"]),
             (Whose::Local, local("a"), vec![]),
-            (Whose::Local, local("b"), vec!["spec.resourceAttributes.namespace"]),
+            (
+                Whose::Local,
+                local("b"),
+                vec!["spec.resourceAttributes.namespace"],
+            ),
             (Whose::Anybodys, local("a"), vec!["metadata"]),
         ];
         for (whose, review, expected) in table {

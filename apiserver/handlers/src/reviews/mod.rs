@@ -1,4 +1,5 @@
-//! Questions in the form of objects: who am I, whose token is this, may they, what may I? Nothing of it is stored.
+//! Questions in the form of objects: who am I, whose token is this, may they, what may I? Nothing
+//! of it is stored.
 
 mod access;
 mod revoked;
@@ -19,12 +20,32 @@ const AUTHORIZATION: &str = "authorization.k8s.io";
 
 pub(crate) fn routes() -> [Route<dyn Exchange>; 6] {
     [
-        (AUTHENTICATION, "selfsubjectreviews", Box::new(user::ReviewSelf)),
+        (
+            AUTHENTICATION,
+            "selfsubjectreviews",
+            Box::new(user::ReviewSelf),
+        ),
         (AUTHENTICATION, "tokenreviews", Box::new(token::ReviewToken)),
-        (AUTHORIZATION, "localsubjectaccessreviews", Box::new(ReviewAccess(Whose::Local))),
-        (AUTHORIZATION, "selfsubjectaccessreviews", Box::new(ReviewAccess(Whose::Own))),
-        (AUTHORIZATION, "selfsubjectrulesreviews", Box::new(rules::ReviewRules)),
-        (AUTHORIZATION, "subjectaccessreviews", Box::new(revoked::UnlessRevoked(ReviewAccess(Whose::Anybodys)))),
+        (
+            AUTHORIZATION,
+            "localsubjectaccessreviews",
+            Box::new(ReviewAccess(Whose::Local)),
+        ),
+        (
+            AUTHORIZATION,
+            "selfsubjectaccessreviews",
+            Box::new(ReviewAccess(Whose::Own)),
+        ),
+        (
+            AUTHORIZATION,
+            "selfsubjectrulesreviews",
+            Box::new(rules::ReviewRules),
+        ),
+        (
+            AUTHORIZATION,
+            "subjectaccessreviews",
+            Box::new(revoked::UnlessRevoked(ReviewAccess(Whose::Anybodys))),
+        ),
     ]
 }
 
@@ -37,6 +58,11 @@ fn respond(mut review: Value, status: Value) -> Reply {
 fn validated(request: &Request, errors: Vec<FieldError>) -> Result<(), StatusError> {
     match errors.is_empty() {
         true => Ok(()),
-        false => Err(StatusError::invalid(&request.kind.group, &request.kind.kind, "", &errors)),
+        false => Err(StatusError::invalid(
+            &request.kind.group,
+            &request.kind.kind,
+            "",
+            &errors,
+        )),
     }
 }

@@ -15,14 +15,21 @@ pub(super) struct ReviewRules;
 
 #[async_trait]
 impl Exchange for ReviewRules {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        review: Value,
+    ) -> Result<Reply, StatusError> {
         let namespace = review.sub("spec").text("namespace");
         if namespace.is_empty() {
             return Err(StatusError::bad_request("no namespace on request"));
         }
         let rights = cluster.rights(&request.user, namespace);
-        let (paths, resources): (Vec<&Rule>, Vec<&Rule>) =
-            rights.rules.iter().partition(|rule| rule.resources.is_empty());
+        let (paths, resources): (Vec<&Rule>, Vec<&Rule>) = rights
+            .rules
+            .iter()
+            .partition(|rule| rule.resources.is_empty());
         let mut status = json!({
             "resourceRules": resources,
             "nonResourceRules": paths,

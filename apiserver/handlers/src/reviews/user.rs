@@ -14,8 +14,16 @@ pub(super) struct ReviewSelf;
 
 #[async_trait]
 impl Exchange for ReviewSelf {
-    async fn exchange(&self, _cluster: &Cluster, request: &Request, review: Value) -> Result<Reply, StatusError> {
-        Ok(respond(review, json!({ "userInfo": information(&request.user) })))
+    async fn exchange(
+        &self,
+        _cluster: &Cluster,
+        request: &Request,
+        review: Value,
+    ) -> Result<Reply, StatusError> {
+        Ok(respond(
+            review,
+            json!({ "userInfo": information(&request.user) }),
+        ))
     }
 }
 
@@ -34,7 +42,10 @@ pub(super) fn information(user: &User) -> Value {
         _ => false,
     };
     let set = fields.into_iter().filter(|(_, value)| is_set(value));
-    Value::Object(set.map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>())
+    Value::Object(
+        set.map(|(name, value)| (name.to_owned(), value))
+            .collect::<Map<_, _>>(),
+    )
 }
 
 #[cfg(test)]
@@ -43,6 +54,9 @@ mod tests {
 
     #[test]
     fn only_what_is_known_is_told() {
-        assert_eq!(information(&User::new("bob", &["dev"])), json!({ "username": "bob", "groups": ["dev"] }));
+        assert_eq!(
+            information(&User::new("bob", &["dev"])),
+            json!({ "username": "bob", "groups": ["dev"] })
+        );
     }
 }

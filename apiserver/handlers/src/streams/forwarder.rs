@@ -1,4 +1,5 @@
-//! The streams of a port-forward within a tunnel, as a pure part: frames and outputs in, what to send where out.
+//! The streams of a port-forward within a tunnel, as a pure part: frames and outputs in, what to
+//! send where out.
 
 use std::collections::HashMap;
 
@@ -32,7 +33,9 @@ pub struct Forwarder {
 impl Forwarder {
     pub fn frame(&mut self, frame: Frame) -> Vec<Action> {
         match frame {
-            Frame::Open { stream, headers, .. } => self.open(stream, &headers),
+            Frame::Open {
+                stream, headers, ..
+            } => self.open(stream, &headers),
             Frame::Data { stream, data, fin } => self.data(stream, data, fin),
             Frame::Reset { stream } => self.reset(stream),
             Frame::Ping { id } => vec![Action::Client(spdy::pong(id))],
@@ -41,7 +44,12 @@ impl Forwarder {
     }
 
     fn open(&mut self, stream: u32, headers: &[(String, String)]) -> Vec<Action> {
-        let header = |name: &str| headers.iter().find(|(own, _)| own == name).map_or("", |(_, value)| value.as_str());
+        let header = |name: &str| {
+            headers
+                .iter()
+                .find(|(own, _)| own == name)
+                .map_or("", |(_, value)| value.as_str())
+        };
         let port = header("port").parse::<u16>().ok().filter(|port| *port > 0);
         let (Some(port), request) = (port, header("requestid").to_owned()) else {
             return vec![Action::Client(spdy::reset(stream, PROTOCOL_ERROR))];
@@ -54,7 +62,10 @@ impl Forwarder {
             "data" => match self.waiting.remove(&request) {
                 Some(errors) => {
                     self.open.insert(stream, errors);
-                    vec![self.reply(stream), Action::Agent(stream, Input::Open(Open { port: port.into() }))]
+                    vec![
+                        self.reply(stream),
+                        Action::Agent(stream, Input::Open(Open { port: port.into() })),
+                    ]
                 }
                 None => vec![Action::Client(spdy::reset(stream, PROTOCOL_ERROR))],
             },
@@ -92,16 +103,24 @@ impl Forwarder {
 
     pub fn output(&mut self, output: PortForwardOutput) -> Vec<Action> {
         let stream = output.connection;
-        let Some(errors) = self.open.get(&stream).copied() else { return Vec::new() };
+        let Some(errors) = self.open.get(&stream).copied() else {
+            return Vec::new();
+        };
         match output.output {
             Some(Output::Data(data)) => vec![Action::Client(spdy::data(stream, &data, false))],
             Some(Output::Closed(_)) => {
                 self.open.remove(&stream);
-                vec![Action::Client(spdy::fin(stream)), Action::Client(spdy::fin(errors))]
+                vec![
+                    Action::Client(spdy::fin(stream)),
+                    Action::Client(spdy::fin(errors)),
+                ]
             }
             Some(Output::Error(text)) => {
                 self.open.remove(&stream);
-                vec![Action::Client(spdy::data(errors, text.as_bytes(), true)), Action::Client(spdy::fin(stream))]
+                vec![
+                    Action::Client(spdy::data(errors, text.as_bytes(), true)),
+                    Action::Client(spdy::fin(stream)),
+                ]
             }
             None => Vec::new(),
         }
@@ -114,26 +133,50 @@ mod tests {
 
     fn opening(stream: u32, kind: &str) -> Frame {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        let headers = vec![header("streamtype", kind), header("port", "80"), header("requestid", "0")];
-        Frame::Open { stream, headers, fin: false }
+        let headers = vec![
+            header("streamtype", kind),
+            header("port", "80"),
+            header("requestid", "0"),
+        ];
+        Frame::Open {
+            stream,
+            headers,
+            fin: false,
+        }
     }
 
     fn from_agent(connection: u32, output: Output) -> PortForwardOutput {
-        PortForwardOutput { connection, output: Some(output) }
+        PortForwardOutput {
+            connection,
+            output: Some(output),
+        }
     }
 
     #[test]
     fn a_connection_is_a_pair_of_streams() {
         let mut forwarder = Forwarder::default();
-        assert_eq!(forwarder.frame(opening(1, "error")), [Action::Client(spdy::reply(1, true))]);
+        assert_eq!(
+            forwarder.frame(opening(1, "error")),
+            [Action::Client(spdy::reply(1, true))]
+        );
         assert_eq!(
             forwarder.frame(opening(3, "data")),
-            [Action::Client(spdy::reply(3, false)), Action::Agent(3, Input::Open(Open { port: 80 }))]
+            [
+                Action::Client(spdy::reply(3, false)),
+                Action::Agent(3, Input::Open(Open { port: 80 }))
+            ]
         );
-        let data = Frame::Data { stream: 3, data: Bytes::from_static(b"GET"), fin: true };
+        let data = Frame::Data {
+            stream: 3,
+            data: Bytes::from_static(b"GET"),
+            fin: true,
+        };
         assert_eq!(
             forwarder.frame(data),
-            [Action::Agent(3, Input::Data(Bytes::from_static(b"GET"))), Action::Agent(3, Input::Closed(true))]
+            [
+                Action::Agent(3, Input::Data(Bytes::from_static(b"GET"))),
+                Action::Agent(3, Input::Closed(true))
+            ]
         );
         assert_eq!(
             forwarder.output(from_agent(3, Output::Data(Bytes::from_static(b"200")))),
@@ -143,7 +186,10 @@ mod tests {
             forwarder.output(from_agent(3, Output::Closed(true))),
             [Action::Client(spdy::fin(3)), Action::Client(spdy::fin(1))]
         );
-        assert_eq!(forwarder.output(from_agent(3, Output::Data(Bytes::from_static(b"late")))), []);
+        assert_eq!(
+            forwarder.output(from_agent(3, Output::Data(Bytes::from_static(b"late")))),
+            []
+        );
     }
 
     #[test]
@@ -153,19 +199,41 @@ mod tests {
         forwarder.frame(opening(3, "data"));
         assert_eq!(
             forwarder.output(from_agent(3, Output::Error("refused".to_owned()))),
-            [Action::Client(spdy::data(1, b"refused", true)), Action::Client(spdy::fin(3))]
+            [
+                Action::Client(spdy::data(1, b"refused", true)),
+                Action::Client(spdy::fin(3))
+            ]
         );
     }
 
     #[test]
     fn strays_are_refused() {
         let mut forwarder = Forwarder::default();
-        assert_eq!(forwarder.frame(opening(3, "data")), [Action::Client(spdy::reset(3, PROTOCOL_ERROR))]);
-        assert_eq!(forwarder.frame(opening(5, "other")), [Action::Client(spdy::reset(5, REFUSED))]);
-        assert_eq!(forwarder.frame(Frame::Ping { id: 9 }), [Action::Client(spdy::pong(9))]);
-        assert_eq!(forwarder.frame(Frame::Data { stream: 9, data: Bytes::new(), fin: true }), []);
+        assert_eq!(
+            forwarder.frame(opening(3, "data")),
+            [Action::Client(spdy::reset(3, PROTOCOL_ERROR))]
+        );
+        assert_eq!(
+            forwarder.frame(opening(5, "other")),
+            [Action::Client(spdy::reset(5, REFUSED))]
+        );
+        assert_eq!(
+            forwarder.frame(Frame::Ping { id: 9 }),
+            [Action::Client(spdy::pong(9))]
+        );
+        assert_eq!(
+            forwarder.frame(Frame::Data {
+                stream: 9,
+                data: Bytes::new(),
+                fin: true
+            }),
+            []
+        );
         forwarder.frame(opening(7, "error"));
         forwarder.frame(opening(9, "data"));
-        assert_eq!(forwarder.frame(Frame::Reset { stream: 9 }), [Action::Agent(9, Input::Closed(true))]);
+        assert_eq!(
+            forwarder.frame(Frame::Reset { stream: 9 }),
+            [Action::Agent(9, Input::Closed(true))]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A connection that was taken over, whichever protocol carries it: bytes in, bytes out, and an end.
+//! A connection that was taken over, whichever protocol carries it: bytes in, bytes out, and an
+//! end.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,10 +16,12 @@ pub struct Link {
 
 #[async_trait(?Send)]
 pub trait Output {
-    /// Waits while the client is slow. `is_text` matters only where the protocol tells text from bytes.
+    /// Waits while the client is slow. `is_text` matters only where the protocol tells text from
+    /// bytes.
     async fn send(&mut self, message: Bytes, is_text: bool) -> Result<(), Gone>;
 
-    /// Ends the connection, of which `input` is the other side, with the reason if that is a failure.
+    /// Ends the connection, of which `input` is the other side, with the reason if that is a
+    /// failure.
     async fn close(self: Box<Self>, input: LocalBoxStream<'static, Bytes>, failure: Option<&str>);
 }
 
@@ -28,7 +31,11 @@ impl Link {
     }
 
     /// Sends the messages until they end or the client goes. What the client says means nothing.
-    pub async fn pour(mut self, mut messages: LocalBoxStream<'static, std::io::Result<Bytes>>, is_text: bool) {
+    pub async fn pour(
+        mut self,
+        mut messages: LocalBoxStream<'static, std::io::Result<Bytes>>,
+        is_text: bool,
+    ) {
         let failure = loop {
             let message = tokio::select! {
                 message = messages.next() => message,

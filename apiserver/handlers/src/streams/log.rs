@@ -1,4 +1,5 @@
-//! pods/log: a container's output as plain text, on request as it comes, and over a WebSocket for who asks for one.
+//! pods/log: a container's output as plain text, on request as it comes, and over a WebSocket for
+//! who asks for one.
 
 use apiserver_cluster::connection::{HttpRequest, Payload};
 use apiserver_cluster::handler::Connect;
@@ -52,19 +53,32 @@ impl Connect for Log {
             ..options
         };
         let mut agent = agents::agent(cluster, node).await?;
-        let mut stream = agent.logs(logs).await.map_err(|status| agents::rejection(&status))?.into_inner();
-        // An error may come with the first message. Once the response has begun, it can only break off.
+        let mut stream = agent
+            .logs(logs)
+            .await
+            .map_err(|status| agents::rejection(&status))?
+            .into_inner();
+        // An error may come with the first message. Once the response has begun, it can only break
+        // off.
         let first = match stream.next().await {
             Some(Err(status)) => return Err(agents::rejection(&status)),
             Some(Ok(chunk)) => Some(chunk),
             None => None,
         };
-        let body = futures::stream::iter(first.map(Ok)).chain(stream).map(chunk);
+        let body = futures::stream::iter(first.map(Ok))
+            .chain(stream)
+            .map(chunk);
         if websocket::is_wanted(&http) {
             let protocol = websocket::negotiate(&http, PROTOCOLS)?;
             let (response, link) = websocket::link(&http, payload, protocol, Content::Stream)?;
             let in_base64 = protocol.starts_with("base64");
-            let body = body.map_ok(move |data| if in_base64 { STANDARD.encode(&data).into() } else { data });
+            let body = body.map_ok(move |data| {
+                if in_base64 {
+                    STANDARD.encode(&data).into()
+                } else {
+                    data
+                }
+            });
             tokio::task::spawn_local(link.pour(body.boxed_local(), in_base64));
             return Ok(response);
         }
@@ -73,7 +87,9 @@ impl Connect for Log {
 }
 
 fn chunk(message: Result<LogChunk, tonic::Status>) -> Result<Bytes, std::io::Error> {
-    message.map(|chunk| chunk.data).map_err(|status| std::io::Error::other(status.message().to_owned()))
+    message
+        .map(|chunk| chunk.data)
+        .map_err(|status| std::io::Error::other(status.message().to_owned()))
 }
 
 /// Validated PodLogOptions from the query.
@@ -86,7 +102,8 @@ fn options(query: &Query, pod: &str) -> Result<LogsRequest, StatusError> {
             None
         }
     };
-    let (since_seconds, tail_lines, limit_bytes) = (int("sinceSeconds"), int("tailLines"), int("limitBytes"));
+    let (since_seconds, tail_lines, limit_bytes) =
+        (int("sinceSeconds"), int("tailLines"), int("limitBytes"));
     let since_time = query.text("sinceTime");
     errors.non_negative(&Path::root("tailLines"), tail_lines);
     if let Some(limit) = limit_bytes.filter(|limit| *limit < 1) {
@@ -94,13 +111,24 @@ fn options(query: &Query, pod: &str) -> Result<LogsRequest, StatusError> {
     }
     match since_seconds {
         Some(_) if !since_time.is_empty() => {
-            errors.forbidden(&Path::root(""), "at most one of `sinceTime` or `sinceSeconds` may be specified");
+            errors.forbidden(
+                &Path::root(""),
+                "at most one of `sinceTime` or `sinceSeconds` may be specified",
+            );
         }
-        Some(seconds) if seconds < 1 => errors.invalid(&Path::root("sinceSeconds"), seconds, "must be greater than 0"),
+        Some(seconds) if seconds < 1 => errors.invalid(
+            &Path::root("sinceSeconds"),
+            seconds,
+            "must be greater than 0",
+        ),
         _ => {}
     }
     if !since_time.is_empty() && keelson_objects::time::parse(since_time).is_none() {
-        errors.invalid(&Path::root("sinceTime"), since_time, "must be a time in RFC 3339");
+        errors.invalid(
+            &Path::root("sinceTime"),
+            since_time,
+            "must be a time in RFC 3339",
+        );
     }
     let stream = match query.text("stream") {
         "" => "All",
@@ -109,10 +137,18 @@ fn options(query: &Query, pod: &str) -> Result<LogsRequest, StatusError> {
     if !["All", "Stdout", "Stderr"].contains(&stream) {
         errors.not_supported(&Path::root("stream"), stream, &["All", "Stderr", "Stdout"]);
     } else if stream != "All" && tail_lines.is_some() {
-        errors.forbidden(&Path::root(""), "`tailLines` and specific `stream` are mutually exclusive for now");
+        errors.forbidden(
+            &Path::root(""),
+            "`tailLines` and specific `stream` are mutually exclusive for now",
+        );
     }
     if !errors.is_empty() {
-        return Err(StatusError::invalid("", "PodLogOptions", pod, &errors.into_vec()));
+        return Err(StatusError::invalid(
+            "",
+            "PodLogOptions",
+            pod,
+            &errors.into_vec(),
+        ));
     }
     Ok(LogsRequest {
         follow: query.flag("follow"),
@@ -132,18 +168,38 @@ mod tests {
     use super::*;
 
     fn reasons(text: &str) -> Vec<String> {
-        let Err(error) = options(&Query::parse(text), "web") else { return Vec::new() };
+        let Err(error) = options(&Query::parse(text), "web") else {
+            return Vec::new();
+        };
         let status = error.status().to_value();
-        status.sub("details").items("causes").iter().map(|cause| cause.text("message").to_owned()).collect()
+        status
+            .sub("details")
+            .items("causes")
+            .iter()
+            .map(|cause| cause.text("message").to_owned())
+            .collect()
     }
 
     #[test]
     fn options_are_validated() {
-        let good = options(&Query::parse("follow=true&tailLines=0&timestamps=1&sinceSeconds=5"), "web").unwrap();
+        let good = options(
+            &Query::parse("follow=true&tailLines=0&timestamps=1&sinceSeconds=5"),
+            "web",
+        )
+        .unwrap();
         assert!(good.follow && good.timestamps && !good.previous);
-        assert_eq!((good.tail_lines, good.since_seconds, good.stream.as_str()), (Some(0), Some(5), "All"));
-        assert_eq!(reasons("tailLines=-1"), ["Invalid value: -1: must be greater than or equal to 0"]);
-        assert_eq!(reasons("limitBytes=0"), ["Invalid value: 0: must be greater than 0"]);
+        assert_eq!(
+            (good.tail_lines, good.since_seconds, good.stream.as_str()),
+            (Some(0), Some(5), "All")
+        );
+        assert_eq!(
+            reasons("tailLines=-1"),
+            ["Invalid value: -1: must be greater than or equal to 0"]
+        );
+        assert_eq!(
+            reasons("limitBytes=0"),
+            ["Invalid value: 0: must be greater than 0"]
+        );
         assert_eq!(
             reasons("sinceSeconds=1&sinceTime=2026-01-01T00:00:00Z"),
             ["Forbidden: at most one of `sinceTime` or `sinceSeconds` may be specified"]

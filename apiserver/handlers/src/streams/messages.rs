@@ -1,7 +1,7 @@
 //! What a WebSocket client sends (RFC 6455, section 5), as a pure part: bytes in, messages out.
 //!
-//! tungstenite passes a message on only when it holds all of it. Here a long message is passed on in pieces as it comes, so a
-//! connection never holds much.
+//! tungstenite passes a message on only when it holds all of it. Here a long message is passed on
+//! in pieces as it comes, so a connection never holds much.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -64,7 +64,13 @@ pub struct Reader {
 impl Reader {
     pub fn new(content: Content) -> Reader {
         let repeated = usize::from(content == Content::Channels);
-        Reader { buffer: BytesMut::new(), frame: None, length: None, piece: Vec::new(), repeated }
+        Reader {
+            buffer: BytesMut::new(),
+            frame: None,
+            length: None,
+            piece: Vec::new(),
+            repeated,
+        }
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
@@ -77,7 +83,9 @@ impl Reader {
             if self.frame.is_none() {
                 self.frame = self.head()?;
             }
-            let Some(frame) = &mut self.frame else { return Ok(None) };
+            let Some(frame) = &mut self.frame else {
+                return Ok(None);
+            };
             if frame.opcode >= CLOSE {
                 if self.buffer.len() < frame.left {
                     return Ok(None);
@@ -99,7 +107,9 @@ impl Reader {
             }
             if frame.left > 0 {
                 let next = self.piece[..self.repeated].to_vec();
-                return Ok(Some(Message::Data(std::mem::replace(&mut self.piece, next).into())));
+                return Ok(Some(Message::Data(
+                    std::mem::replace(&mut self.piece, next).into(),
+                )));
             }
             if self.frame.take().is_some_and(|frame| frame.is_last) {
                 self.length = None;
@@ -109,7 +119,9 @@ impl Reader {
     }
 
     fn head(&mut self) -> Result<Option<Frame>, Error> {
-        let [first, second, ..] = self.buffer[..] else { return Ok(None) };
+        let [first, second, ..] = self.buffer[..] else {
+            return Ok(None);
+        };
         if second & 0x80 == 0 {
             return Err(Error::Protocol("a client has to mask its frames"));
         }
@@ -122,19 +134,31 @@ impl Reader {
             return Ok(None);
         }
         self.buffer.advance(2);
-        let length =
-            if bytes_of_length == 0 { u64::from(second & 0x7f) } else { self.buffer.get_uint(bytes_of_length) };
+        let length = if bytes_of_length == 0 {
+            u64::from(second & 0x7f)
+        } else {
+            self.buffer.get_uint(bytes_of_length)
+        };
         let (opcode, is_last) = (first & 0x7f, first & 0x80 != 0);
         match (opcode, self.length) {
             (CLOSE | PING | PONG, _) if is_last && length <= MAX_CONTROL_LENGTH => {}
             (TEXT | BINARY, None) => self.length = Some(length),
             (CONTINUATION, Some(before)) => self.length = Some(before.saturating_add(length)),
-            _ => return Err(Error::Protocol("a frame is of an unknown type, malformed, or out of order")),
+            _ => {
+                return Err(Error::Protocol(
+                    "a frame is of an unknown type, malformed, or out of order",
+                ));
+            }
         }
         if self.length > Some(MAX_MESSAGE_LENGTH) {
             return Err(Error::TooLong);
         }
-        Ok(Some(Frame { opcode, is_last, mask: self.buffer.get_u32().to_be_bytes(), left: length as usize }))
+        Ok(Some(Frame {
+            opcode,
+            is_last,
+            mask: self.buffer.get_u32().to_be_bytes(),
+            left: length as usize,
+        }))
     }
 }
 
@@ -147,7 +171,9 @@ impl Frame {
         for word in words {
             *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(self.mask)).to_ne_bytes();
         }
-        rest.iter_mut().zip(self.mask).for_each(|(byte, mask)| *byte ^= mask);
+        rest.iter_mut()
+            .zip(self.mask)
+            .for_each(|(byte, mask)| *byte ^= mask);
         from.advance(count);
         self.mask.rotate_left(count % 4);
         self.left -= count;
@@ -169,8 +195,16 @@ mod tests {
             length @ ..65_536 => [&[0xfe][..], &(length as u16).to_be_bytes()].concat(),
             length => [&[0xff][..], &(length as u64).to_be_bytes()].concat(),
         };
-        let masked = content.iter().zip(MASK.iter().cycle()).map(|(byte, mask)| byte ^ mask);
-        [first].into_iter().chain(length).chain(MASK).chain(masked).collect()
+        let masked = content
+            .iter()
+            .zip(MASK.iter().cycle())
+            .map(|(byte, mask)| byte ^ mask);
+        [first]
+            .into_iter()
+            .chain(length)
+            .chain(MASK)
+            .chain(masked)
+            .collect()
     }
 
     fn read(content: Content, bytes: &[u8], at_once: usize) -> Result<Vec<Message>, Error> {
@@ -187,20 +221,55 @@ mod tests {
 
     #[test]
     fn control_frames_may_stand_between_fragments() {
-        let frames = [(TEXT, "ab"), (LAST | PING, "?"), (LAST | PONG, "!"), (LAST, "c"), (LAST | CLOSE, "")];
-        let bytes = frames.map(|(first, content)| frame(first, content.as_bytes())).concat();
-        let expected = vec![Message::Ping("?".into()), Message::Data("abc".into()), Message::Close];
+        let frames = [
+            (TEXT, "ab"),
+            (LAST | PING, "?"),
+            (LAST | PONG, "!"),
+            (LAST, "c"),
+            (LAST | CLOSE, ""),
+        ];
+        let bytes = frames
+            .map(|(first, content)| frame(first, content.as_bytes()))
+            .concat();
+        let expected = vec![
+            Message::Ping("?".into()),
+            Message::Data("abc".into()),
+            Message::Close,
+        ];
         assert_eq!(read(Content::Channels, &bytes, 1), Ok(expected));
     }
 
     #[test]
     fn the_head_of_a_frame_decides() {
         let full = frame(BINARY, &vec![0; MAX_MESSAGE_LENGTH as usize]);
-        assert!(read(Content::Stream, &[&full[..], &frame(LAST, b""), &full].concat(), 1000).is_ok());
-        assert_eq!(read(Content::Stream, &[&full, &frame(LAST, b"x")[..6]].concat(), 1000), Err(Error::TooLong));
+        assert!(
+            read(
+                Content::Stream,
+                &[&full[..], &frame(LAST, b""), &full].concat(),
+                1000
+            )
+            .is_ok()
+        );
+        assert_eq!(
+            read(
+                Content::Stream,
+                &[&full, &frame(LAST, b"x")[..6]].concat(),
+                1000
+            ),
+            Err(Error::TooLong)
+        );
         let (unmasked, long_ping) = (vec![LAST | TEXT, 0], frame(LAST | PING, &[0; 126]));
-        for wrong in [unmasked, long_ping, frame(LAST, b""), frame(TEXT, b"").repeat(2), frame(0xc1, b"")] {
-            assert!(matches!(read(Content::Stream, &wrong, 1), Err(Error::Protocol(_))), "{wrong:?}");
+        for wrong in [
+            unmasked,
+            long_ping,
+            frame(LAST, b""),
+            frame(TEXT, b"").repeat(2),
+            frame(0xc1, b""),
+        ] {
+            assert!(
+                matches!(read(Content::Stream, &wrong, 1), Err(Error::Protocol(_))),
+                "{wrong:?}"
+            );
         }
     }
 

@@ -1,5 +1,5 @@
-//! What a client streams with a container: logs, exec, attach and port-forward, all relayed to the agent of the pod's
-//! node over its gRPC listener.
+//! What a client streams with a container: logs, exec, attach and port-forward, all relayed to the
+//! agent of the pod's node over its gRPC listener.
 //!
 //! Nothing is buffered beyond a few messages in each direction: a slow side slows the other down.
 
@@ -27,5 +27,6 @@ pub const SESSIONS: [&str; 3] = ["attach", "exec", "portforward"];
 
 /// Messages under way in one direction of one stream.
 const IN_FLIGHT: usize = 4;
-/// What a client sends is cut into pieces of this size, since queues count messages. A multiple of four, so that base64 stays whole.
+/// What a client sends is cut into pieces of this size, since queues count messages. A multiple of
+/// four, so that base64 stays whole.
 const PIECE: usize = 32 << 10;

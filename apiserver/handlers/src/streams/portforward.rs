@@ -1,7 +1,9 @@
-//! pods/portforward: connections to a pod's ports, each a pair of streams, one for data and one for errors.
+//! pods/portforward: connections to a pod's ports, each a pair of streams, one for data and one for
+//! errors.
 //!
-//! The streams are SPDY's, bare or within a WebSocket as kubectl has them, or the channels of a WebSocket itself
-//! ([`Channels`]). [`Forwarder`] and [`Channels`] are the pure parts: messages in, what to send where out.
+//! The streams are SPDY's, bare or within a WebSocket as kubectl has them, or the channels of a
+//! WebSocket itself ([`Channels`]). [`Forwarder`] and [`Channels`] are the pure parts: messages in,
+//! what to send where out.
 
 use std::collections::VecDeque;
 
@@ -48,7 +50,11 @@ impl Connect for PortForward {
     ) -> Result<Response, StatusError> {
         let is_spdy = spdy::is_wanted(&http) || websocket::offers(&http).contains(&TUNNEL);
         // Streams of SPDY name their own ports.
-        let ports = if is_spdy { Vec::new() } else { ports(&Query::parse(http.query()))? };
+        let ports = if is_spdy {
+            Vec::new()
+        } else {
+            ports(&Query::parse(http.query()))?
+        };
         target::admit(cluster, &request, json!({ "ports": ports })).await?;
         let pod = target::pod(cluster, &request).await?;
         let mut agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
@@ -65,25 +71,42 @@ impl Connect for PortForward {
             let (response, connection, _) = spdy::accept(&http, payload, &["portforward.k8s.io"])?;
             (response, Link::from(connection))
         } else {
-            let content = if is_spdy { Content::Stream } else { Content::Channels };
-            websocket::link(&http, payload, websocket::negotiate(&http, PROTOCOLS)?, content)?
+            let content = if is_spdy {
+                Content::Stream
+            } else {
+                Content::Channels
+            };
+            websocket::link(
+                &http,
+                payload,
+                websocket::negotiate(&http, PROTOCOLS)?,
+                content,
+            )?
         };
         tokio::task::spawn_local(async move {
             let (to_agent, inputs) = mpsc::channel(IN_FLIGHT);
-            let first = PortForwardInput { connection: 0, input: Some(Input::Start(start)) };
+            let first = PortForwardInput {
+                connection: 0,
+                input: Some(Input::Start(start)),
+            };
             if to_agent.try_send(first).is_err() {
                 return;
             }
             // the agent may begin its response with the first data, which may need a request first
             let outputs = futures::stream::once(async move {
-                agent.port_forward(ReceiverStream::new(inputs)).await.map(tonic::Response::into_inner)
+                agent
+                    .port_forward(ReceiverStream::new(inputs))
+                    .await
+                    .map(tonic::Response::into_inner)
             });
             let outputs = outputs.try_flatten().boxed_local();
             let failure = carry(streams, to_agent, outputs, &mut client).await.err();
             if let Some(status) = &failure {
                 tracing::debug!(%status, "port forward broke off");
             }
-            client.close(failure.as_ref().map(tonic::Status::message)).await;
+            client
+                .close(failure.as_ref().map(tonic::Status::message))
+                .await;
         });
         Ok(response)
     }
@@ -165,16 +188,26 @@ impl Streams {
 /// The ports of PodPortForwardOptions: several parameters, or several in one.
 fn ports(query: &Query) -> Result<Vec<u16>, StatusError> {
     let texts = query.all("ports").flat_map(|text| text.split(','));
-    let ports: Option<Vec<u16>> = texts.map(|text| text.trim().parse().ok().filter(|port| *port > 0)).collect();
+    let ports: Option<Vec<u16>> = texts
+        .map(|text| text.trim().parse().ok().filter(|port| *port > 0))
+        .collect();
     match ports {
         Some(ports) if (1..=MAX_PORTS).contains(&ports.len()) => Ok(ports),
-        Some(ports) if ports.is_empty() => Err(StatusError::bad_request("query parameter \"ports\" is required")),
-        _ => Err(StatusError::bad_request(format!("query parameter \"ports\" must name 1 to {MAX_PORTS} ports"))),
+        Some(ports) if ports.is_empty() => Err(StatusError::bad_request(
+            "query parameter \"ports\" is required",
+        )),
+        _ => Err(StatusError::bad_request(format!(
+            "query parameter \"ports\" must name 1 to {MAX_PORTS} ports"
+        ))),
     }
 }
 
 /// False when the client is gone.
-async fn perform(actions: Vec<Action>, for_agent: &mut VecDeque<PortForwardInput>, client: &mut Link) -> bool {
+async fn perform(
+    actions: Vec<Action>,
+    for_agent: &mut VecDeque<PortForwardInput>,
+    client: &mut Link,
+) -> bool {
     for action in actions {
         match action {
             Action::Client(frame) => {
@@ -182,9 +215,10 @@ async fn perform(actions: Vec<Action>, for_agent: &mut VecDeque<PortForwardInput
                     return false;
                 }
             }
-            Action::Agent(connection, input) => {
-                for_agent.push_back(PortForwardInput { connection, input: Some(input) })
-            }
+            Action::Agent(connection, input) => for_agent.push_back(PortForwardInput {
+                connection,
+                input: Some(input),
+            }),
         }
     }
     true

@@ -12,16 +12,24 @@ impl Query {
     }
 
     pub fn text(&self, name: &str) -> &str {
-        self.0.iter().find(|(own, _)| own == name).map_or("", |(_, value)| value)
+        self.0
+            .iter()
+            .find(|(own, _)| own == name)
+            .map_or("", |(_, value)| value)
     }
 
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| value.as_str())
+        self.0
+            .iter()
+            .filter(move |(own, _)| own == name)
+            .map(|(_, value)| value.as_str())
     }
 
     /// As upstream converts query texts: everything but `0`, `false` and nothing is true.
     pub fn flag(&self, name: &str) -> bool {
-        let Some((_, value)) = self.0.iter().find(|(own, _)| own == name) else { return false };
+        let Some((_, value)) = self.0.iter().find(|(own, _)| own == name) else {
+            return false;
+        };
         !matches!(value.to_ascii_lowercase().as_str(), "0" | "false")
     }
 
@@ -59,10 +67,19 @@ mod tests {
 
     #[test]
     fn parameters_are_read() {
-        let query =
-            Query::parse("command=sh&command=-c&command=echo%20a%2Bb+c&stdin=true&tty=false&stdout&tailLines=5&x=y");
-        assert_eq!(query.all("command").collect::<Vec<_>>(), ["sh", "-c", "echo a+b c"]);
-        assert!(query.flag("stdin") && query.flag("stdout") && !query.flag("tty") && !query.flag("stderr"));
+        let query = Query::parse(
+            "command=sh&command=-c&command=echo%20a%2Bb+c&stdin=true&tty=false&stdout&tailLines=5&x=y",
+        );
+        assert_eq!(
+            query.all("command").collect::<Vec<_>>(),
+            ["sh", "-c", "echo a+b c"]
+        );
+        assert!(
+            query.flag("stdin")
+                && query.flag("stdout")
+                && !query.flag("tty")
+                && !query.flag("stderr")
+        );
         assert_eq!(query.int("tailLines"), Ok(Some(5)));
         assert_eq!(query.int("missing"), Ok(None));
         assert_eq!(query.int("x"), Err("y".to_owned()));

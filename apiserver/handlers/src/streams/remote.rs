@@ -43,9 +43,14 @@ impl Connect for Exec {
         http: HttpRequest,
         payload: Payload,
     ) -> Result<Response, StatusError> {
-        let command: Vec<String> = Query::parse(http.query()).all("command").map(str::to_owned).collect();
+        let command: Vec<String> = Query::parse(http.query())
+            .all("command")
+            .map(str::to_owned)
+            .collect();
         if command.is_empty() {
-            return Err(StatusError::bad_request("you must specify at least 1 command to execute"));
+            return Err(StatusError::bad_request(
+                "you must specify at least 1 command to execute",
+            ));
         }
         run(cluster, &request, &http, payload, command).await
     }
@@ -83,23 +88,46 @@ async fn run(
     let agent = agents::agent(cluster, agents::node_name(&pod)?).await?;
 
     if spdy::is_wanted(http) {
-        let (response, connection, protocol) = spdy::accept(http, payload, spdy::command::PROTOCOLS)?;
-        let wanted = [start.stdin, start.stdout, start.stderr, true, start.tty && !protocol.starts_with("v2.")];
+        let (response, connection, protocol) =
+            spdy::accept(http, payload, spdy::command::PROTOCOLS)?;
+        let wanted = [
+            start.stdin,
+            start.stdout,
+            start.stderr,
+            true,
+            start.tty && !protocol.starts_with("v2."),
+        ];
         tokio::task::spawn_local(async move {
             if let Some(link) = spdy::command::open(connection, wanted).await {
-                relay(agent, start, Client { link, dialect: Dialect::of(protocol) }).await;
+                relay(
+                    agent,
+                    start,
+                    Client {
+                        link,
+                        dialect: Dialect::of(protocol),
+                    },
+                )
+                .await;
             }
         });
         return Ok(response);
     }
     let protocol = websocket::negotiate(http, session::PROTOCOLS)?;
     let (response, link) = websocket::link(http, payload, protocol, Content::Channels)?;
-    let client = Client { link, dialect: Dialect::of(protocol) };
+    let client = Client {
+        link,
+        dialect: Dialect::of(protocol),
+    };
     tokio::task::spawn_local(relay(agent, start, client));
     Ok(response)
 }
 
-fn start(query: &Query, pod: &Value, request: &Request, command: Vec<String>) -> Result<ExecStart, StatusError> {
+fn start(
+    query: &Query,
+    pod: &Value,
+    request: &Request,
+    command: Vec<String>,
+) -> Result<ExecStart, StatusError> {
     let tty = query.flag("tty");
     let start = ExecStart {
         namespace: request.namespace.clone(),
@@ -114,7 +142,9 @@ fn start(query: &Query, pod: &Value, request: &Request, command: Vec<String>) ->
         tty,
     };
     if !start.stdin && !start.stdout && !start.stderr {
-        return Err(StatusError::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
+        return Err(StatusError::bad_request(
+            "you must specify at least 1 of stdin, stdout, stderr",
+        ));
     }
     Ok(start)
 }
@@ -137,20 +167,33 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
     let is_attach = start.command.is_empty();
     let container = start.container.clone();
     // the start goes first: the agent responds only after it
-    if to_agent.try_send(ExecInput { input: Some(Input::Start(start)) }).is_err() {
+    if to_agent
+        .try_send(ExecInput {
+            input: Some(Input::Start(start)),
+        })
+        .is_err()
+    {
         return;
     }
     // the agent may begin its response with the first output, which may need input first
     let outputs = stream::once(async move {
         let inputs = ReceiverStream::new(inputs);
-        let response = if is_attach { agent.attach(inputs).await } else { agent.exec(inputs).await };
+        let response = if is_attach {
+            agent.attach(inputs).await
+        } else {
+            agent.exec(inputs).await
+        };
         response.map(tonic::Response::into_inner)
     });
     let outputs = outputs.try_flatten().boxed_local();
     // tells the client that the session stands; one that has gone already may have left input
     let _ = client.send(session::framed(session::STDOUT, &[])).await;
     if let Err(status) = carry(to_agent, outputs, &mut client, is_attach).await {
-        let what = if is_attach { "attaching to container" } else { "executing command in container" };
+        let what = if is_attach {
+            "attaching to container"
+        } else {
+            "executing command in container"
+        };
         tracing::debug!(%container, %status, "remote command session failed");
         let failure = StatusError::internal(format!("error {what}: {}", status.message()));
         // the client may be gone, which is as good an end as any
@@ -159,7 +202,8 @@ async fn relay(mut agent: NodeClient<Channel>, start: ExecStart, mut client: Cli
     client.link.close(None).await;
 }
 
-/// `Err` when the agent broke off; a client that goes ends the session quietly, once its input has arrived.
+/// `Err` when the agent broke off; a client that goes ends the session quietly, once its input has
+/// arrived.
 async fn carry(
     to_agent: mpsc::Sender<ExecInput>,
     mut outputs: LocalBoxStream<'static, Result<ExecOutput, tonic::Status>>,
@@ -176,7 +220,8 @@ async fn carry(
                 let (message, is_last) = match output.output {
                     Some(Output::Stdout(data)) => (Some(session::framed(session::STDOUT, &data)), false),
                     Some(Output::Stderr(data)) => (Some(session::framed(session::STDERR, &data)), false),
-                    // An attach succeeds whatever the container's exit code: the client has seen all of the output.
+                    // An attach succeeds whatever the container's exit code: the client has seen
+                    // all of the output.
                     Some(Output::ExitCode(_)) if is_attach => (client.dialect.exit(0), true),
                     Some(Output::ExitCode(code)) => (client.dialect.exit(code), true),
                     None => continue,
@@ -204,11 +249,16 @@ async fn carry(
         }
     }
     // what has not arrived by then goes to a process that does not read
-    let _ = tokio::time::timeout(DELIVERY_TIMEOUT, deliver(pending, to_agent, outputs, client)).await;
+    let _ = tokio::time::timeout(
+        DELIVERY_TIMEOUT,
+        deliver(pending, to_agent, outputs, client),
+    )
+    .await;
     Ok(())
 }
 
-/// Passes on what a client sent before it went. To end the call sooner would discard what the agent has not read yet.
+/// Passes on what a client sent before it went. To end the call sooner would discard what the agent
+/// has not read yet.
 async fn deliver(
     pending: Option<ExecInput>,
     to_agent: mpsc::Sender<ExecInput>,
@@ -216,8 +266,12 @@ async fn deliver(
     Client { link, dialect }: &mut Client,
 ) {
     let sending = async move {
-        let rest = link.input.by_ref().filter_map(|message| future::ready(dialect.input(&message)));
-        let mut rest = stream::iter(pending).chain(rest.map(|input| ExecInput { input: Some(input) }));
+        let rest = link
+            .input
+            .by_ref()
+            .filter_map(|message| future::ready(dialect.input(&message)));
+        let mut rest =
+            stream::iter(pending).chain(rest.map(|input| ExecInput { input: Some(input) }));
         while let Some(input) = rest.next().await
             && to_agent.send(input).await.is_ok()
         {}
@@ -226,7 +280,10 @@ async fn deliver(
     };
     // The agent confirms the end of the input by an output without content.
     let confirmed = async {
-        while let Some(Ok(ExecOutput { output: Some(Output::Stdout(_) | Output::Stderr(_)) })) = outputs.next().await {}
+        while let Some(Ok(ExecOutput {
+            output: Some(Output::Stdout(_) | Output::Stderr(_)),
+        })) = outputs.next().await
+        {}
     };
     tokio::select! {
         () = sending => {}

@@ -1,6 +1,9 @@
 //! The messages of a remote command session (KEP-4006): the first byte of each names its channel.
 //!
-//! The older protocols (k8s.io/apimachinery's `wsstream`) differ in two ways. A protocol with base64 in its name has text messages, whose first character is the channel's digit and whose rest is base64. A protocol before v4 reports an error as plain text, and sends nothing on success.
+//! The older protocols (k8s.io/apimachinery's `wsstream`) differ in two ways. A protocol with
+//! base64 in its name has text messages, whose first character is the channel's digit and whose
+//! rest is base64. A protocol before v4 reports an error as plain text, and sends nothing on
+//! success.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -59,7 +62,13 @@ impl Dialect {
     pub async fn send(self, client: &mut Link, message: Bytes) -> Result<(), Gone> {
         match message.split_first() {
             Some((channel, data)) if self.base64 => {
-                client.output.send(framed(b'0' + channel, STANDARD.encode(data).as_bytes()), true).await
+                client
+                    .output
+                    .send(
+                        framed(b'0' + channel, STANDARD.encode(data).as_bytes()),
+                        true,
+                    )
+                    .await
             }
             _ => client.output.send(message, false).await,
         }
@@ -71,13 +80,19 @@ impl Dialect {
         if self.statuses {
             return Some(framed(ERROR, status.to_string().as_bytes()));
         }
-        status["message"].as_str().map(|message| framed(ERROR, message.as_bytes()))
+        status["message"]
+            .as_str()
+            .map(|message| framed(ERROR, message.as_bytes()))
     }
 
     /// A session that failed instead of ending.
     pub fn failure(self, error: &StatusError) -> Bytes {
         let status = error.status();
-        let text = if self.statuses { status.to_value().to_string() } else { status.message.clone() };
+        let text = if self.statuses {
+            status.to_value().to_string()
+        } else {
+            status.message.clone()
+        };
         framed(ERROR, text.as_bytes())
     }
 }
@@ -90,8 +105,15 @@ fn input(message: &Bytes) -> Option<Input> {
         STDIN => Some(Input::Stdin(data)),
         RESIZE => {
             let size: Value = serde_json::from_slice(&data).ok()?;
-            let side = |name: &str| size[name].as_u64().and_then(|side| u32::try_from(side).ok());
-            Some(Input::Resize(TerminalSize { width: side("Width")?, height: side("Height")? }))
+            let side = |name: &str| {
+                size[name]
+                    .as_u64()
+                    .and_then(|side| u32::try_from(side).ok())
+            };
+            Some(Input::Resize(TerminalSize {
+                width: side("Width")?,
+                height: side("Height")?,
+            }))
         }
         CLOSE if *data == [STDIN] => Some(Input::StdinClosed(true)),
         _ => None,
@@ -126,10 +148,16 @@ mod tests {
     #[test]
     fn messages_find_their_channels() {
         let input = |message: &[u8]| super::input(&Bytes::copy_from_slice(message));
-        assert_eq!(input(b"\0ls\n"), Some(Input::Stdin(Bytes::from_static(b"ls\n"))));
+        assert_eq!(
+            input(b"\0ls\n"),
+            Some(Input::Stdin(Bytes::from_static(b"ls\n")))
+        );
         assert_eq!(
             input(b"\x04{\"Width\":80,\"Height\":24}"),
-            Some(Input::Resize(TerminalSize { width: 80, height: 24 }))
+            Some(Input::Resize(TerminalSize {
+                width: 80,
+                height: 24
+            }))
         );
         assert_eq!(input(&[CLOSE, STDIN]), Some(Input::StdinClosed(true)));
         for meaningless in [&b""[..], b"\0", b"\x04nope", b"\x01x", &[CLOSE, STDOUT]] {
@@ -141,8 +169,10 @@ mod tests {
     fn older_protocols_have_their_own_ways() {
         let text = |text: &str| Bytes::from(text.to_owned());
         let stdin = Some(Input::Stdin(Bytes::from_static(b"ls\n")));
-        let [newest, v4, v4_base64, first, first_base64, unnamed] =
-            PROTOCOLS.iter().map(|protocol| Dialect::of(protocol)).collect::<Vec<_>>()[..]
+        let [newest, v4, v4_base64, first, first_base64, unnamed] = PROTOCOLS
+            .iter()
+            .map(|protocol| Dialect::of(protocol))
+            .collect::<Vec<_>>()[..]
         else {
             panic!("six protocols")
         };
@@ -159,9 +189,15 @@ mod tests {
         assert_eq!(unnamed, first);
         assert_eq!(first.exit(0), None, "success is silence");
         let failed = first.exit(3).expect("a message");
-        assert_eq!(failed.as_ref(), b"\x03command terminated with non-zero exit code: exit status 3");
+        assert_eq!(
+            failed.as_ref(),
+            b"\x03command terminated with non-zero exit code: exit status 3"
+        );
         let error = StatusError::internal("the agent went");
-        assert_eq!(first.failure(&error).slice(1..), error.status().message.as_bytes());
+        assert_eq!(
+            first.failure(&error).slice(1..),
+            error.status().message.as_bytes()
+        );
     }
 
     #[test]
@@ -169,8 +205,17 @@ mod tests {
         assert_eq!(exit_status(0)["status"], "Success");
         let failed = exit_status(3);
         assert_eq!(failed["reason"], "NonZeroExitCode");
-        assert_eq!(failed["details"]["causes"][0], json!({"reason": "ExitCode", "message": "3"}));
+        assert_eq!(
+            failed["details"]["causes"][0],
+            json!({"reason": "ExitCode", "message": "3"})
+        );
         let message = Dialect::of("v5.channel.k8s.io").exit(3).expect("a message");
-        assert_eq!((message[0], serde_json::from_slice::<Value>(&message[1..]).ok()), (ERROR, Some(failed)));
+        assert_eq!(
+            (
+                message[0],
+                serde_json::from_slice::<Value>(&message[1..]).ok()
+            ),
+            (ERROR, Some(failed))
+        );
     }
 }

@@ -17,7 +17,8 @@ use tungstenite::protocol::frame::{CloseFrame, Frame};
 use super::link::{Gone, Link, Output};
 use super::messages::{Content, Error, Message, Reader};
 
-/// A token takes the place of a subprotocol where a client, such as a browser, can set no headers; it is in base64url.
+/// A token takes the place of a subprotocol where a client, such as a browser, can set no headers;
+/// it is in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 /// Frames that wait for the client. They are written together.
 const MAX_WAITING_FRAMES: usize = 32;
@@ -26,7 +27,9 @@ const MAX_REASON_LENGTH: usize = 123;
 
 /// Whether the client asks for a WebSocket where it could have a response without.
 pub fn is_wanted(http: &HttpRequest) -> bool {
-    http.items(header::UPGRADE).iter().any(|name| name.eq_ignore_ascii_case("websocket"))
+    http.items(header::UPGRADE)
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case("websocket"))
 }
 
 /// The subprotocols that a client offers.
@@ -34,14 +37,21 @@ pub fn offers(http: &HttpRequest) -> Vec<&str> {
     http.items(header::SEC_WEBSOCKET_PROTOCOL)
 }
 
-/// Takes over the connection where subprotocols mean nothing. A browser that offers one, as it must beside a token, insists on a response.
+/// Takes over the connection where subprotocols mean nothing. A browser that offers one, as it must
+/// beside a token, insists on a response.
 pub fn accept_any(http: &HttpRequest, payload: Payload) -> Result<(Response, Link), StatusError> {
-    let offer = offers(http).into_iter().find(|offer| !offer.starts_with(BEARER));
+    let offer = offers(http)
+        .into_iter()
+        .find(|offer| !offer.starts_with(BEARER));
     link(http, payload, offer.unwrap_or_default(), Content::Stream)
 }
 
-/// Chooses a subprotocol. `supported` is in order of preference, and an empty one is for a client that offers none.
-pub(super) fn negotiate(http: &HttpRequest, supported: &[&'static str]) -> Result<&'static str, StatusError> {
+/// Chooses a subprotocol. `supported` is in order of preference, and an empty one is for a client
+/// that offers none.
+pub(super) fn negotiate(
+    http: &HttpRequest,
+    supported: &[&'static str],
+) -> Result<&'static str, StatusError> {
     let mut offers = offers(http);
     offers.retain(|offer| !offer.starts_with(BEARER));
     choose(&offers, supported).ok_or_else(|| {
@@ -56,13 +66,21 @@ fn key_of(http: &HttpRequest) -> Result<&[u8], &'static str> {
     if http.method != Method::GET {
         return Err("a WebSocket is opened by GET");
     }
-    if !is_wanted(http) || !http.items(header::CONNECTION).iter().any(|name| name.eq_ignore_ascii_case("upgrade")) {
+    if !is_wanted(http)
+        || !http
+            .items(header::CONNECTION)
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case("upgrade"))
+    {
         return Err("expected the headers `Upgrade: websocket` and `Connection: upgrade`");
     }
     if http.items(header::SEC_WEBSOCKET_VERSION) != ["13"] {
         return Err("expected the header `Sec-WebSocket-Version: 13`");
     }
-    let key = http.headers.get(header::SEC_WEBSOCKET_KEY).map(|key| key.as_bytes());
+    let key = http
+        .headers
+        .get(header::SEC_WEBSOCKET_KEY)
+        .map(|key| key.as_bytes());
     key.filter(|key| STANDARD.decode(key).is_ok_and(|nonce| nonce.len() == 16))
         .ok_or("expected 16 bytes in base64 in the header Sec-WebSocket-Key")
 }
@@ -74,10 +92,14 @@ pub(super) fn link(
     protocol: &str,
     content: Content,
 ) -> Result<(Response, Link), StatusError> {
-    let key = key_of(http).map_err(|why| StatusError::bad_request(format!("unable to upgrade: {why}")))?;
+    let key = key_of(http)
+        .map_err(|why| StatusError::bad_request(format!("unable to upgrade: {why}")))?;
     let mut head = response::with_status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::UPGRADE, "websocket")
-        .header(header::SEC_WEBSOCKET_ACCEPT, tungstenite::handshake::derive_accept_key(key));
+        .header(
+            header::SEC_WEBSOCKET_ACCEPT,
+            tungstenite::handshake::derive_accept_key(key),
+        );
     if !protocol.is_empty() {
         head = head.header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
@@ -90,10 +112,16 @@ pub(super) fn link(
                 Ok(None) => reader.push(&payload.next().await?.ok()?),
                 Ok(Some(Message::Data(data))) => return Some((data, (session, payload, reader))),
                 // A client that has gone may have sent more before it went.
-                Ok(Some(Message::Ping(data))) => drop(mpsc::Sender::send(&session, Frame::pong(data)).await),
+                Ok(Some(Message::Ping(data))) => {
+                    drop(mpsc::Sender::send(&session, Frame::pong(data)).await)
+                }
                 Ok(Some(Message::Close)) => return None,
                 Err(error) => {
-                    let code = if error == Error::TooLong { CloseCode::Size } else { CloseCode::Protocol };
+                    let code = if error == Error::TooLong {
+                        CloseCode::Size
+                    } else {
+                        CloseCode::Protocol
+                    };
                     // The client may be gone, which is as good an end as any.
                     let _ = mpsc::Sender::send(&session, closing(code, &error.to_string())).await;
                     return None;
@@ -101,13 +129,21 @@ pub(super) fn link(
             }
         }
     });
-    Ok((response, Link { input: input.fuse().boxed_local(), output: Box::new(session) }))
+    Ok((
+        response,
+        Link {
+            input: input.fuse().boxed_local(),
+            output: Box::new(session),
+        },
+    ))
 }
 
 /// Returns the bytes for the client. They end with a closing frame, even if a sender is left.
 fn encoded(frames: mpsc::Receiver<Frame>) -> impl Stream<Item = tungstenite::Result<Bytes>> {
     stream::try_unfold(Some(frames), |frames| async move {
-        let (Some(mut frames), mut waiting) = (frames, Vec::new()) else { return Ok(None) };
+        let (Some(mut frames), mut waiting) = (frames, Vec::new()) else {
+            return Ok(None);
+        };
         if frames.recv_many(&mut waiting, MAX_WAITING_FRAMES).await == 0 {
             return Ok(None);
         }
@@ -124,22 +160,37 @@ fn encoded(frames: mpsc::Receiver<Frame>) -> impl Stream<Item = tungstenite::Res
 }
 
 fn closing(code: CloseCode, reason: &str) -> Frame {
-    let reason: String = reason.chars().filter(char::is_ascii).take(MAX_REASON_LENGTH).collect();
-    Frame::close(Some(CloseFrame { code, reason: reason.into() }))
+    let reason: String = reason
+        .chars()
+        .filter(char::is_ascii)
+        .take(MAX_REASON_LENGTH)
+        .collect();
+    Frame::close(Some(CloseFrame {
+        code,
+        reason: reason.into(),
+    }))
 }
 
 #[async_trait(?Send)]
 impl Output for mpsc::Sender<Frame> {
     async fn send(&mut self, message: Bytes, is_text: bool) -> Result<(), Gone> {
         let frame = match is_text {
-            true => Frame::message(String::from_utf8_lossy(&message).into_owned(), OpCode::Data(Data::Text), true),
+            true => Frame::message(
+                String::from_utf8_lossy(&message).into_owned(),
+                OpCode::Data(Data::Text),
+                true,
+            ),
             false => Frame::message(message, OpCode::Data(Data::Binary), true),
         };
         mpsc::Sender::send(self, frame).await.map_err(|_| Gone)
     }
 
     async fn close(self: Box<Self>, _input: LocalBoxStream<'static, Bytes>, failure: Option<&str>) {
-        let code = if failure.is_some() { CloseCode::Error } else { CloseCode::Normal };
+        let code = if failure.is_some() {
+            CloseCode::Error
+        } else {
+            CloseCode::Normal
+        };
         // The client may be gone, which is as good an end as any.
         let _ = mpsc::Sender::send(&self, closing(code, failure.unwrap_or_default())).await;
     }
@@ -147,7 +198,10 @@ impl Output for mpsc::Sender<Frame> {
 
 fn choose(offers: &[&str], supported: &[&'static str]) -> Option<&'static str> {
     let offers = if offers.is_empty() { &[""] } else { offers };
-    supported.iter().find(|protocol| offers.contains(*protocol)).copied()
+    supported
+        .iter()
+        .find(|protocol| offers.contains(*protocol))
+        .copied()
 }
 
 #[cfg(test)]
@@ -157,8 +211,14 @@ mod tests {
     #[test]
     fn the_newest_common_protocol_is_spoken() {
         let supported = ["v5.channel.k8s.io", "v4.channel.k8s.io"];
-        assert_eq!(choose(&["v4.channel.k8s.io", "v5.channel.k8s.io"], &supported), Some("v5.channel.k8s.io"));
-        assert_eq!(choose(&["v4.channel.k8s.io"], &supported), Some("v4.channel.k8s.io"));
+        assert_eq!(
+            choose(&["v4.channel.k8s.io", "v5.channel.k8s.io"], &supported),
+            Some("v5.channel.k8s.io")
+        );
+        assert_eq!(
+            choose(&["v4.channel.k8s.io"], &supported),
+            Some("v4.channel.k8s.io")
+        );
         assert_eq!(choose(&["channel.k8s.io"], &supported), None);
         assert_eq!(choose(&[], &supported), None);
         assert_eq!(choose(&[], &["v4.channel.k8s.io", ""]), Some(""));

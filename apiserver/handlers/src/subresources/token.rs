@@ -1,5 +1,5 @@
-//! serviceaccounts/token: TokenRequest (KEP-1205), a token for an account that ends by itself, or with the pod, secret
-//! or node that it is bound to.
+//! serviceaccounts/token: TokenRequest (KEP-1205), a token for an account that ends by itself, or
+//! with the pod, secret or node that it is bound to.
 
 use apiserver_auth::authentication::requester::{CLAIM, Requester};
 use apiserver_cluster::Cluster;
@@ -20,46 +20,89 @@ pub struct IssueToken;
 
 #[async_trait]
 impl Exchange for IssueToken {
-    async fn exchange(&self, cluster: &Cluster, request: &Request, mut body: Value) -> Result<Reply, StatusError> {
+    async fn exchange(
+        &self,
+        cluster: &Cluster,
+        request: &Request,
+        mut body: Value,
+    ) -> Result<Reply, StatusError> {
         let Some(issuer) = cluster.issuer() else {
             return Err(StatusError::internal(
                 "no key to sign service account tokens with (--service-account-signing-key-file)",
             ));
         };
-        let account = found(cluster, "serviceaccounts", &request.namespace, &request.name).await?;
+        let account = found(
+            cluster,
+            "serviceaccounts",
+            &request.namespace,
+            &request.name,
+        )
+        .await?;
         complete(&mut body, request, &cluster.settings().api_audiences)?;
         let errors = validate(body.sub("spec"));
         if !errors.is_empty() {
             let kind = "TokenRequest";
-            return Err(StatusError::invalid("authentication.k8s.io", kind, &request.name, &errors.into_vec()));
+            return Err(StatusError::invalid(
+                "authentication.k8s.io",
+                kind,
+                &request.name,
+                &errors.into_vec(),
+            ));
         }
         let warnings = cluster.admit(request, &mut body).await?;
         let bound = bound_objects(cluster, request, body.sub("spec").sub("boundObjectRef")).await?;
 
         let issued = time::now().as_second();
-        let expires = issued + body.sub("spec").int("expirationSeconds").unwrap_or(DEFAULT_SECONDS);
-        let mut claims = claims(&issuer.issuer, &account, bound, body.sub("spec"), issued, expires);
+        let expires = issued
+            + body
+                .sub("spec")
+                .int("expirationSeconds")
+                .unwrap_or(DEFAULT_SECONDS);
+        let mut claims = claims(
+            &issuer.issuer,
+            &account,
+            bound,
+            body.sub("spec"),
+            issued,
+            expires,
+        );
         if let Some(requester) = Requester::of_request(&request.user) {
             claims[CLAIM] = json!(requester);
         }
         let token = issuer
             .sign(&claims)
             .map_err(|error| StatusError::internal(format!("failed to generate token: {error}")))?;
-        let expiration = jiff::Timestamp::from_second(expires).map(time::seconds).map_err(StatusError::internal)?;
-        body.put("status", json!({ "token": token, "expirationTimestamp": expiration }));
-        Ok(Reply { warnings, ..Reply::value(201, &body) })
+        let expiration = jiff::Timestamp::from_second(expires)
+            .map(time::seconds)
+            .map_err(StatusError::internal)?;
+        body.put(
+            "status",
+            json!({ "token": token, "expirationTimestamp": expiration }),
+        );
+        Ok(Reply {
+            warnings,
+            ..Reply::value(201, &body)
+        })
     }
 }
 
 /// The newest known state of an object, or NotFound.
-async fn found(cluster: &Cluster, resource: &str, namespace: &str, name: &str) -> Result<Value, StatusError> {
+async fn found(
+    cluster: &Cluster,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<Value, StatusError> {
     let entry = match cluster.cached("", resource, namespace, name) {
         Some(entry) => Some(entry),
         None => cluster.current("", resource, namespace, name).await?,
     };
     match entry {
         Some(entry) => entry.value(),
-        None => Err(StatusError::not_found(&GroupResource::new("", resource), name)),
+        None => Err(StatusError::not_found(
+            &GroupResource::new("", resource),
+            name,
+        )),
     }
 }
 
@@ -89,15 +132,24 @@ fn validate(spec: &Value) -> Errors {
     let path = root.child("expirationSeconds");
     let seconds = spec.int("expirationSeconds").unwrap_or(DEFAULT_SECONDS);
     if seconds < MIN_SECONDS {
-        errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
+        errors.invalid(
+            &path,
+            seconds,
+            "may not specify a duration less than 10 minutes",
+        );
     }
     if seconds > MAX_SECONDS {
-        errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
+        errors.invalid(
+            &path,
+            seconds,
+            "may not specify a duration larger than 2^32 seconds",
+        );
     }
     errors
 }
 
-/// The private claims for what the token is bound to. It must exist under its uid, and a pod must run as the account.
+/// The private claims for what the token is bound to. It must exist under its uid, and a pod must
+/// run as the account.
 async fn bound_objects(
     cluster: &Cluster,
     request: &Request,
@@ -107,14 +159,19 @@ async fn bound_objects(
     if reference.is_null() {
         return Ok(claims);
     }
-    let (kind, name, uid) = (reference.text("kind"), reference.text("name"), reference.text("uid"));
+    let (kind, name, uid) = (
+        reference.text("kind"),
+        reference.text("name"),
+        reference.text("uid"),
+    );
     let (field, resource, namespace) = match (reference.text("apiVersion"), kind) {
         ("v1", "Pod") => ("pod", "pods", request.namespace.as_str()),
         ("v1", "Secret") => ("secret", "secrets", request.namespace.as_str()),
         ("v1", "Node") => ("node", "nodes", ""),
         (version, kind) => {
             let (group, version) = version.split_once('/').unwrap_or(("", version));
-            let text = format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
+            let text =
+                format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
             return Err(StatusError::bad_request(text));
         }
     };
@@ -130,14 +187,20 @@ async fn bound_objects(
         let why = format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
         );
-        return Err(StatusError::conflict(&GroupResource::new("", kind), name, why));
+        return Err(StatusError::conflict(
+            &GroupResource::new("", kind),
+            name,
+            why,
+        ));
     }
     claims.insert(field.to_owned(), json!({ "name": name, "uid": present }));
     let node = object.sub("spec").text("nodeName");
     if kind == "Pod" && !node.is_empty() {
         // a pod may be bound to a node that is gone; its name alone is true then
         let node_claim = match cluster.cached("", "nodes", "", node) {
-            Some(entry) => json!({ "name": node, "uid": entry.value()?.sub("metadata").text("uid") }),
+            Some(entry) => {
+                json!({ "name": node, "uid": entry.value()?.sub("metadata").text("uid") })
+            }
             None => json!({ "name": node }),
         };
         claims.insert("node".to_owned(), node_claim);
@@ -145,12 +208,22 @@ async fn bound_objects(
     Ok(claims)
 }
 
-fn claims(issuer: &str, account: &Value, bound: Map<String, Value>, spec: &Value, issued: i64, expires: i64) -> Value {
+fn claims(
+    issuer: &str,
+    account: &Value,
+    bound: Map<String, Value>,
+    spec: &Value,
+    issued: i64,
+    expires: i64,
+) -> Value {
     let metadata = account.sub("metadata");
     let (namespace, name) = (metadata.text("namespace"), metadata.text("name"));
     let mut private = bound;
     private.insert("namespace".to_owned(), namespace.into());
-    private.insert("serviceaccount".to_owned(), json!({ "name": name, "uid": metadata.text("uid") }));
+    private.insert(
+        "serviceaccount".to_owned(),
+        json!({ "name": name, "uid": metadata.text("uid") }),
+    );
     json!({
         "aud": spec.sub("audiences"),
         "exp": expires,
@@ -176,7 +249,9 @@ mod tests {
         assert!(texts(600).is_empty());
         assert_eq!(
             texts(599),
-            ["spec.expirationSeconds: Invalid value: 599: may not specify a duration less than 10 minutes"]
+            [
+                "spec.expirationSeconds: Invalid value: 599: may not specify a duration less than 10 minutes"
+            ]
         );
         assert_eq!(texts(MAX_SECONDS + 1).len(), 1);
     }
@@ -185,12 +260,25 @@ mod tests {
     fn claims_say_who_and_what_the_token_is_bound_to() {
         let account = json!({"metadata": {"namespace": "a", "name": "robot", "uid": "u"}});
         let bound = Map::from_iter([("pod".to_owned(), json!({"name": "web", "uid": "p"}))]);
-        let claims = claims("https://issuer", &account, bound, &json!({"audiences": ["api"]}), 100, 700);
+        let claims = claims(
+            "https://issuer",
+            &account,
+            bound,
+            &json!({"audiences": ["api"]}),
+            100,
+            700,
+        );
         assert_eq!(claims["sub"], "system:serviceaccount:a:robot");
-        assert_eq!(claims["kubernetes.io"]["serviceaccount"], json!({"name": "robot", "uid": "u"}));
+        assert_eq!(
+            claims["kubernetes.io"]["serviceaccount"],
+            json!({"name": "robot", "uid": "u"})
+        );
         assert_eq!(claims["kubernetes.io"]["pod"]["uid"], "p");
         assert_eq!(claims["kubernetes.io"]["namespace"], "a");
-        assert_eq!((claims["iat"].as_i64(), claims["exp"].as_i64()), (Some(100), Some(700)));
+        assert_eq!(
+            (claims["iat"].as_i64(), claims["exp"].as_i64()),
+            (Some(100), Some(700))
+        );
         assert_eq!(claims["aud"], json!(["api"]));
     }
 }

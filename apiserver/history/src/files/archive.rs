@@ -34,7 +34,8 @@ pub struct Position {
     pub until: i64,
 }
 
-/// The history's files. Any thread may read, but only one at a time may call the methods that change files.
+/// The history's files. Any thread may read, but only one at a time may call the methods that
+/// change files.
 pub struct Archive {
     pub directory: PathBuf,
     pub bounds: Bounds,
@@ -72,14 +73,19 @@ impl Archive {
         self.is_checked.store(false, Ordering::Relaxed);
     }
 
-    /// Forgets what was not written, and reads what is on disk. A segment ends before its first damaged block, which leaves a gap.
+    /// Forgets what was not written, and reads what is on disk. A segment ends before its first
+    /// damaged block, which leaves a gap.
     pub fn open(&self) -> io::Result<()> {
         *self.lock.lock() = None;
         keelson_files::Durable.create_directory(&self.directory, 0o700)?;
         let directory = File::open(&self.directory)?;
-        directory.try_lock().map_err(|_| io::Error::other("another API server uses the directory"))?;
+        directory
+            .try_lock()
+            .map_err(|_| io::Error::other("another API server uses the directory"))?;
         *self.lock.lock() = Some(directory);
-        drafts(&self.directory)?.iter().try_for_each(std::fs::remove_file)?;
+        drafts(&self.directory)?
+            .iter()
+            .try_for_each(std::fs::remove_file)?;
         let (mut segments, is_thorough) = (Vec::new(), !self.is_checked.load(Ordering::Relaxed));
         for path in with_extension(&self.directory, EXTENSION)? {
             match Segment::open(&path, is_thorough) {
@@ -109,14 +115,18 @@ impl Archive {
         }
         self.is_checked.store(true, Ordering::Relaxed);
         let mut state = self.state.lock();
-        state.draft = segments.last().map_or_else(Draft::default, |last| following(last.end()));
+        state.draft = segments
+            .last()
+            .map_or_else(Draft::default, |last| following(last.end()));
         state.segments = segments;
         Ok(())
     }
 
     /// Writes what there is, and gives up the directory.
     pub fn close(&self) -> io::Result<()> {
-        let Some(_directory) = self.lock.lock().take() else { return Ok(()) };
+        let Some(_directory) = self.lock.lock().take() else {
+            return Ok(());
+        };
         self.flush().and_then(|()| self.sync())
     }
 
@@ -132,20 +142,45 @@ impl Archive {
     pub fn position(&self) -> Option<Position> {
         let state = self.state.lock();
         let Head { through, until, .. } = state.draft.head;
-        state.segments.last().map(|last| Position { store: last.start.store, through, until })
+        state.segments.last().map(|last| Position {
+            store: last.start.store,
+            through,
+            until,
+        })
     }
 
     /// What the files cover, without what is not written yet.
     pub fn summaries(&self) -> Vec<Summary> {
-        self.state.lock().segments.iter().map(|segment| segment.summary()).collect()
+        self.state
+            .lock()
+            .segments
+            .iter()
+            .map(|segment| segment.summary())
+            .collect()
     }
 
-    /// Adds the records of the revisions up to `through`. Returns whether it is time to [`flush`](Self::flush).
-    pub fn append<'a>(&self, records: impl IntoIterator<Item = (Record, &'a [u8])>, through: i64, until: i64) -> bool {
-        let State { segments, draft, .. } = &mut *self.state.lock();
-        let left_out = segments.last().map(|last| &last.left_out).filter(|left_out| !left_out.is_empty());
-        let is_kept = |record: &Record| left_out.is_none_or(|it| !it.contains(self.namespaces.of_key(&record.key)));
-        records.into_iter().filter(|(record, _)| is_kept(record)).for_each(|(record, value)| draft.push(record, value));
+    /// Adds the records of the revisions up to `through`. Returns whether it is time to
+    /// [`flush`](Self::flush).
+    pub fn append<'a>(
+        &self,
+        records: impl IntoIterator<Item = (Record, &'a [u8])>,
+        through: i64,
+        until: i64,
+    ) -> bool {
+        let State {
+            segments, draft, ..
+        } = &mut *self.state.lock();
+        let left_out = segments
+            .last()
+            .map(|last| &last.left_out)
+            .filter(|left_out| !left_out.is_empty());
+        let is_kept = |record: &Record| {
+            left_out.is_none_or(|it| !it.contains(self.namespaces.of_key(&record.key)))
+        };
+        records
+            .into_iter()
+            .filter(|(record, _)| is_kept(record))
+            .for_each(|(record, value)| draft.push(record, value));
         (draft.head.through, draft.head.until) = (through, until.max(draft.head.until));
         draft.is_full()
     }
@@ -154,28 +189,50 @@ impl Archive {
         self.state.lock().draft.head.records > 0
     }
 
-    /// Writes the draft as a block. After an error, nothing is written until the archive is opened again.
+    /// Writes the draft as a block. After an error, nothing is written until the archive is opened
+    /// again.
     pub fn flush(&self) -> io::Result<()> {
         let (draft, keys, file, offset) = {
-            let State { segments, draft, keys } = &mut *self.state.lock();
-            let Some(last) = segments.last_mut() else { return Ok(()) };
-            if last.blocks.last().is_some_and(|block| matches!(block.body, Body::Unwritten(_))) {
+            let State {
+                segments,
+                draft,
+                keys,
+            } = &mut *self.state.lock();
+            let Some(last) = segments.last_mut() else {
+                return Ok(());
+            };
+            if last
+                .blocks
+                .last()
+                .is_some_and(|block| matches!(block.body, Body::Unwritten(_)))
+            {
                 return Err(io::Error::other("an earlier block could not be written"));
             }
             if (draft.head.through, draft.head.until) == (last.end().through, last.end().until) {
                 return Ok(());
             }
             let draft = Arc::new(std::mem::replace(draft, following(&draft.head)));
-            Arc::make_mut(last).blocks.push(Block { head: draft.head, body: Body::Unwritten(draft.clone()) });
+            Arc::make_mut(last).blocks.push(Block {
+                head: draft.head,
+                body: Body::Unwritten(draft.clone()),
+            });
             (draft, keys.clone(), last.file.clone(), last.bytes)
         };
         let (head, bytes) = draft.encode(&keys)?;
         file.write_all_at(&bytes, offset)?;
         let mut state = self.state.lock();
-        let last = Arc::make_mut(state.segments.last_mut().expect("only the writer changes segments"));
+        let last = Arc::make_mut(
+            state
+                .segments
+                .last_mut()
+                .expect("only the writer changes segments"),
+        );
         last.bytes += bytes.len() as u64;
         last.blocks.pop();
-        last.blocks.push(Block { head, body: Body::Stored(last.bytes - head.body_bytes()) });
+        last.blocks.push(Block {
+            head,
+            body: Body::Stored(last.bytes - head.body_bytes()),
+        });
         Ok(())
     }
 
@@ -199,24 +256,33 @@ impl Archive {
         let segment = Arc::new(copy.finish()?);
         let segments = &mut self.state.lock().segments;
         segments.retain(|known| known.path != segment.path);
-        segments.insert(segments.partition_point(|known| known.start.time <= segment.start.time), segment);
+        segments.insert(
+            segments.partition_point(|known| known.start.time <= segment.start.time),
+            segment,
+        );
         Ok(())
     }
 
     /// The written part of the segment that starts at this time, for another server.
     pub fn file(&self, start_time: i64) -> Option<(Arc<File>, u64)> {
         let state = self.state.lock();
-        let segment = state.segments.iter().find(|segment| segment.start.time == start_time)?;
+        let segment = state
+            .segments
+            .iter()
+            .find(|segment| segment.start.time == start_time)?;
         Some((segment.file.clone(), segment.bytes))
     }
 
-    /// Erases the values of some records from the files. `is_erased` is also told the revision of the segment's snapshot.
+    /// Erases the values of some records from the files. `is_erased` is also told the revision of
+    /// the segment's snapshot.
     pub fn erase(&self, is_erased: impl Fn(i64, &Record) -> bool) -> io::Result<()> {
         self.flush()?;
         let keys = self.keys();
         let segments = self.state.lock().segments.clone();
         for (index, segment) in segments.iter().enumerate() {
-            if let Some(rewritten) = segment.erase(&keys, |record| is_erased(segment.start.revision, record))? {
+            if let Some(rewritten) =
+                segment.erase(&keys, |record| is_erased(segment.start.revision, record))?
+            {
                 self.state.lock().segments[index] = Arc::new(rewritten);
             }
         }
@@ -231,19 +297,30 @@ impl Archive {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.state.lock().segments.iter().map(|segment| segment.bytes).sum()
+        self.state
+            .lock()
+            .segments
+            .iter()
+            .map(|segment| segment.bytes)
+            .sum()
     }
 
-    /// Gives up the oldest part until the rest is within the bounds, with `reserved` bytes to spare for a snapshot. The newest
-    /// segment stays. It gives up a namespace only for a snapshot, which ends it: that namespace is not recorded until then.
+    /// Gives up the oldest part until the rest is within the bounds, with `reserved` bytes to spare
+    /// for a snapshot. The newest segment stays. It gives up a namespace only for a snapshot, which
+    /// ends it: that namespace is not recorded until then.
     pub fn trim(&self, now: i64, reserved: u64) -> io::Result<()> {
         let room = self.room()?;
         loop {
             let segments = self.state.lock().segments.clone();
-            let [oldest, next, ..] = &segments[..] else { return Ok(()) };
+            let [oldest, next, ..] = &segments[..] else {
+                return Ok(());
+            };
             // It knows the cluster until the next one begins, unless there is a gap.
             let is_joined = next.start.follows <= oldest.end().through;
-            let ends = oldest.end().until.max(if is_joined { next.start.time } else { 0 });
+            let ends = oldest
+                .end()
+                .until
+                .max(if is_joined { next.start.time } else { 0 });
             if ends >= now - self.bounds.age && segments.len() <= MAX_SEGMENTS {
                 if self.bytes() + reserved <= room {
                     return Ok(());
@@ -259,7 +336,9 @@ impl Archive {
                     Ok(true) => continue,
                     Ok(false) => {}
                     // Removing a file needs neither free space nor its content.
-                    Err(error) => tracing::warn!(%error, "the history gives up its oldest file for all namespaces"),
+                    Err(error) => {
+                        tracing::warn!(%error, "the history gives up its oldest file for all namespaces")
+                    }
                 }
             }
             self.remove(0)?;
@@ -275,14 +354,22 @@ impl Archive {
         Ok(())
     }
 
-    /// Takes the oldest part of the largest namespaces out of these segments. False: no namespace is large.
+    /// Takes the oldest part of the largest namespaces out of these segments. False: no namespace
+    /// is large.
     fn shorten_largest(&self, segments: &[Arc<Segment>], room: u64) -> io::Result<bool> {
-        let Some((mut left_out, position)) = shares::choose(segments, &*self.namespaces)? else { return Ok(false) };
+        let Some((mut left_out, position)) = shares::choose(segments, &*self.namespaces)? else {
+            return Ok(false);
+        };
         let segment = &segments[position];
         tracing::info!(namespaces = ?left_out, "the history is full, and gives up the oldest part of its largest namespaces");
         left_out.extend(segment.left_out.iter().cloned());
         let can_continue = |before: &Segment| {
-            let Start { store, revision, follows, .. } = segment.start;
+            let Start {
+                store,
+                revision,
+                follows,
+                ..
+            } = segment.start;
             let (bytes, records) = size(&before.blocks[before.changes()]);
             (store, revision, follows) == (before.start.store, before.end().through, before.end().through)
                 && before.left_out.is_subset(&left_out)
@@ -290,8 +377,16 @@ impl Archive {
                 && bytes < room / 16 && records < SEGMENT_RECORDS
                 && segment.end().until - before.start.time < self.bounds.age / 7
         };
-        let first = position.checked_sub(1).filter(|before| can_continue(&segments[*before])).unwrap_or(position);
-        let file = shares::rewrite(&segments[first..=position], &left_out, &*self.namespaces, &self.keys())?;
+        let first = position
+            .checked_sub(1)
+            .filter(|before| can_continue(&segments[*before]))
+            .unwrap_or(position);
+        let file = shares::rewrite(
+            &segments[first..=position],
+            &left_out,
+            &*self.namespaces,
+            &self.keys(),
+        )?;
         let rewritten = Arc::new(file.finish()?);
         self.state.lock().segments[first] = rewritten;
         // After a crash here the two overlap, as copies from other servers do.
@@ -301,10 +396,12 @@ impl Archive {
         Ok(true)
     }
 
-    /// Whether a new segment should begin. A snapshot reads the whole store, so the changes have to outweigh it first, unless they
-    /// would outstay the bounds.
+    /// Whether a new segment should begin. A snapshot reads the whole store, so the changes have to
+    /// outweigh it first, unless they would outstay the bounds.
     pub fn is_due(&self, now: i64, room: u64) -> bool {
-        let Some(last) = self.state.lock().segments.last().cloned() else { return false };
+        let Some(last) = self.state.lock().segments.last().cloned() else {
+            return false;
+        };
         let (snapshot, changes) = last.blocks.split_at(last.snapshot_blocks);
         let ((snapshot_bytes, objects), (bytes, records)) = (size(snapshot), size(changes));
         bytes >= (2 * snapshot_bytes).clamp(room / 16, room / 4)
@@ -317,8 +414,14 @@ impl Archive {
         let state = self.state.lock();
         let mut segments = state.segments.clone();
         if let Some(last) = segments.last_mut() {
-            let head = Head { until: state.draft.head.until.max(present.unwrap_or(0)), ..state.draft.head };
-            Arc::make_mut(last).blocks.push(Block { head, body: Body::Unwritten(Arc::new(state.draft.clone())) });
+            let head = Head {
+                until: state.draft.head.until.max(present.unwrap_or(0)),
+                ..state.draft.head
+            };
+            Arc::make_mut(last).blocks.push(Block {
+                head,
+                body: Body::Unwritten(Arc::new(state.draft.clone())),
+            });
         }
         View::new(segments, state.keys.clone())
     }
@@ -327,17 +430,27 @@ impl Archive {
 /// Bytes and records.
 fn size(blocks: &[Block]) -> (u64, u64) {
     let heads = blocks.iter().map(|block| &block.head);
-    heads.fold((0, 0), |(bytes, records), head| (bytes + head.body_bytes(), records + u64::from(head.records)))
+    heads.fold((0, 0), |(bytes, records), head| {
+        (bytes + head.body_bytes(), records + u64::from(head.records))
+    })
 }
 
 /// An empty draft behind a block.
 fn following(head: &Head) -> Draft {
-    Draft { head: Head { through: head.through, until: head.until, ..Head::default() }, ..Draft::default() }
+    Draft {
+        head: Head {
+            through: head.through,
+            until: head.until,
+            ..Head::default()
+        },
+        ..Draft::default()
+    }
 }
 
 fn drafts(directory: &Path) -> io::Result<Vec<PathBuf>> {
     paths(directory, |path| {
-        path.file_name().is_some_and(keelson_files::is_draft) || path.extension().is_some_and(|own| own == UNFINISHED)
+        path.file_name().is_some_and(keelson_files::is_draft)
+            || path.extension().is_some_and(|own| own == UNFINISHED)
     })
 }
 
@@ -346,7 +459,10 @@ pub fn remove_all(directory: &Path) -> io::Result<()> {
     if !directory.exists() {
         return Ok(());
     }
-    let files =
-        [with_extension(directory, EXTENSION)?, with_extension(directory, key_files::EXTENSION)?, drafts(directory)?];
+    let files = [
+        with_extension(directory, EXTENSION)?,
+        with_extension(directory, key_files::EXTENSION)?,
+        drafts(directory)?,
+    ];
     files.iter().flatten().try_for_each(std::fs::remove_file)
 }

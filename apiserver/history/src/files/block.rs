@@ -1,4 +1,5 @@
-//! A block of records. On disk: the length of its [`Head`] and the head's CRC-32 (little-endian), the head, the index, the values.
+//! A block of records. On disk: the length of its [`Head`] and the head's CRC-32 (little-endian),
+//! the head, the index, the values.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -8,13 +9,21 @@ use prost::Message;
 
 use super::Keys;
 
-/// The size at which a block is full, in bytes of records and values before compression. Revisions of one object mostly lie close together, so zstd finds their common parts within a block, and no deltas are needed.
+/// The size at which a block is full, in bytes of records and values before compression. Revisions
+/// of one object mostly lie close together, so zstd finds their common parts within a block, and no
+/// deltas are needed.
 const FULL: usize = 512 << 10;
 /// No block is larger, so a head that says so is damaged.
 const MAX_BLOCK_BYTES: usize = 64 << 20;
 const COMPRESSION_LEVEL: i32 = 1;
-/// The cluster's own components, by how their names begin. `Head::is_routine` is stored, and depends on this list.
-const COMPONENTS: [&str; 4] = ["system:kube-", "system:node:", "system:apiserver", "system:bootstrap:"];
+/// The cluster's own components, by how their names begin. `Head::is_routine` is stored, and
+/// depends on this list.
+const COMPONENTS: [&str; 4] = [
+    "system:kube-",
+    "system:node:",
+    "system:apiserver",
+    "system:bootstrap:",
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 pub enum Action {
@@ -39,7 +48,8 @@ pub struct Record {
     /// Empty: unknown.
     #[prost(bytes = "bytes", tag = "5")]
     pub author: Bytes,
-    /// The length of the value in bytes. 0 means that the object was deleted, or that the value was forgotten.
+    /// The length of the value in bytes. 0 means that the object was deleted, or that the value was
+    /// forgotten.
     #[prost(uint32, tag = "6")]
     pub length: u32,
     /// The author wrote another object, and this one changed with it.
@@ -48,7 +58,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns true if a person or a tool asked for the change, and not one of the cluster's components.
+    /// Returns true if a person or a tool asked for the change, and not one of the cluster's
+    /// components.
     fn is_deliberate(&self) -> bool {
         /// These fields of the author are decoded without a copy, since this runs for every record.
         #[derive(Message)]
@@ -58,8 +69,12 @@ impl Record {
             #[prost(bytes = "bytes", tag = "5")]
             subresource: Bytes,
         }
-        let Ok(Writer { user, subresource }) = Writer::decode(self.author.clone()) else { return false };
-        let is_component = COMPONENTS.iter().any(|prefix| user.starts_with(prefix.as_bytes()));
+        let Ok(Writer { user, subresource }) = Writer::decode(self.author.clone()) else {
+            return false;
+        };
+        let is_component = COMPONENTS
+            .iter()
+            .any(|prefix| user.starts_with(prefix.as_bytes()));
         !(user.is_empty() || is_component || self.is_side_effect || subresource == "status")
     }
 }
@@ -71,14 +86,18 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub const ALL: Filter = Filter { times: i64::MIN..=i64::MAX, is_deliberate_only: false };
+    pub const ALL: Filter = Filter {
+        times: i64::MIN..=i64::MAX,
+        is_deliberate_only: false,
+    };
 
     pub(super) fn matches(&self, record: &Record) -> bool {
         self.times.contains(&record.time) && (!self.is_deliberate_only || record.is_deliberate())
     }
 
     pub(super) fn may_match(&self, head: &Head) -> bool {
-        let overlaps = head.earliest <= *self.times.end() && head.latest.is_none_or(|it| it >= *self.times.start());
+        let overlaps = head.earliest <= *self.times.end()
+            && head.latest.is_none_or(|it| it >= *self.times.start());
         overlaps && !(self.is_deliberate_only && head.is_routine)
     }
 }
@@ -123,11 +142,12 @@ pub(super) struct Head {
     /// Set only in the last block of a snapshot.
     #[prost(message, optional, tag = "9")]
     pub start: Option<Start>,
-    /// The keys of its records are the names of namespaces that the segment lacks. They are no object's keys, so a release that does not
-    /// know this field skips them.
+    /// The keys of its records are the names of namespaces that the segment lacks. They are no
+    /// object's keys, so a release that does not know this field skips them.
     #[prost(bool, tag = "10")]
     pub is_left_out: bool,
-    /// The latest time of its records. The blocks of earlier releases lack this field and the next, so every query reads them.
+    /// The latest time of its records. The blocks of earlier releases lack this field and the next,
+    /// so every query reads them.
     #[prost(int64, optional, tag = "11")]
     pub latest: Option<i64>,
     /// None of its records is deliberate.
@@ -146,12 +166,21 @@ pub struct Draft {
 impl Draft {
     pub fn push(&mut self, record: Record, value: &[u8]) {
         let head = &mut self.head;
-        head.earliest = if head.records == 0 { record.time } else { head.earliest.min(record.time) };
+        head.earliest = if head.records == 0 {
+            record.time
+        } else {
+            head.earliest.min(record.time)
+        };
         head.latest = head.latest.max(Some(record.time));
         head.is_routine = (head.records == 0 || head.is_routine) && !record.is_deliberate();
         head.records += 1;
-        let record = Record { length: value.len() as u32, ..record };
-        record.encode_length_delimited(&mut self.index).expect("a vector grows");
+        let record = Record {
+            length: value.len() as u32,
+            ..record
+        };
+        record
+            .encode_length_delimited(&mut self.index)
+            .expect("a vector grows");
         self.values.extend_from_slice(value);
     }
 
@@ -163,7 +192,9 @@ impl Draft {
     pub(super) fn encode(&self, keys: &Keys) -> io::Result<(Head, Vec<u8>)> {
         let mut compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
         let index = compressor.compress(&self.index)?;
-        let values = keys.encrypt(compressor.compress(&self.values)?).ok_or_else(|| io::Error::other("no key"))?;
+        let values = keys
+            .encrypt(compressor.compress(&self.values)?)
+            .ok_or_else(|| io::Error::other("no key"))?;
         let head = Head {
             index_bytes: index.len() as u32,
             value_bytes: values.len() as u32,
@@ -173,7 +204,10 @@ impl Draft {
         };
         let encoded = head.encode_to_vec();
         let [length, sum] = [encoded.len() as u32, crc32fast::hash(&encoded)].map(u32::to_le_bytes);
-        Ok((head, [&length[..], &sum, &encoded, &index, &values].concat()))
+        Ok((
+            head,
+            [&length[..], &sum, &encoded, &index, &values].concat(),
+        ))
     }
 }
 
@@ -186,9 +220,13 @@ impl Head {
         let (length, rest) = bytes.split_first_chunk()?;
         let (sum, rest) = rest.split_first_chunk()?;
         let encoded = rest.get(..u32::from_le_bytes(*length) as usize)?;
-        let head = Head::decode(encoded).ok().filter(|_| crc32fast::hash(encoded) == u32::from_le_bytes(*sum))?;
-        // After a power loss a file may end in zeros, which are an empty head with the right checksum.
-        (head.index_bytes > 0 && head.body_bytes() <= MAX_BLOCK_BYTES as u64).then_some((head, 8 + encoded.len()))
+        let head = Head::decode(encoded)
+            .ok()
+            .filter(|_| crc32fast::hash(encoded) == u32::from_le_bytes(*sum))?;
+        // After a power loss a file may end in zeros, which are an empty head with the right
+        // checksum.
+        (head.index_bytes > 0 && head.body_bytes() <= MAX_BLOCK_BYTES as u64)
+            .then_some((head, 8 + encoded.len()))
     }
 
     pub fn body_bytes(&self) -> u64 {
@@ -197,8 +235,12 @@ impl Head {
 }
 
 pub(super) fn decompress(compressed: &[u8]) -> io::Result<Bytes> {
-    let size = zstd::zstd_safe::get_frame_content_size(compressed).ok().flatten();
-    let size = size.filter(|size| *size <= MAX_BLOCK_BYTES as u64).ok_or(io::ErrorKind::InvalidData)?;
+    let size = zstd::zstd_safe::get_frame_content_size(compressed)
+        .ok()
+        .flatten();
+    let size = size
+        .filter(|size| *size <= MAX_BLOCK_BYTES as u64)
+        .ok_or(io::ErrorKind::InvalidData)?;
     zstd::bulk::decompress(compressed, size as usize).map(Bytes::from)
 }
 

@@ -1,4 +1,5 @@
-//! The encryption of a block's values: the key's ID (8 bytes), a nonce, the ciphertext of AES-256-GCM and its tag.
+//! The encryption of a block's values: the key's ID (8 bytes), a nonce, the ciphertext of
+//! AES-256-GCM and its tag.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sha2::{Digest, Sha256};
@@ -36,7 +37,12 @@ impl Keys {
 
     /// Adds those of `other` that are missing, for decrypting.
     pub fn merge(&mut self, other: &Keys) {
-        let missing: Vec<_> = other.0.iter().filter(|key| !self.0.contains(key)).copied().collect();
+        let missing: Vec<_> = other
+            .0
+            .iter()
+            .filter(|key| !self.0.contains(key))
+            .copied()
+            .collect();
         self.0.extend(missing);
         self.0.truncate(MAX_KEYS);
     }
@@ -44,7 +50,9 @@ impl Keys {
     /// None: there is no key.
     pub(super) fn encrypt(&self, mut data: Vec<u8>) -> Option<Vec<u8>> {
         let (key, nonce) = (self.0.first()?, rand::random::<[u8; NONCE_LEN]>());
-        cipher(key)?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data).ok()?;
+        cipher(key)?
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut data)
+            .ok()?;
         Some([&id(key)[..], &nonce, &data].concat())
     }
 
@@ -52,8 +60,17 @@ impl Keys {
     pub(super) fn decrypt(&self, stored: &[u8]) -> Option<Vec<u8>> {
         let (wanted, rest) = stored.split_first_chunk::<ID_BYTES>()?;
         let (nonce, data) = rest.split_first_chunk::<NONCE_LEN>()?;
-        let (key, mut data) = (self.0.iter().find(|key| id(*key) == *wanted)?, data.to_vec());
-        let plain = cipher(key)?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut data).ok()?;
+        let (key, mut data) = (
+            self.0.iter().find(|key| id(*key) == *wanted)?,
+            data.to_vec(),
+        );
+        let plain = cipher(key)?
+            .open_in_place(
+                Nonce::assume_unique_for_key(*nonce),
+                Aad::empty(),
+                &mut data,
+            )
+            .ok()?;
         let length = plain.len();
         data.truncate(length);
         Some(data)
@@ -66,5 +83,7 @@ fn id(key: &[u8]) -> [u8; ID_BYTES] {
 }
 
 fn cipher(key: &[u8]) -> Option<LessSafeKey> {
-    UnboundKey::new(&AES_256_GCM, key).ok().map(LessSafeKey::new)
+    UnboundKey::new(&AES_256_GCM, key)
+        .ok()
+        .map(LessSafeKey::new)
 }

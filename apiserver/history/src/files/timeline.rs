@@ -1,4 +1,5 @@
-//! How segments join: which revisions are read from which, and where the gaps are. Those from other servers may overlap.
+//! How segments join: which revisions are read from which, and where the gaps are. Those from other
+//! servers may overlap.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,9 +31,19 @@ pub struct Span {
 /// `summaries` are in the order of their start times.
 pub fn spans(summaries: &[Summary]) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
-    for (segment, &Summary { start, through, until, .. }) in summaries.iter().enumerate() {
-        let joins =
-            |last: &&mut Span| summaries[last.segment].start.store == start.store && start.follows <= last.through;
+    for (
+        segment,
+        &Summary {
+            start,
+            through,
+            until,
+            ..
+        },
+    ) in summaries.iter().enumerate()
+    {
+        let joins = |last: &&mut Span| {
+            summaries[last.segment].start.store == start.store && start.follows <= last.through
+        };
         let (after, is_joined) = match spans.last_mut().filter(joins) {
             Some(last) if through <= last.through => {
                 last.until = last.until.max(until);
@@ -41,7 +52,14 @@ pub fn spans(summaries: &[Summary]) -> Vec<Span> {
             Some(last) => (last.through, true),
             None => (start.revision, false),
         };
-        spans.push(Span { segment, after, through, since: start.time, until, is_joined });
+        spans.push(Span {
+            segment,
+            after,
+            through,
+            since: start.time,
+            until,
+            is_joined,
+        });
     }
     spans
 }
@@ -58,12 +76,19 @@ pub fn is_useful(own: &[Summary], other: &Summary) -> bool {
         let spans = spans(summaries);
         // A gap counts even if it is too short for the clocks to tell.
         let gaps: i64 = gaps(&spans).map(|(from, to)| to - from + 1).sum();
-        spans.first().map_or(i64::MAX, |first| first.since.saturating_add(gaps))
+        spans
+            .first()
+            .map_or(i64::MAX, |first| first.since.saturating_add(gaps))
     };
     let mut with = own.to_vec();
-    with.insert(own.partition_point(|summary| summary.start.time <= other.start.time), *other);
+    with.insert(
+        own.partition_point(|summary| summary.start.time <= other.start.time),
+        *other,
+    );
     // The newest segment stays the one that this server appends to.
-    own.last().is_some_and(|newest| other.start.time < newest.start.time) && missing(&with) < missing(own)
+    own.last()
+        .is_some_and(|newest| other.start.time < newest.start.time)
+        && missing(&with) < missing(own)
 }
 
 #[cfg(test)]
@@ -73,7 +98,12 @@ mod tests {
     /// A revision every microsecond.
     fn segment(store: u64, revision: i64, through: i64) -> Summary {
         Summary {
-            start: Start { store, revision, time: revision, follows: revision },
+            start: Start {
+                store,
+                revision,
+                time: revision,
+                follows: revision,
+            },
             through,
             until: through,
             bytes: 0,
@@ -81,13 +111,30 @@ mod tests {
     }
 
     fn read(summaries: &[Summary]) -> Vec<(usize, i64, i64, bool)> {
-        spans(summaries).iter().map(|span| (span.segment, span.after, span.through, span.is_joined)).collect()
+        spans(summaries)
+            .iter()
+            .map(|span| (span.segment, span.after, span.through, span.is_joined))
+            .collect()
     }
 
     #[test]
     fn each_revision_is_read_once_and_a_restore_is_a_gap() {
-        let all = [segment(1, 10, 30), segment(1, 15, 20), segment(1, 25, 40), segment(1, 50, 60), segment(2, 60, 70)];
-        assert_eq!(read(&all), [(0, 10, 30, false), (2, 30, 40, true), (3, 50, 60, false), (4, 60, 70, false)]);
+        let all = [
+            segment(1, 10, 30),
+            segment(1, 15, 20),
+            segment(1, 25, 40),
+            segment(1, 50, 60),
+            segment(2, 60, 70),
+        ];
+        assert_eq!(
+            read(&all),
+            [
+                (0, 10, 30, false),
+                (2, 30, 40, true),
+                (3, 50, 60, false),
+                (4, 60, 70, false)
+            ]
+        );
         assert_eq!(gaps(&spans(&all)).collect::<Vec<_>>(), [(40, 50), (60, 60)]);
     }
 

@@ -1,4 +1,5 @@
-//! The history at one instant, and the scans that queries are made of. Recording and trimming go on beside it.
+//! The history at one instant, and the scans that queries are made of. Recording and trimming go on
+//! beside it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::io;
@@ -39,19 +40,33 @@ pub struct Step<Side> {
 impl View {
     pub(super) fn new(segments: Vec<Arc<Segment>>, keys: Arc<Keys>) -> View {
         let summaries: Vec<_> = segments.iter().map(|segment| segment.summary()).collect();
-        View { spans: timeline::spans(&summaries), segments, keys }
+        View {
+            spans: timeline::spans(&summaries),
+            segments,
+            keys,
+        }
     }
 
     /// The namespaces that some part of the history lacks.
     pub fn shortened(&self) -> BTreeSet<&str> {
-        self.spans.iter().flat_map(|span| &self.segments[span.segment].left_out).map(String::as_str).collect()
+        self.spans
+            .iter()
+            .flat_map(|span| &self.segments[span.segment].left_out)
+            .map(String::as_str)
+            .collect()
     }
 
     /// What follows the last part that lacks this namespace.
     pub fn of_namespace(&self, namespace: &str) -> View {
         let lacks = |span: &&Span| self.segments[span.segment].left_out.contains(namespace);
-        let first = self.spans.iter().rfind(lacks).map_or(0, |span| span.segment + 1);
-        let rest = self.segments[first..].iter().filter(|segment| !segment.left_out.contains(namespace));
+        let first = self
+            .spans
+            .iter()
+            .rfind(lacks)
+            .map_or(0, |span| span.segment + 1);
+        let rest = self.segments[first..]
+            .iter()
+            .filter(|segment| !segment.left_out.contains(namespace));
         View::new(rest.cloned().collect(), self.keys.clone())
     }
 
@@ -66,27 +81,45 @@ impl View {
                 When::Time(time) => time > span.until,
                 When::Revision(revision) => revision > span.through,
             };
-            let Some(moment) = self.within(span, when)? else { continue };
+            let Some(moment) = self.within(span, when)? else {
+                continue;
+            };
             return Ok(match next {
-                Some(next) if is_beyond && !next.is_joined => {
-                    Err(format!("the history has a gap from {} to {}", time_text(span.until), time_text(next.since)))
-                }
-                None if is_beyond => {
-                    Err(format!("the history ends at {}, revision {}", time_text(last.until), last.through))
-                }
+                Some(next) if is_beyond && !next.is_joined => Err(format!(
+                    "the history has a gap from {} to {}",
+                    time_text(span.until),
+                    time_text(next.since)
+                )),
+                None if is_beyond => Err(format!(
+                    "the history ends at {}, revision {}",
+                    time_text(last.until),
+                    last.through
+                )),
                 _ => Ok(moment),
             });
         }
-        Ok(Err(format!("the history begins at {}, revision {}", time_text(first.since), first.after)))
+        Ok(Err(format!(
+            "the history begins at {}, revision {}",
+            time_text(first.since),
+            first.after
+        )))
     }
 
-    /// Returns the revision and the time of the first record after a revision, unless a gap lies between them.
+    /// Returns the revision and the time of the first record after a revision, unless a gap lies
+    /// between them.
     pub fn first_after(&self, revision: i64) -> io::Result<Option<(i64, i64)>> {
-        let Some(span) = self.spans.iter().rfind(|span| (span.after..span.through).contains(&revision)) else {
+        let Some(span) = self
+            .spans
+            .iter()
+            .rfind(|span| (span.after..span.through).contains(&revision))
+        else {
             return Ok(None);
         };
         let (segment, mut first) = (&self.segments[span.segment], None);
-        for block in segment.changes().filter(|block| segment.blocks[*block].head.through > revision) {
+        for block in segment
+            .changes()
+            .filter(|block| segment.blocks[*block].head.through > revision)
+        {
             segment.scan(
                 block..block + 1,
                 |record: &Record| record.revision > revision,
@@ -111,10 +144,15 @@ impl View {
         };
         let mut last = None;
         for block in segment.changes().rev() {
-            if last.is_none() && is_reached(segment.blocks[block - 1].head.through, segment.blocks[block].head.earliest)
+            if last.is_none()
+                && is_reached(
+                    segment.blocks[block - 1].head.through,
+                    segment.blocks[block].head.earliest,
+                )
             {
-                let is_wanted =
-                    |record: &Record| record.revision > span.after && is_reached(record.revision, record.time);
+                let is_wanted = |record: &Record| {
+                    record.revision > span.after && is_reached(record.revision, record.time)
+                };
                 segment.scan(block..block + 1, is_wanted, |found| {
                     last = Some((found.record.revision, found.record.time))
                 })?;
@@ -122,25 +160,51 @@ impl View {
         }
         // Where segments overlap, the earlier one has the states up to `after`.
         let has_snapshot = span.after <= start.revision && is_reached(start.revision, start.time);
-        let Some((revision, time)) = last.or(has_snapshot.then_some((start.revision, start.time))) else {
+        let Some((revision, time)) = last.or(has_snapshot.then_some((start.revision, start.time)))
+        else {
             return Ok(None);
         };
-        let time = if let When::Time(asked) = when { asked } else { time };
-        Ok(Some(Moment { segment: segment.clone(), revision, time }))
+        let time = if let When::Time(asked) = when {
+            asked
+        } else {
+            time
+        };
+        Ok(Some(Moment {
+            segment: segment.clone(),
+            revision,
+            time,
+        }))
     }
 
-    /// The records of one key, the newest first, `limit` at most. Where the history begins or goes on after a gap, there is one for
-    /// what was found then: `Existed`, or `Deleted` without an author.
+    /// The records of one key, the newest first, `limit` at most. Where the history begins or goes
+    /// on after a gap, there is one for what was found then: `Existed`, or `Deleted` without an
+    /// author.
     pub fn of_key(&self, key: &[u8], limit: usize) -> io::Result<Vec<Found>> {
         let mut records: Vec<Found> = Vec::new();
         for span in self.spans.iter().rev() {
             let segment = &self.segments[span.segment];
             let mut own = VecDeque::new();
             if !span.is_joined {
-                let record = Record { key: key.to_vec().into(), revision: span.after, ..Record::default() };
-                let record = Record { action: Action::Deleted.into(), ..record };
-                let mut then = Found { record, segment: segment.clone(), block: 0, offset: 0 };
-                segment.scan(0..segment.snapshot_blocks, |record| record.key == key, |found| then = found)?;
+                let record = Record {
+                    key: key.to_vec().into(),
+                    revision: span.after,
+                    ..Record::default()
+                };
+                let record = Record {
+                    action: Action::Deleted.into(),
+                    ..record
+                };
+                let mut then = Found {
+                    record,
+                    segment: segment.clone(),
+                    block: 0,
+                    offset: 0,
+                };
+                segment.scan(
+                    0..segment.snapshot_blocks,
+                    |record| record.key == key,
+                    |found| then = found,
+                )?;
                 then.record.time = span.since;
                 own.push_back(then);
             }
@@ -152,7 +216,10 @@ impl View {
                 }
             })?;
             for found in own.into_iter().rev() {
-                if records.last().is_some_and(|newer| is_no_news(newer, Some(&found))) {
+                if records
+                    .last()
+                    .is_some_and(|newer| is_no_news(newer, Some(&found)))
+                {
                     records.pop();
                 }
                 records.push(found);
@@ -161,7 +228,11 @@ impl View {
                 break;
             }
         }
-        if records.len() <= limit && records.last().is_some_and(|oldest| is_no_news(oldest, None)) {
+        if records.len() <= limit
+            && records
+                .last()
+                .is_some_and(|oldest| is_no_news(oldest, None))
+        {
             records.pop();
         }
         records.truncate(limit);
@@ -177,17 +248,38 @@ impl View {
     ) -> io::Result<Vec<Step<Found>>> {
         let segment = &self.segments[span.segment];
         let mut steps = Vec::new();
-        let is_step = |record: &Record| record.revision > span.after && filter.matches(record) && is_wanted(record);
-        for block in segment.changes().filter(|block| filter.may_match(&segment.blocks[*block].head)) {
-            segment.scan(block..block + 1, is_step, |after| steps.push(Step { before: None, after }))?;
+        let is_step = |record: &Record| {
+            record.revision > span.after && filter.matches(record) && is_wanted(record)
+        };
+        for block in segment
+            .changes()
+            .filter(|block| filter.may_match(&segment.blocks[*block].head))
+        {
+            segment.scan(block..block + 1, is_step, |after| {
+                steps.push(Step {
+                    before: None,
+                    after,
+                })
+            })?;
         }
-        // Few changes are wanted, so a second pass for their keys costs less than to remember the latest record of every key.
-        let mut open = Vec::from_iter(steps.iter_mut().filter(|step| step.after.record.action() != Action::Created));
-        let keys = HashSet::<Bytes>::from_iter(open.iter().map(|step| step.after.record.key.clone()));
-        let (blocks, mut latest) = (0..open.last().map_or(0, |step| step.after.block + 1), HashMap::new());
+        // Few changes are wanted, so a second pass for their keys costs less than to remember the
+        // latest record of every key.
+        let mut open = Vec::from_iter(
+            steps
+                .iter_mut()
+                .filter(|step| step.after.record.action() != Action::Created),
+        );
+        let keys =
+            HashSet::<Bytes>::from_iter(open.iter().map(|step| step.after.record.key.clone()));
+        let (blocks, mut latest) = (
+            0..open.last().map_or(0, |step| step.after.block + 1),
+            HashMap::new(),
+        );
         open.reverse();
         let link = |found: Found| {
-            let step = open.pop_if(|step| step.after.block == found.block && step.after.record == found.record);
+            let step = open.pop_if(|step| {
+                step.after.block == found.block && step.after.record == found.record
+            });
             let before = latest.insert(found.record.key.clone(), found);
             if let Some(step) = step {
                 step.before = before.filter(|before| !before.is_deleted());
@@ -208,21 +300,26 @@ impl View {
         Ok(records.into_values().collect())
     }
 
-    /// Hands over each one's index and value, in no particular order. A value that was forgotten, or whose key is lost, is left out.
+    /// Hands over each one's index and value, in no particular order. A value that was forgotten,
+    /// or whose key is lost, is left out.
     pub fn each_value(
         &self,
         records: &[&Readable],
         mut each: impl FnMut(usize, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let block_of = |index: &usize| (records[*index].segment.start.time, records[*index].block);
-        let mut order: Vec<usize> = (0..records.len()).filter(|index| records[*index].record.length > 0).collect();
+        let mut order: Vec<usize> = (0..records.len())
+            .filter(|index| records[*index].record.length > 0)
+            .collect();
         order.sort_by_key(block_of);
         for together in order.chunk_by(|left, right| block_of(left) == block_of(right)) {
             let Found { segment, block, .. } = &**records[together[0]];
             let values = segment.values(*block, &self.keys)?;
             for index in together {
                 let Found { record, offset, .. } = &**records[*index];
-                values.get(*offset..offset + record.length as usize).map_or(Ok(()), |value| each(*index, value))?;
+                values
+                    .get(*offset..offset + record.length as usize)
+                    .map_or(Ok(()), |value| each(*index, value))?;
             }
         }
         Ok(())
@@ -233,7 +330,11 @@ impl View {
 fn is_no_news(found: &Found, before: Option<&Found>) -> bool {
     let is_from_snapshot = found.is_from_snapshot();
     match before.filter(|before| !before.is_deleted()) {
-        Some(before) => is_from_snapshot && !found.is_deleted() && before.record.revision == found.record.revision,
+        Some(before) => {
+            is_from_snapshot
+                && !found.is_deleted()
+                && before.record.revision == found.record.revision
+        }
         None => is_from_snapshot && found.is_deleted(),
     }
 }
@@ -247,8 +348,12 @@ impl Moment {
     /// The record of each wanted key that existed then.
     pub fn state(&self, is_key: impl Fn(&[u8]) -> bool) -> io::Result<BTreeMap<Bytes, Found>> {
         let segment = &self.segment;
-        let earlier = segment.blocks[segment.changes()].partition_point(|block| block.head.through < self.revision);
-        let end = segment.blocks.len().min(segment.snapshot_blocks + earlier + 1);
+        let earlier = segment.blocks[segment.changes()]
+            .partition_point(|block| block.head.through < self.revision);
+        let end = segment
+            .blocks
+            .len()
+            .min(segment.snapshot_blocks + earlier + 1);
         let mut state = BTreeMap::new();
         segment.scan(
             0..end,

@@ -1,4 +1,5 @@
-//! The part of the history that one reader may see. Values open only for records that a [`Window`] has admitted.
+//! The part of the history that one reader may see. Values open only for records that a [`Window`]
+//! has admitted.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -26,27 +27,39 @@ pub struct Values {
 }
 
 impl Values {
-    /// Returns the values that wanted keys had at any time from the revision `since` on, and those that a change which `is_own` has
-    /// written, replaced or deleted.
+    /// Returns the values that wanted keys had at any time from the revision `since` on, and those
+    /// that a change which `is_own` has written, replaced or deleted.
     pub fn since(
         view: &View,
         since: i64,
         is_key: impl Fn(&[u8]) -> bool,
         is_own: impl Fn(&Record) -> bool,
     ) -> io::Result<Values> {
-        let mut values = Values { since, earlier: HashSet::new() };
+        let mut values = Values {
+            since,
+            earlier: HashSet::new(),
+        };
         for span in &view.spans {
             let (segment, mut latest) = (&view.segments[span.segment], HashMap::new());
             let each = |found: Found| {
                 let (key, revision) = (&found.record.key, found.record.revision);
-                let before = if found.is_deleted() { latest.remove(key) } else { latest.insert(key.clone(), revision) };
+                let before = if found.is_deleted() {
+                    latest.remove(key)
+                } else {
+                    latest.insert(key.clone(), revision)
+                };
                 if !found.is_from_snapshot() && (revision > since || is_own(&found.record)) {
-                    before.into_iter().chain([revision]).for_each(|revision| values.add(key.clone(), revision));
+                    before
+                        .into_iter()
+                        .chain([revision])
+                        .for_each(|revision| values.add(key.clone(), revision));
                 }
             };
             segment.scan(0..segment.blocks.len(), |record| is_key(&record.key), each)?;
             if span.through >= since {
-                latest.into_iter().for_each(|(key, revision)| values.add(key, revision));
+                latest
+                    .into_iter()
+                    .for_each(|(key, revision)| values.add(key, revision));
             }
         }
         Ok(values)
@@ -59,7 +72,10 @@ impl Values {
     }
 
     fn contains(&self, record: &Record) -> bool {
-        record.revision >= self.since || self.earlier.contains(&(record.key.clone(), record.revision))
+        record.revision >= self.since
+            || self
+                .earlier
+                .contains(&(record.key.clone(), record.revision))
     }
 }
 
@@ -75,7 +91,8 @@ impl Deref for Readable {
     }
 }
 
-/// Returns how many of the first records make a batch of `bytes`. Its last record may go beyond that, so no batch is empty.
+/// Returns how many of the first records make a batch of `bytes`. Its last record may go beyond
+/// that, so no batch is empty.
 pub fn count_within<'r>(records: impl IntoIterator<Item = &'r Readable>, bytes: usize) -> usize {
     let mut taken = 0;
     let fits = |found: &&Readable| {
@@ -88,15 +105,26 @@ pub fn count_within<'r>(records: impl IntoIterator<Item = &'r Readable>, bytes: 
 
 impl Window {
     pub fn whole() -> Window {
-        Window { since: 0, ends: HashMap::new(), values: None }
+        Window {
+            since: 0,
+            ends: HashMap::new(),
+            values: None,
+        }
     }
 
-    /// From the revision `since` on, except for what happened while the reader's rights were others than a restore has made them
-    /// again. `is_grant` takes the keys that these rights depend on, which are in the cluster or in `namespaces`.
+    /// From the revision `since` on, except for what happened while the reader's rights were others
+    /// than a restore has made them again. `is_grant` takes the keys that these rights depend on,
+    /// which are in the cluster or in `namespaces`.
     ///
-    /// A change of such a key was undone if the first snapshot after a later restore has an earlier revision of it. If that snapshot
-    /// lacks one of the namespaces, nobody can tell, and all before it is hidden.
-    pub fn of(view: &View, since: i64, namespaces: &[&str], is_grant: impl Fn(&[u8]) -> bool) -> io::Result<Window> {
+    /// A change of such a key was undone if the first snapshot after a later restore has an earlier
+    /// revision of it. If that snapshot lacks one of the namespaces, nobody can tell, and all
+    /// before it is hidden.
+    pub fn of(
+        view: &View,
+        since: i64,
+        namespaces: &[&str],
+        is_grant: impl Fn(&[u8]) -> bool,
+    ) -> io::Result<Window> {
         let (mut ends, mut restored) = (HashMap::new(), Vec::<HashMap<Bytes, i64>>::new());
         let mut is_unknown = false;
         for (index, span) in view.spans.iter().enumerate().rev() {
@@ -106,39 +134,74 @@ impl Window {
                 ends.insert(start.time, 0);
                 continue;
             }
-            let before = index.checked_sub(1).map(|before| view.segments[view.spans[before].segment].start);
+            let before = index
+                .checked_sub(1)
+                .map(|before| view.segments[view.spans[before].segment].start);
             // The second: the same backup was restored again.
-            let follows_restore = before.is_some_and(|it| it.store != start.store || start.follows == i64::MAX);
+            let follows_restore =
+                before.is_some_and(|it| it.store != start.store || start.follows == i64::MAX);
             if restored.is_empty() && !follows_restore {
                 continue;
             }
             let (mut snapshot, mut end) = (HashMap::new(), i64::MAX);
-            let blocks = if restored.is_empty() { segment.snapshot_blocks } else { segment.blocks.len() };
+            let blocks = if restored.is_empty() {
+                segment.snapshot_blocks
+            } else {
+                segment.blocks.len()
+            };
             let each = |found: Found| {
                 let (key, revision) = (&found.record.key, found.record.revision);
                 if found.is_from_snapshot() {
                     snapshot.insert(key.clone(), revision);
-                } else if restored.iter().any(|state| state.get(key).is_some_and(|then| *then < revision)) {
+                } else if restored
+                    .iter()
+                    .any(|state| state.get(key).is_some_and(|then| *then < revision))
+                {
                     end = end.min(revision);
                 }
             };
             segment.scan(0..blocks, |record| is_grant(&record.key), each)?;
-            let had_changed = |(key, then): (&Bytes, &i64)| *then <= start.revision && snapshot.get(key) != Some(then);
-            ends.insert(start.time, if restored.iter().flatten().any(had_changed) { 0 } else { end });
+            let had_changed = |(key, then): (&Bytes, &i64)| {
+                *then <= start.revision && snapshot.get(key) != Some(then)
+            };
+            ends.insert(
+                start.time,
+                if restored.iter().flatten().any(had_changed) {
+                    0
+                } else {
+                    end
+                },
+            );
             if follows_restore {
                 restored.push(snapshot);
-                is_unknown = namespaces.iter().any(|namespace| segment.left_out.contains(*namespace));
+                is_unknown = namespaces
+                    .iter()
+                    .any(|namespace| segment.left_out.contains(*namespace));
             }
         }
-        Ok(Window { since, ends, values: None })
+        Ok(Window {
+            since,
+            ends,
+            values: None,
+        })
     }
 
     pub fn admit(&self, mut found: Found) -> Option<Readable> {
-        if self.values.as_ref().is_some_and(|values| !values.contains(&found.record)) {
+        if self
+            .values
+            .as_ref()
+            .is_some_and(|values| !values.contains(&found.record))
+        {
             found.record.length = 0;
         }
-        let end = self.ends.get(&found.segment.start.time).copied().unwrap_or(i64::MAX);
-        (self.since..end).contains(&found.record.revision).then_some(Readable(found))
+        let end = self
+            .ends
+            .get(&found.segment.start.time)
+            .copied()
+            .unwrap_or(i64::MAX);
+        (self.since..end)
+            .contains(&found.record.revision)
+            .then_some(Readable(found))
     }
 
     /// None unless both sides of the change may be seen.
@@ -147,13 +210,20 @@ impl Window {
             Some(before) => Some(self.admit(before)?),
             None => None,
         };
-        Some(Step { before, after: self.admit(after)? })
+        Some(Step {
+            before,
+            after: self.admit(after)?,
+        })
     }
 
-    /// Keeps the readable records among those of one key, which come newest first. A record that an object was absent after a gap is informative only beside an earlier record.
+    /// Keeps the readable records among those of one key, which come newest first. A record that an
+    /// object was absent after a gap is informative only beside an earlier record.
     pub fn admit_all(&self, records: Vec<Found>) -> Vec<Readable> {
         let count = records.len();
-        let mut admitted: Vec<Readable> = records.into_iter().filter_map(|found| self.admit(found)).collect();
+        let mut admitted: Vec<Readable> = records
+            .into_iter()
+            .filter_map(|found| self.admit(found))
+            .collect();
         if admitted.len() < count {
             admitted.pop_if(|oldest| oldest.is_deleted() && oldest.is_from_snapshot());
         }

@@ -46,6 +46,10 @@ pub fn check(conversion: &Value, path: &Path, errors: &mut Errors) {
         }
     }
     if !versions.iter().any(|version| REVIEWS.contains(version)) {
-        errors.invalid(&reviews_path, versions, format!("must include at least one of {}", REVIEWS.join(", ")));
+        errors.invalid(
+            &reviews_path,
+            versions,
+            format!("must include at least one of {}", REVIEWS.join(", ")),
+        );
     }
 }

@@ -20,13 +20,22 @@ fn check_within(schema: &Value, path: &Path, budget: &mut u64, errors: &mut Erro
             errors.invalid(&path, default.clone(), "must not have unknown fields");
         }
         let found = model.validate(default, None, &path.to_string());
-        errors.extend(if found.is_empty() { evaluate_default(&model, default, &path, budget) } else { found });
+        errors.extend(if found.is_empty() {
+            evaluate_default(&model, default, &path, budget)
+        } else {
+            found
+        });
     }
     let items = schema.sub("items");
     if items.is_object() {
         check_within(items, &path.child("items"), budget, errors);
     }
     for (name, property) in schema.map("properties").into_iter().flatten() {
-        check_within(property, &path.child("properties").key(name), budget, errors);
+        check_within(
+            property,
+            &path.child("properties").key(name),
+            budget,
+            errors,
+        );
     }
 }

@@ -38,29 +38,86 @@ pub fn kind() -> Kind {
 }
 
 fn columns() -> Vec<Column> {
-    const OF_VERSIONS: &[&[&str]] =
-        &[&["spec", "versions", "name"], &["spec", "versions", "served"], &["spec", "versions", "storage"]];
+    const OF_VERSIONS: &[&[&str]] = &[
+        &["spec", "versions", "name"],
+        &["spec", "versions", "served"],
+        &["spec", "versions", "storage"],
+    ];
     let versions = Cell::ReadFrom(OF_VERSIONS, |definition, _| {
-        let served = definition.sub("spec").items("versions").iter().filter(|it| it.flag("served") == Some(true));
-        let suffix = |version: &Value| if version.flag("storage") == Some(true) { "(storage)" } else { "" };
-        let mut names: Vec<String> = served.map(|version| version.text("name").to_owned() + suffix(version)).collect();
+        let served = definition
+            .sub("spec")
+            .items("versions")
+            .iter()
+            .filter(|it| it.flag("served") == Some(true));
+        let suffix = |version: &Value| {
+            if version.flag("storage") == Some(true) {
+                "(storage)"
+            } else {
+                ""
+            }
+        };
+        let mut names: Vec<String> = served
+            .map(|version| version.text("name").to_owned() + suffix(version))
+            .collect();
         names.sort();
         names.join(",").into()
     });
     let short_names = Cell::ReadFrom(&[&["spec", "names"]], |definition, _| {
-        Vec::from_iter(definition.at(&["spec", "names"]).strings("shortNames")).join(",").into()
+        Vec::from_iter(definition.at(&["spec", "names"]).strings("shortNames"))
+            .join(",")
+            .into()
     });
-    let established =
-        Cell::ReadFrom(&[&["status", "conditions"]], |definition, _| is_true(definition, "Established").into());
+    let established = Cell::ReadFrom(&[&["status", "conditions"]], |definition, _| {
+        is_true(definition, "Established").into()
+    });
     vec![
         cells::name_column(),
-        Column::new("Scope", "string", "Whether the objects have a namespace.", Cell::Path(&["spec", "scope"])),
-        Column::new("Versions", "string", "The versions that are served.", versions),
-        Column::new("Created At", "date", "The time of creation.", Cell::Path(&["metadata", "creationTimestamp"])),
-        Column::new("Group", "string", "The API group.", Cell::Path(&["spec", "group"])).wide(),
-        Column::new("Kind", "string", "The kind of the objects.", Cell::Path(&["spec", "names", "kind"])).wide(),
-        Column::new("ShortNames", "string", "The abbreviations of the resource.", short_names).wide(),
-        Column::new("Established", "boolean", "Whether the kind is served.", established).wide(),
+        Column::new(
+            "Scope",
+            "string",
+            "Whether the objects have a namespace.",
+            Cell::Path(&["spec", "scope"]),
+        ),
+        Column::new(
+            "Versions",
+            "string",
+            "The versions that are served.",
+            versions,
+        ),
+        Column::new(
+            "Created At",
+            "date",
+            "The time of creation.",
+            Cell::Path(&["metadata", "creationTimestamp"]),
+        ),
+        Column::new(
+            "Group",
+            "string",
+            "The API group.",
+            Cell::Path(&["spec", "group"]),
+        )
+        .wide(),
+        Column::new(
+            "Kind",
+            "string",
+            "The kind of the objects.",
+            Cell::Path(&["spec", "names", "kind"]),
+        )
+        .wide(),
+        Column::new(
+            "ShortNames",
+            "string",
+            "The abbreviations of the resource.",
+            short_names,
+        )
+        .wide(),
+        Column::new(
+            "Established",
+            "boolean",
+            "Whether the kind is served.",
+            established,
+        )
+        .wide(),
     ]
 }
 
@@ -69,13 +126,21 @@ struct DefinitionStrategy;
 /// The version in which objects are stored.
 fn storage_version(definition: &Value) -> Option<&str> {
     let versions = definition.sub("spec").items("versions");
-    versions.iter().find(|version| version.flag("storage") == Some(true)).map(|version| version.text("name"))
+    versions
+        .iter()
+        .find(|version| version.flag("storage") == Some(true))
+        .map(|version| version.text("name"))
 }
 
 fn note_storage_version(definition: &mut Value) {
-    let Some(version) = storage_version(definition).map(str::to_owned) else { return };
+    let Some(version) = storage_version(definition).map(str::to_owned) else {
+        return;
+    };
     let status = definition.object("status");
-    if !status.strings("storedVersions").any(|known| known == version) {
+    if !status
+        .strings("storedVersions")
+        .any(|known| known == version)
+    {
         let mut versions = status.items("storedVersions").to_vec();
         versions.push(version.into());
         status.put("storedVersions", versions);
@@ -113,7 +178,12 @@ impl Strategy for DefinitionStrategy {
         errors.into_vec()
     }
 
-    fn validate_whole_update(&self, _context: &Context<'_>, definition: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(
+        &self,
+        _context: &Context<'_>,
+        definition: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate(definition, &mut errors);
         spec::check_update(definition, old, &mut errors);
@@ -121,18 +191,36 @@ impl Strategy for DefinitionStrategy {
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, definition: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        definition: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         let path = Path::root("status");
-        spec::check_names(definition.sub("status").sub("acceptedNames"), &path.child("acceptedNames"), &mut errors);
+        spec::check_names(
+            definition.sub("status").sub("acceptedNames"),
+            &path.child("acceptedNames"),
+            &mut errors,
+        );
         errors.into_vec()
     }
 
     /// Formats that mean nothing here, if they are new.
-    fn warnings(&self, _context: &Context<'_>, definition: &Value, old: Option<&Value>) -> Vec<String> {
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        definition: &Value,
+        old: Option<&Value>,
+    ) -> Vec<String> {
         let known = old.map(unknown_formats).unwrap_or_default();
-        let found = unknown_formats(definition).into_iter().filter(|format| !known.contains(format));
-        found.map(|format| format!("unrecognized format {format:?}")).collect()
+        let found = unknown_formats(definition)
+            .into_iter()
+            .filter(|format| !known.contains(format));
+        found
+            .map(|format| format!("unrecognized format {format:?}"))
+            .collect()
     }
 
     fn allow_unconditional_update(&self) -> bool {
@@ -144,18 +232,34 @@ impl Strategy for DefinitionStrategy {
     }
 
     fn on_mark_deleting(&self, definition: &mut Value) {
-        let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
+        let message =
+            "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
         let now = keelson_objects::time::now_seconds();
-        set_condition(definition, "Terminating", "True", "InstanceDeletionPending", message, &now);
+        set_condition(
+            definition,
+            "Terminating",
+            "True",
+            "InstanceDeletionPending",
+            message,
+            &now,
+        );
     }
 }
 
 fn validate(definition: &Value, errors: &mut Errors) {
     let spec = definition.sub("spec");
-    let name = format!("{}.{}", spec.sub("names").text("plural"), spec.text("group"));
+    let name = format!(
+        "{}.{}",
+        spec.sub("names").text("plural"),
+        spec.text("group")
+    );
     if meta::name(definition) != name {
         let path = Path::root("metadata");
-        errors.invalid(&path.child("name"), meta::name(definition), "must be spec.names.plural+\".\"+spec.group");
+        errors.invalid(
+            &path.child("name"),
+            meta::name(definition),
+            "must be spec.names.plural+\".\"+spec.group",
+        );
     }
     spec::check(spec, errors);
     spec::check_status(definition, errors);
@@ -165,7 +269,10 @@ fn unknown_formats(definition: &Value) -> Vec<String> {
     fn walk(schema: &Value, found: &mut Vec<String>) {
         let of = model::Schema::read(Some(&json!({ "type": schema.text("type") }))).of;
         let format = schema.text("format");
-        if !format.is_empty() && !model::is_known_format(of, format) && !found.iter().any(|known| known == format) {
+        if !format.is_empty()
+            && !model::is_known_format(of, format)
+            && !found.iter().any(|known| known == format)
+        {
             found.push(format.to_owned());
         }
         schema::each_below(schema, &mut |schema| walk(schema, found));
@@ -178,12 +285,24 @@ fn unknown_formats(definition: &Value) -> Vec<String> {
 }
 
 /// Sets a condition of the status; its time is that of its last change between true and false.
-pub fn set_condition(definition: &mut Value, kind: &str, status: &str, reason: &str, message: &str, now: &str) {
+pub fn set_condition(
+    definition: &mut Value,
+    kind: &str,
+    status: &str,
+    reason: &str,
+    message: &str,
+    now: &str,
+) {
     let conditions = definition.object("status");
     let mut all = conditions.items("conditions").to_vec();
-    let since = |known: &Value| known.text("status") == status && known.present("lastTransitionTime");
-    let known = all.iter().position(|condition| condition.text("type") == kind);
-    let time = known.filter(|index| since(&all[*index])).map_or(now, |index| all[index].text("lastTransitionTime"));
+    let since =
+        |known: &Value| known.text("status") == status && known.present("lastTransitionTime");
+    let known = all
+        .iter()
+        .position(|condition| condition.text("type") == kind);
+    let time = known
+        .filter(|index| since(&all[*index]))
+        .map_or(now, |index| all[index].text("lastTransitionTime"));
     let condition = json!({
         "type": kind, "status": status, "lastTransitionTime": time, "reason": reason, "message": message,
     });

@@ -10,7 +10,14 @@ pub const LISTS: &[&str] = &["allOf", "anyOf", "oneOf"];
 const MAPS: &[&str] = &["definitions", "patternProperties", "properties"];
 const SINGLE: &[&str] = &["additionalItems", "additionalProperties", "items", "not"];
 /// What is not supported, with upstream's word for it.
-const UNSUPPORTED: &[&str] = &["id", "additionalItems", "patternProperties", "definitions", "dependencies", "$ref"];
+const UNSUPPORTED: &[&str] = &[
+    "id",
+    "additionalItems",
+    "patternProperties",
+    "definitions",
+    "dependencies",
+    "$ref",
+];
 /// What the root may say where status is a subresource, in upstream's (Go's) names.
 const AT_ROOT: &[(&str, &str)] = &[
     ("description", "Description"),
@@ -33,7 +40,10 @@ const AT_ROOT: &[(&str, &str)] = &[
     ("properties", "Properties"),
     ("externalDocs", "ExternalDocs"),
     ("example", "Example"),
-    ("x-kubernetes-preserve-unknown-fields", "XPreserveUnknownFields"),
+    (
+        "x-kubernetes-preserve-unknown-fields",
+        "XPreserveUnknownFields",
+    ),
     ("x-kubernetes-validations", "XValidations"),
 ];
 
@@ -43,20 +53,29 @@ pub fn each_below(schema: &Value, visit: &mut dyn FnMut(&Value)) {
         schema.items(name).iter().for_each(&mut *visit);
     }
     for name in MAPS {
-        schema.map(name).into_iter().flatten().for_each(|(_, schema)| visit(schema));
+        schema
+            .map(name)
+            .into_iter()
+            .flatten()
+            .for_each(|(_, schema)| visit(schema));
     }
     for name in SINGLE {
-        Some(schema.sub(name)).filter(|schema| schema.is_object()).into_iter().for_each(&mut *visit);
+        Some(schema.sub(name))
+            .filter(|schema| schema.is_object())
+            .into_iter()
+            .for_each(&mut *visit);
     }
 }
 
 pub fn check_root(schema: &Value, has_status: bool, path: &Path, errors: &mut Errors) {
     if has_status {
-        let other =
-            schema.as_object().into_iter().flatten().find(|(name, _)| !AT_ROOT.iter().any(|(known, _)| known == name));
+        let other = schema
+            .as_object()
+            .into_iter()
+            .flatten()
+            .find(|(name, _)| !AT_ROOT.iter().any(|(known, _)| known == name));
         if !matches!(schema.text("type"), "" | "object") {
-            let detail =
-                "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
+            let detail = "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
             errors.invalid(&path.child("type"), schema.text("type"), detail);
         } else if other.is_some() {
             let known: Vec<&str> = AT_ROOT.iter().map(|(_, name)| *name).collect();
@@ -68,12 +87,23 @@ pub fn check_root(schema: &Value, has_status: bool, path: &Path, errors: &mut Er
         }
     }
     if schema.flag("nullable") == Some(true) {
-        errors.forbidden(&path.child("nullable"), "nullable cannot be true at the root");
+        errors.forbidden(
+            &path.child("nullable"),
+            "nullable cannot be true at the root",
+        );
     }
 }
 
 pub fn check(schema: &Value, path: &Path, errors: &mut Errors) {
-    walk(schema, path, Around { is_root: true, ..Around::default() }, errors);
+    walk(
+        schema,
+        path,
+        Around {
+            is_root: true,
+            ..Around::default()
+        },
+        errors,
+    );
 }
 
 /// What holds at a node because of what is around it.
@@ -92,26 +122,50 @@ fn walk(schema: &Value, path: &Path, around: Around<'_>, errors: &mut Errors) {
     }
     check_members(schema, path, around, errors);
     check_extensions(schema, path, errors);
-    let below = Around { is_root: false, ..around };
+    let below = Around {
+        is_root: false,
+        ..around
+    };
     let additional = schema.sub("additionalProperties");
     if !additional.is_null() {
         let path = path.child("additionalProperties");
-        if schema.map("properties").is_some_and(|properties| !properties.is_empty()) && additional != &Value::Bool(true)
+        if schema
+            .map("properties")
+            .is_some_and(|properties| !properties.is_empty())
+            && additional != &Value::Bool(true)
         {
-            errors.forbidden(&path, "additionalProperties and properties are mutual exclusive");
+            errors.forbidden(
+                &path,
+                "additionalProperties and properties are mutual exclusive",
+            );
         }
         let no_defaults = match around.in_metadata {
-            true => Some(("inside additionalProperties applying to object metadata", "")),
+            true => Some((
+                "inside additionalProperties applying to object metadata",
+                "",
+            )),
             false => around.no_defaults,
         };
-        walk(additional, &path, Around { no_defaults, ..below }, errors);
+        walk(
+            additional,
+            &path,
+            Around {
+                no_defaults,
+                ..below
+            },
+            errors,
+        );
     }
     let is_whole = around.is_root || schema.flag("x-kubernetes-embedded-resource") == Some(true);
     for (name, property) in schema.map("properties").into_iter().flatten() {
         let mut below = below;
         if is_whole && apiserver_schema::structural::METADATA.contains(&name.as_str()) {
             below.in_metadata = true;
-            below.no_defaults = if around.is_root { Some(("in top-level ", name)) } else { below.no_defaults };
+            below.no_defaults = if around.is_root {
+                Some(("in top-level ", name))
+            } else {
+                below.no_defaults
+            };
         }
         walk(property, &path.child("properties").key(name), below, errors);
     }
@@ -130,31 +184,54 @@ fn check_members(schema: &Value, path: &Path, around: Around<'_>, errors: &mut E
         errors.not_supported(&path.child("type"), of, TYPES);
     }
     if let Some((why, name)) = around.no_defaults.filter(|_| schema.present("default")) {
-        errors.forbidden(&path.child("default"), format!("must not be set {why}{name}"));
+        errors.forbidden(
+            &path.child("default"),
+            format!("must not be set {why}{name}"),
+        );
     }
     for name in UNSUPPORTED.iter().filter(|name| schema.present(name)) {
         errors.forbidden(&path.child(name), format!("{name} is not supported"));
     }
     if of == "null" {
-        errors.forbidden(&path.child("type"), "type cannot be set to null, use nullable as an alternative");
+        errors.forbidden(
+            &path.child("type"),
+            "type cannot be set to null, use nullable as an alternative",
+        );
     }
     if schema.sub("items").is_array() {
-        errors.forbidden(&path.child("items"), "items must be a schema object and not an array");
+        errors.forbidden(
+            &path.child("items"),
+            "items must be a schema object and not an array",
+        );
     }
     if around.in_metadata && schema.flag("x-kubernetes-embedded-resource") == Some(true) {
-        errors.forbidden(&path.child("x-kubernetes-embedded-resource"), "must not be used inside of resource meta");
+        errors.forbidden(
+            &path.child("x-kubernetes-embedded-resource"),
+            "must not be used inside of resource meta",
+        );
     }
     if schema.flag("uniqueItems") == Some(true) {
-        let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
+        let detail =
+            "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
         errors.forbidden(&path.child("uniqueItems"), detail);
     }
     if schema.flag("x-kubernetes-preserve-unknown-fields") == Some(false) {
-        errors.invalid(&path.child("x-kubernetes-preserve-unknown-fields"), false, "must be true or undefined");
+        errors.invalid(
+            &path.child("x-kubernetes-preserve-unknown-fields"),
+            false,
+            "must be true or undefined",
+        );
     }
 }
 
 /// An extension that holds for one type only.
-fn check_type(schema: &Value, wanted: &str, extension: &str, path: &Path, errors: &mut Errors) -> bool {
+fn check_type(
+    schema: &Value,
+    wanted: &str,
+    extension: &str,
+    path: &Path,
+    errors: &mut Errors,
+) -> bool {
     let detail = format!("must be {wanted} if {extension} is specified");
     match schema.text("type") {
         of if of == wanted => return true,
@@ -185,7 +262,11 @@ fn check_extensions(schema: &Value, path: &Path, errors: &mut Errors) {
                     errors.invalid(&items_path.child(LIST_TYPE), items.text(LIST_TYPE), detail);
                 }
                 "object" if items.text(MAP_TYPE) != "atomic" => {
-                    errors.invalid(&items_path.child(MAP_TYPE), items.sub(MAP_TYPE).clone(), detail);
+                    errors.invalid(
+                        &items_path.child(MAP_TYPE),
+                        items.sub(MAP_TYPE).clone(),
+                        detail,
+                    );
                 }
                 _ => {}
             }
@@ -194,7 +275,10 @@ fn check_extensions(schema: &Value, path: &Path, errors: &mut Errors) {
             errors.not_supported_in_order(&path.child(LIST_TYPE), of, &["atomic", "set", "map"]);
         }
         if matches!(of, "set" | "map") && items.flag("nullable") == Some(true) {
-            errors.forbidden(&items_path.child("nullable"), format!("cannot be nullable when {LIST_TYPE} is {of}"));
+            errors.forbidden(
+                &items_path.child("nullable"),
+                format!("cannot be nullable when {LIST_TYPE} is {of}"),
+            );
         }
     }
     let keys: Vec<&str> = schema.strings(KEYS).collect();
@@ -211,12 +295,21 @@ fn check_extensions(schema: &Value, path: &Path, errors: &mut Errors) {
 }
 
 fn check_keys(keys: &[&str], items: &Value, path: &Path, errors: &mut Errors) {
-    let (keys_path, items_path) = (path.child("x-kubernetes-list-map-keys"), path.child("items"));
+    let (keys_path, items_path) = (
+        path.child("x-kubernetes-list-map-keys"),
+        path.child("items"),
+    );
     if keys.is_empty() {
-        errors.required(&keys_path, "must not be empty if x-kubernetes-list-type is map");
+        errors.required(
+            &keys_path,
+            "must not be empty if x-kubernetes-list-type is map",
+        );
     }
     if items.is_null() {
-        errors.required(&items_path, "must have a schema if x-kubernetes-list-type is map");
+        errors.required(
+            &items_path,
+            "must have a schema if x-kubernetes-list-type is map",
+        );
         return;
     }
     if items.text("type") != "object" {
@@ -229,18 +322,26 @@ fn check_keys(keys: &[&str], items: &Value, path: &Path, errors: &mut Errors) {
         let properties_path = items_path.child("properties");
         let path = properties_path.key(key);
         if property.is_null() {
-            errors.invalid(&keys_path, keys.to_vec(), "entries must all be names of item properties");
+            errors.invalid(
+                &keys_path,
+                keys.to_vec(),
+                "entries must all be names of item properties",
+            );
         } else if matches!(property.text("type"), "array" | "object") {
             let detail = "must be a scalar type if parent array's x-kubernetes-list-type is map";
             errors.invalid(&path.child("type"), items.text("type"), detail);
         }
         if keys[..index].contains(key) {
-            errors.invalid(&keys_path, keys.to_vec(), "must not contain duplicate entries");
+            errors.invalid(
+                &keys_path,
+                keys.to_vec(),
+                "must not contain duplicate entries",
+            );
         }
-        let is_given = items.strings("required").any(|required| required == *key) || property.present("default");
+        let is_given = items.strings("required").any(|required| required == *key)
+            || property.present("default");
         if !property.is_null() && !is_given {
-            let detail =
-                "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
+            let detail = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
             errors.required(&path.child("default"), detail);
         }
         if property.flag("nullable") == Some(true) {

@@ -1,7 +1,7 @@
 //! Rules of a definition's names, scope and versions.
 //!
-//! Upstream validates a form in which what all versions have in common stands once, so errors about it name `spec.validation` and
-//! its sisters, which no client has written.
+//! Upstream validates a form in which what all versions have in common stands once, so errors about
+//! it name `spec.validation` and its sisters, which no client has written.
 
 use apiserver_expressions::rules;
 use apiserver_validation::fields::{Fields, same};
@@ -14,7 +14,11 @@ use super::{conversion, defaults, schema, structural, version};
 pub fn check(spec: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
     check_group(spec.text("group"), &path.child("group"), errors);
-    errors.one_of(&path.child("scope"), spec.text("scope"), &["Cluster", "Namespaced"]);
+    errors.one_of(
+        &path.child("scope"),
+        spec.text("scope"),
+        &["Cluster", "Namespaced"],
+    );
 
     let versions = spec.items("versions");
     let versions_path = path.child("versions");
@@ -24,7 +28,11 @@ pub fn check(spec: &Value, errors: &mut Errors) {
             errors.required(&path.child("schema").child("openAPIV3Schema"), "");
         }
     }
-    let shared = |field: &str| versions.iter().all(|version| same(version.sub(field), versions[0].sub(field)));
+    let shared = |field: &str| {
+        versions
+            .iter()
+            .all(|version| same(version.sub(field), versions[0].sub(field)))
+    };
     for (index, version) in versions.iter().enumerate() {
         let path = versions_path.index(index);
         let name = version.text("name");
@@ -43,13 +51,23 @@ pub fn check(spec: &Value, errors: &mut Errors) {
         }
     }
     let is_repeated = |(index, version): (usize, &Value)| {
-        versions[..index].iter().any(|other| other.text("name") == version.text("name"))
+        versions[..index]
+            .iter()
+            .any(|other| other.text("name") == version.text("name"))
     };
     if versions.iter().enumerate().any(is_repeated) {
         errors.invalid_whole(&versions_path, "must contain unique version names");
     }
-    if versions.iter().filter(|version| version.flag("storage") == Some(true)).count() != 1 {
-        errors.invalid_whole(&versions_path, "must have exactly one version marked as storage version");
+    if versions
+        .iter()
+        .filter(|version| version.flag("storage") == Some(true))
+        .count()
+        != 1
+    {
+        errors.invalid_whole(
+            &versions_path,
+            "must have exactly one version marked as storage version",
+        );
     }
 
     let names = spec.sub("names");
@@ -70,8 +88,7 @@ pub fn check(spec: &Value, errors: &mut Errors) {
         }
     }
     if spec.flag("preserveUnknownFields") == Some(true) {
-        let detail =
-            "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
+        let detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errors.invalid(&path.child("preserveUnknownFields"), true, detail);
     }
     conversion::check(spec.sub("conversion"), &path.child("conversion"), errors);
@@ -119,7 +136,12 @@ pub fn check_names(names: &Value, path: &Path, errors: &mut Errors) {
     }
     for field in ["kind", "listKind"] {
         let mixed = "may have mixed case, but should otherwise match: ";
-        label(&path.child(field), &names.text(field).to_lowercase(), names.text(field), mixed);
+        label(
+            &path.child(field),
+            &names.text(field).to_lowercase(),
+            names.text(field),
+            mixed,
+        );
     }
     for field in ["shortNames", "categories"] {
         for (index, name) in names.strings(field).enumerate() {
@@ -128,21 +150,34 @@ pub fn check_names(names: &Value, path: &Path, errors: &mut Errors) {
     }
     let kind = names.text("kind");
     if !kind.is_empty() && kind == names.text("listKind") {
-        errors.invalid(&path.child("listKind"), kind, "kind and listKind may not be the same");
+        errors.invalid(
+            &path.child("listKind"),
+            kind,
+            "kind and listKind may not be the same",
+        );
     }
 }
 
-/// What the status says must fit the spec: a version in which objects may still be stored has to stay.
+/// What the status says must fit the spec: a version in which objects may still be stored has to
+/// stay.
 pub fn check_status(definition: &Value, errors: &mut Errors) {
     let status = Path::root("status");
     let path = status.child("storedVersions");
     let versions = definition.sub("spec").items("versions");
     let stored = definition.sub("status").items("storedVersions");
     if stored.is_empty() {
-        errors.invalid(&path, stored.to_vec(), "must have at least one stored version");
+        errors.invalid(
+            &path,
+            stored.to_vec(),
+            "must have at least one stored version",
+        );
         return;
     }
-    for (index, name) in definition.sub("status").strings("storedVersions").enumerate() {
+    for (index, name) in definition
+        .sub("status")
+        .strings("storedVersions")
+        .enumerate()
+    {
         if !versions.iter().any(|version| version.text("name") == name) {
             let detail = format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a \
@@ -158,9 +193,25 @@ pub fn check_update(definition: &Value, old: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
     let names = path.child("names");
     if super::is_true(old, "Established") {
-        errors.immutable(&path.child("scope"), spec.sub("scope"), old_spec.sub("scope"));
-        errors.immutable(&names.child("kind"), spec.at(&["names", "kind"]), old_spec.at(&["names", "kind"]));
+        errors.immutable(
+            &path.child("scope"),
+            spec.sub("scope"),
+            old_spec.sub("scope"),
+        );
+        errors.immutable(
+            &names.child("kind"),
+            spec.at(&["names", "kind"]),
+            old_spec.at(&["names", "kind"]),
+        );
     }
-    errors.immutable(&path.child("group"), spec.sub("group"), old_spec.sub("group"));
-    errors.immutable(&names.child("plural"), spec.at(&["names", "plural"]), old_spec.at(&["names", "plural"]));
+    errors.immutable(
+        &path.child("group"),
+        spec.sub("group"),
+        old_spec.sub("group"),
+    );
+    errors.immutable(
+        &names.child("plural"),
+        spec.at(&["names", "plural"]),
+        old_spec.at(&["names", "plural"]),
+    );
 }

@@ -1,4 +1,5 @@
-//! Whether a schema is structural: every value has one place where its type is said, and all else only validates values (KEP-1111).
+//! Whether a schema is structural: every value has one place where its type is said, and all else
+//! only validates values (KEP-1111).
 
 use apiserver_schema::go_regex;
 use apiserver_validation::fields::Fields;
@@ -30,7 +31,12 @@ fn check_structure(schema: &Value, level: Level, path: &Path, errors: &mut Error
     }
     let properties = schema.sub("properties");
     for (name, property) in schema.map("properties").into_iter().flatten() {
-        check_structure(property, Level::Field, &path.child("properties").key(name), errors);
+        check_structure(
+            property,
+            Level::Field,
+            &path.child("properties").key(name),
+            errors,
+        );
     }
     let is_embedded = is_set("x-kubernetes-embedded-resource");
     let additional = schema.sub("additionalProperties");
@@ -40,7 +46,10 @@ fn check_structure(schema: &Value, level: Level, path: &Path, errors: &mut Error
             errors.forbidden(&path, "must not be used at the root");
         }
         if is_embedded {
-            errors.forbidden(&path, "must not be used if x-kubernetes-embedded-resource is set");
+            errors.forbidden(
+                &path,
+                "must not be used if x-kubernetes-embedded-resource is set",
+            );
         }
         if additional.is_object() {
             check_structure(additional, Level::Field, &path, errors);
@@ -48,11 +57,16 @@ fn check_structure(schema: &Value, level: Level, path: &Path, errors: &mut Error
     }
     let is_int_or_string = is_set("x-kubernetes-int-or-string");
     let keeps = is_set("x-kubernetes-preserve-unknown-fields");
-    for (name, holds) in
-        [("x-kubernetes-preserve-unknown-fields", keeps), ("x-kubernetes-embedded-resource", is_embedded)]
-    {
+    for (name, holds) in [
+        ("x-kubernetes-preserve-unknown-fields", keeps),
+        ("x-kubernetes-embedded-resource", is_embedded),
+    ] {
         if is_int_or_string && holds {
-            errors.invalid(&path.child(name), true, "must be false if x-kubernetes-int-or-string is true");
+            errors.invalid(
+                &path.child(name),
+                true,
+                "must be false if x-kubernetes-int-or-string is true",
+            );
         }
     }
     check_values(schema, is_pattern(schema.sub("anyOf")), path, errors);
@@ -60,7 +74,11 @@ fn check_structure(schema: &Value, level: Level, path: &Path, errors: &mut Error
     let type_path = path.child("type");
     if is_embedded && of != "object" {
         let detail = "must be object if x-kubernetes-embedded-resource is true";
-        if of.is_empty() { errors.required(&type_path, detail) } else { errors.invalid(&type_path, of, detail) }
+        if of.is_empty() {
+            errors.required(&type_path, detail)
+        } else {
+            errors.invalid(&type_path, of, detail)
+        }
     } else if of.is_empty() && !is_int_or_string && !keeps {
         errors.required(
             &type_path,
@@ -77,9 +95,13 @@ fn check_structure(schema: &Value, level: Level, path: &Path, errors: &mut Error
     if level == Level::Root || is_embedded {
         check_metadata(properties, level, &path.child("properties"), errors);
     }
-    if is_embedded && !keeps && schema.map("properties").is_none_or(serde_json::Map::is_empty) {
-        let detail =
-            "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
+    if is_embedded
+        && !keeps
+        && schema
+            .map("properties")
+            .is_none_or(serde_json::Map::is_empty)
+    {
+        let detail = "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
         errors.required(&path.child("properties"), detail);
     }
 }
@@ -89,7 +111,11 @@ fn check_metadata(properties: &Value, level: Level, path: &Path, errors: &mut Er
     for name in ["kind", "apiVersion"] {
         let property = properties.sub(name);
         if !property.is_null() && property.text("type") != "string" {
-            errors.invalid(&path.key(name).child("type"), property.text("type"), "must be string");
+            errors.invalid(
+                &path.key(name).child("type"),
+                property.text("type"),
+                "must be string",
+            );
         }
     }
     let metadata = properties.sub("metadata");
@@ -101,11 +127,17 @@ fn check_metadata(properties: &Value, level: Level, path: &Path, errors: &mut Er
         errors.invalid(&path.child("type"), metadata.text("type"), "must be object");
     }
     let is_name = |(name, _): (&String, &Value)| matches!(name.as_str(), "name" | "generateName");
-    let says_names_only = metadata.as_object().into_iter().flatten().all(|(member, value)| match member.as_str() {
-        "type" | "default" => true,
-        "properties" => value.as_object().is_some_and(|named| named.iter().all(is_name)),
-        _ => false,
-    });
+    let says_names_only = metadata
+        .as_object()
+        .into_iter()
+        .flatten()
+        .all(|(member, value)| match member.as_str() {
+            "type" | "default" => true,
+            "properties" => value
+                .as_object()
+                .is_some_and(|named| named.iter().all(is_name)),
+            _ => false,
+        });
     if level == Level::Root && !says_names_only {
         let detail = "must not specify anything other than name and generateName, but metadata is implicitly specified";
         errors.forbidden(&path, detail);
@@ -117,12 +149,21 @@ fn is_pattern(any_of: &Value) -> bool {
     *any_of == json!([{ "type": "integer" }, { "type": "string" }])
 }
 
-/// Rules about values, which say nothing about structure. `skips_any_of`: that is the pattern above.
+/// Rules about values, which say nothing about structure. `skips_any_of`: that is the pattern
+/// above.
 fn check_values(schema: &Value, skips_any_of: bool, path: &Path, errors: &mut Errors) {
-    for name in LISTS.iter().filter(|name| !(skips_any_of && **name == "anyOf")) {
+    for name in LISTS
+        .iter()
+        .filter(|name| !(skips_any_of && **name == "anyOf"))
+    {
         for (index, each) in schema.items(name).iter().enumerate() {
             let is_first = *name == "allOf" && index == 0;
-            check_nested(each, is_first && is_pattern(each.sub("anyOf")), &path.child(name).index(index), errors);
+            check_nested(
+                each,
+                is_first && is_pattern(each.sub("anyOf")),
+                &path.child(name).index(index),
+                errors,
+            );
         }
     }
     if schema.sub("not").is_object() {
@@ -130,7 +171,8 @@ fn check_values(schema: &Value, skips_any_of: bool, path: &Path, errors: &mut Er
     }
     let pattern = schema.text("pattern");
     if let Err(why) = go_regex::compile(pattern) {
-        let detail = format!("must be a valid regular expression, but isn't: error parsing regexp: {why}");
+        let detail =
+            format!("must be a valid regular expression, but isn't: error parsing regexp: {why}");
         errors.invalid(&path.child("pattern"), pattern, detail);
     }
 }
@@ -163,27 +205,54 @@ fn check_nested(schema: &Value, skips_any_of: bool, path: &Path, errors: &mut Er
     for (name, state) in STRUCTURE {
         let value = schema.sub(name);
         if !value.is_null() && value != &Value::Bool(false) {
-            errors.forbidden(&path.child(name), format!("must be {state} to be structural"));
+            errors.forbidden(
+                &path.child(name),
+                format!("must be {state} to be structural"),
+            );
         }
     }
     if schema.sub("properties").present("metadata") {
-        errors.forbidden(&path.child("properties").key("metadata"), "must not be specified in a nested context");
+        errors.forbidden(
+            &path.child("properties").key("metadata"),
+            "must not be specified in a nested context",
+        );
     }
 }
 
-/// Whatever alternatives speak of has its node in the structure. `paths`: of the structure, and of who speaks of it.
-fn check_complete(rules: &Value, structure: &Value, (path, speaker): (&Path, &Path), errors: &mut Errors) {
+/// Whatever alternatives speak of has its node in the structure. `paths`: of the structure, and of
+/// who speaks of it.
+fn check_complete(
+    rules: &Value,
+    structure: &Value,
+    (path, speaker): (&Path, &Path),
+    errors: &mut Errors,
+) {
     if rules.sub("not").is_object() {
-        check_spoken_of(rules.sub("not"), structure, (path, &speaker.child("not")), errors);
+        check_spoken_of(
+            rules.sub("not"),
+            structure,
+            (path, &speaker.child("not")),
+            errors,
+        );
     }
     for name in LISTS {
         for (index, each) in rules.items(name).iter().enumerate() {
-            check_spoken_of(each, structure, (path, &speaker.child(name).index(index)), errors);
+            check_spoken_of(
+                each,
+                structure,
+                (path, &speaker.child(name).index(index)),
+                errors,
+            );
         }
     }
 }
 
-fn check_spoken_of(rules: &Value, structure: &Value, (path, speaker): (&Path, &Path), errors: &mut Errors) {
+fn check_spoken_of(
+    rules: &Value,
+    structure: &Value,
+    (path, speaker): (&Path, &Path),
+    errors: &mut Errors,
+) {
     if structure.is_null() {
         errors.required(path, format!("because it is defined in {speaker}"));
         return;
@@ -196,6 +265,11 @@ fn check_spoken_of(rules: &Value, structure: &Value, (path, speaker): (&Path, &P
     let (path, speaker) = (path.child("properties"), speaker.child("properties"));
     for (name, property) in rules.map("properties").into_iter().flatten() {
         let paths = (&path.key(name), &speaker.key(name));
-        check_spoken_of(property, structure.sub("properties").sub(name), paths, errors);
+        check_spoken_of(
+            property,
+            structure.sub("properties").sub(name),
+            paths,
+            errors,
+        );
     }
 }

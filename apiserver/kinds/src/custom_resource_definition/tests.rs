@@ -32,23 +32,35 @@ fn names_and_versions_follow_rules() {
         (
             "/spec/group",
             json!("other.com"),
-            vec![r#"metadata.name: Invalid value: "widgets.example.com": must be spec.names.plural+"."+spec.group"#],
+            vec![
+                r#"metadata.name: Invalid value: "widgets.example.com": must be spec.names.plural+"."+spec.group"#,
+            ],
         ),
         (
             "/spec/scope",
             json!("World"),
-            vec![r#"spec.scope: Unsupported value: "World": supported values: "Cluster", "Namespaced""#],
+            vec![
+                r#"spec.scope: Unsupported value: "World": supported values: "Cluster", "Namespaced""#,
+            ],
         ),
-        ("/spec/names/kind", json!(""), vec!["spec.names.kind: Required value"]),
+        (
+            "/spec/names/kind",
+            json!(""),
+            vec!["spec.names.kind: Required value"],
+        ),
         (
             "/spec/names/listKind",
             json!("Widget"),
-            vec![r#"spec.names.listKind: Invalid value: "Widget": kind and listKind may not be the same"#],
+            vec![
+                r#"spec.names.listKind: Invalid value: "Widget": kind and listKind may not be the same"#,
+            ],
         ),
         (
             "/spec/versions/0/storage",
             json!(false),
-            vec!["spec.versions: Invalid value: must have exactly one version marked as storage version"],
+            vec![
+                "spec.versions: Invalid value: must have exactly one version marked as storage version",
+            ],
         ),
         (
             "/status/storedVersions",
@@ -69,15 +81,21 @@ fn schemas_are_structural() {
     let table = [
         (
             json!({"type": "string"}),
-            vec![format!(r#"{SCHEMA}.type: Invalid value: "string": must be object at the root"#)],
+            vec![format!(
+                r#"{SCHEMA}.type: Invalid value: "string": must be object at the root"#
+            )],
         ),
         (
             json!({"type": "object", "properties": {"a": {}}}),
-            vec![format!("{SCHEMA}.properties[a].type: Required value: must not be empty for specified object fields")],
+            vec![format!(
+                "{SCHEMA}.properties[a].type: Required value: must not be empty for specified object fields"
+            )],
         ),
         (
             json!({"type": "object", "properties": {"a": {"type": "array"}}}),
-            vec![format!("{SCHEMA}.properties[a].items: Required value: must be specified")],
+            vec![format!(
+                "{SCHEMA}.properties[a].items: Required value: must be specified"
+            )],
         ),
         (
             json!({"type": "object", "properties": {"a": {"type": "integer", "default": "x"}}}),
@@ -108,10 +126,37 @@ fn defaults_are_set_and_the_storage_version_is_noted() {
 #[test]
 fn a_conditions_time_is_that_of_its_last_change() {
     let mut definition = definition();
-    set_condition(&mut definition, "Established", "False", "Installing", "m", "2026-01-01T00:00:00Z");
-    set_condition(&mut definition, "Established", "False", "NotAccepted", "m", "2026-01-02T00:00:00Z");
-    assert_eq!(condition(&definition, "Established").unwrap()["lastTransitionTime"], "2026-01-01T00:00:00Z");
-    set_condition(&mut definition, "Established", "True", "InitialNamesAccepted", "m", "2026-01-03T00:00:00Z");
-    assert_eq!(condition(&definition, "Established").unwrap()["lastTransitionTime"], "2026-01-03T00:00:00Z");
+    set_condition(
+        &mut definition,
+        "Established",
+        "False",
+        "Installing",
+        "m",
+        "2026-01-01T00:00:00Z",
+    );
+    set_condition(
+        &mut definition,
+        "Established",
+        "False",
+        "NotAccepted",
+        "m",
+        "2026-01-02T00:00:00Z",
+    );
+    assert_eq!(
+        condition(&definition, "Established").unwrap()["lastTransitionTime"],
+        "2026-01-01T00:00:00Z"
+    );
+    set_condition(
+        &mut definition,
+        "Established",
+        "True",
+        "InitialNamesAccepted",
+        "m",
+        "2026-01-03T00:00:00Z",
+    );
+    assert_eq!(
+        condition(&definition, "Established").unwrap()["lastTransitionTime"],
+        "2026-01-03T00:00:00Z"
+    );
     assert!(is_true(&definition, "Established"));
 }

@@ -1,4 +1,5 @@
-//! Rules of what a version brings beside its schema: subresources, columns, selectable fields and a warning.
+//! Rules of what a version brings beside its schema: subresources, columns, selectable fields and a
+//! warning.
 
 use apiserver_schema::structural::{Additional, Schema, Type};
 use apiserver_validation::fields::Fields;
@@ -15,11 +16,22 @@ pub const PARTS: &[(&str, Check)] = &[
 ];
 
 const COLUMN_TYPES: &[&str] = &["boolean", "date", "integer", "number", "string"];
-const COLUMN_FORMATS: &[&str] = &["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
+const COLUMN_FORMATS: &[&str] = &[
+    "byte",
+    "date",
+    "date-time",
+    "double",
+    "float",
+    "int32",
+    "int64",
+    "password",
+];
 const SELECTABLE_FIELDS: usize = 8;
 
 pub fn check_deprecation(version: &Value, path: &Path, errors: &mut Errors) {
-    let Some(warning) = version.sub("deprecationWarning").as_str() else { return };
+    let Some(warning) = version.sub("deprecationWarning").as_str() else {
+        return;
+    };
     let path = path.child("deprecationWarning");
     if version.flag("deprecated") != Some(true) {
         errors.invalid(&path, warning, "can only be set for deprecated versions");
@@ -31,9 +43,13 @@ pub fn check_deprecation(version: &Value, path: &Path, errors: &mut Errors) {
     if warning.is_empty() {
         errors.invalid(&path, warning, "must not be an empty string");
     }
-    if let Some((index, _)) = warning.char_indices().find(|(_, character)| character.is_control()) {
-        let detail =
-            format!("must only contain printable UTF-8 characters; non-printable character found at index {index}");
+    if let Some((index, _)) = warning
+        .char_indices()
+        .find(|(_, character)| character.is_control())
+    {
+        let detail = format!(
+            "must only contain printable UTF-8 characters; non-printable character found at index {index}"
+        );
         errors.invalid(&path, warning, detail);
     }
 }
@@ -52,17 +68,27 @@ fn check_subresources(version: &Value, path: &Path, errors: &mut Errors) {
     if scale.is_null() {
         return;
     }
-    for (field, root) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
+    for (field, root) in [
+        ("specReplicasPath", ".spec"),
+        ("statusReplicasPath", ".status"),
+    ] {
         let name = format!("scale.{field}");
         let (path, text) = (path.child(&name), scale.text(field));
         if check_path(text, &path, errors) && !text.starts_with(&format!("{root}.")) {
             errors.invalid(&path, text, format!("should be a json path under {root}"));
         }
     }
-    let (path, text) = (path.child("scale.labelSelectorPath"), scale.text("labelSelectorPath"));
+    let (path, text) = (
+        path.child("scale.labelSelectorPath"),
+        scale.text("labelSelectorPath"),
+    );
     let is_known = text.starts_with(".spec.") || text.starts_with(".status.");
     if !text.is_empty() && check_path(text, &path, errors) && !is_known {
-        errors.invalid(&path, text, "should be a json path under either .spec or .status");
+        errors.invalid(
+            &path,
+            text,
+            "should be a json path under either .spec or .status",
+        );
     }
 }
 
@@ -80,7 +106,11 @@ fn check_columns(version: &Value, path: &Path, errors: &mut Errors) {
         }
         let format = column.text("format");
         if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
-            errors.invalid(&path.child("format"), format, format!("must be one of {}", COLUMN_FORMATS.join(",")));
+            errors.invalid(
+                &path.child("format"),
+                format,
+                format!("must be one of {}", COLUMN_FORMATS.join(",")),
+            );
         }
         check_path(column.text("jsonPath"), &path.child("JSONPath"), errors);
     }
@@ -110,7 +140,9 @@ fn check_selectable_fields(version: &Value, path: &Path, errors: &mut Errors) {
         if text == ".metadata" || text.starts_with(".metadata.") {
             errors.invalid(&path, text, "must not point to fields in metadata");
         }
-        if !found.is_some_and(|found| matches!(found.of, Type::String | Type::Boolean | Type::Integer)) {
+        if !found
+            .is_some_and(|found| matches!(found.of, Type::String | Type::Boolean | Type::Integer))
+        {
             let detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats \
                           are allowed.";
             errors.invalid(&path, text, detail);
@@ -144,7 +176,9 @@ fn find<'s>(schema: &'s Schema, path: &str) -> Result<Option<&'s Schema>, String
         let schema = node.ok_or(UNKNOWN)?;
         node = match (schema.property(name), &schema.additional) {
             (Some(schema), _) => Some(schema),
-            (None, Additional::Like(schema)) if schema.properties().next().is_none() => Some(schema),
+            (None, Additional::Like(schema)) if schema.properties().next().is_none() => {
+                Some(schema)
+            }
             (None, Additional::Allowed(_)) => None,
             _ => return Err(UNKNOWN.to_owned()),
         };

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 const MAX_PERIOD: i64 = 1800;
 const MAX_WINDOW: i64 = 3600;
 
-/// Fills in the defaults of both directions, even if `behavior` names only one. The stabilization window for scaling down is left to the controller.
+/// Fills in the defaults of both directions, even if `behavior` names only one. The stabilization
+/// window for scaling down is left to the controller.
 pub fn default(behavior: &mut Value) {
     let double = json!({ "type": "Percent", "value": 100, "periodSeconds": 15 });
     let four = json!({ "type": "Pods", "value": 4, "periodSeconds": 15 });
@@ -22,7 +23,10 @@ pub fn default(behavior: &mut Value) {
 }
 
 pub fn validate(behavior: &Value, path: &Path, errors: &mut Errors) {
-    for direction in ["scaleUp", "scaleDown"].into_iter().filter(|direction| behavior.present(direction)) {
+    for direction in ["scaleUp", "scaleDown"]
+        .into_iter()
+        .filter(|direction| behavior.present(direction))
+    {
         rules(behavior.sub(direction), &path.child(direction), errors);
     }
 }
@@ -33,7 +37,11 @@ fn rules(rules: &Value, path: &Path, errors: &mut Errors) {
         match window {
             ..0 => errors.invalid(&path, window, "must be greater than or equal to zero"),
             0..=MAX_WINDOW => {}
-            _ => errors.invalid(&path, window, format!("must be less than or equal to {MAX_WINDOW}")),
+            _ => errors.invalid(
+                &path,
+                window,
+                format!("must be less than or equal to {MAX_WINDOW}"),
+            ),
         }
     }
     const SELECTIONS: &[&str] = &["Disabled", "Max", "Min"];
@@ -63,7 +71,11 @@ fn policy(policy: &Value, path: &Path, errors: &mut Errors) {
         if number <= 0 {
             errors.invalid(&path.child(field), number, "must be greater than zero");
         } else if field == "periodSeconds" && number > MAX_PERIOD {
-            errors.invalid(&path.child(field), number, format!("must be less than or equal to {MAX_PERIOD}"));
+            errors.invalid(
+                &path.child(field),
+                number,
+                format!("must be less than or equal to {MAX_PERIOD}"),
+            );
         }
     }
 }

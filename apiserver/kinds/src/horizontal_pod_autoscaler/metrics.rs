@@ -21,27 +21,44 @@ pub fn validate(metric: &Value, path: &Path, errors: &mut Errors) {
     if kind.is_empty() {
         errors.required(&path.child("type"), "must specify a metric source type");
     }
-    let expected = SOURCES.iter().find(|(name, _)| *name == kind).map(|(_, field)| *field);
+    let expected = SOURCES
+        .iter()
+        .find(|(name, _)| *name == kind)
+        .map(|(_, field)| *field);
     if expected.is_none() {
         errors.not_supported(&path.child("type"), kind, &SOURCES.map(|(name, _)| name));
     }
-    let present: Vec<&str> = SOURCES.iter().map(|(_, field)| *field).filter(|field| metric.present(field)).collect();
+    let present: Vec<&str> = SOURCES
+        .iter()
+        .map(|(_, field)| *field)
+        .filter(|field| metric.present(field))
+        .collect();
     if let Some(first) = present.first() {
         source(first, metric.sub(first), &path.child(first), errors);
     }
     if let Some(expected) = expected.filter(|expected| !present.contains(expected)) {
-        errors.required(&path.child(expected), "must populate information for the given metric source");
+        errors.required(
+            &path.child(expected),
+            "must populate information for the given metric source",
+        );
     }
     if present.len() > 1 {
         for other in present.into_iter().filter(|field| Some(*field) != expected) {
-            errors.forbidden(&path.child(other), "must populate the given metric source only");
+            errors.forbidden(
+                &path.child(other),
+                "must populate the given metric source only",
+            );
         }
     }
 }
 
 fn source(field: &str, source: &Value, path: &Path, errors: &mut Errors) {
     if field == "object" {
-        references::versioned(source.sub("describedObject"), &path.child("describedObject"), errors);
+        references::versioned(
+            source.sub("describedObject"),
+            &path.child("describedObject"),
+            errors,
+        );
     }
     match field {
         "resource" | "containerResource" => {
@@ -50,11 +67,17 @@ fn source(field: &str, source: &Value, path: &Path, errors: &mut Errors) {
             }
             if field == "containerResource" {
                 if !source.text("name").is_empty() {
-                    crate::pod::resources::container_resource_name(source.text("name"), &path.child("name"), errors);
+                    crate::pod::resources::container_resource_name(
+                        source.text("name"),
+                        &path.child("name"),
+                        errors,
+                    );
                 }
                 match source.text("container") {
                     "" => errors.required(&path.child("container"), "must specify a container"),
-                    name => errors.messages(&path.child("container"), name, names::dns1123_label(name)),
+                    name => {
+                        errors.messages(&path.child("container"), name, names::dns1123_label(name))
+                    }
                 }
             }
         }
@@ -66,15 +89,26 @@ fn source(field: &str, source: &Value, path: &Path, errors: &mut Errors) {
     let utilization = target.present("averageUtilization");
     match field {
         "object" if !value && !average => {
-            errors.required(&path.child("averageValue"), "must set either a target value or averageValue");
+            errors.required(
+                &path.child("averageValue"),
+                "must set either a target value or averageValue",
+            );
         }
-        "external" if !value && !average => errors.required(&path.child("averageValue"), EITHER_VALUE),
+        "external" if !value && !average => {
+            errors.required(&path.child("averageValue"), EITHER_VALUE)
+        }
         "external" if value && average => {
             let detail = "may not set both a target value for metric and a per-pod target";
             errors.forbidden(&path.child("value"), detail);
         }
-        "pods" if quantity_of(target.sub("averageValue")).is_none_or(|value| value.milli_value() <= 0) => {
-            errors.required(&path.child("averageValue"), "must specify a positive target averageValue");
+        "pods"
+            if quantity_of(target.sub("averageValue"))
+                .is_none_or(|value| value.milli_value() <= 0) =>
+        {
+            errors.required(
+                &path.child("averageValue"),
+                "must specify a positive target averageValue",
+            );
         }
         "resource" | "containerResource" if !utilization && !average => {
             errors.required(&path.child("averageUtilization"), EITHER_RESOURCE);
@@ -101,22 +135,34 @@ fn aim(target: &Value, path: &Path, errors: &mut Errors) {
         errors.required(&path.child("type"), "must specify a metric target type");
     }
     if !["Utilization", "Value", "AverageValue"].contains(&kind) {
-        errors.invalid(&path.child("type"), kind, "must be either Utilization, Value, or AverageValue");
+        errors.invalid(
+            &path.child("type"),
+            kind,
+            "must be either Utilization, Value, or AverageValue",
+        );
     }
     for field in ["value", "averageValue"] {
-        if let Some(value) = quantity_of(target.sub(field)).filter(|value| value.milli_value() <= 0) {
+        if let Some(value) = quantity_of(target.sub(field)).filter(|value| value.milli_value() <= 0)
+        {
             errors.invalid(&path.child(field), value.to_string(), "must be positive");
         }
     }
     if let Some(share) = target.int("averageUtilization").filter(|share| *share < 1) {
-        errors.invalid(&path.child("averageUtilization"), share, "must be greater than 0");
+        errors.invalid(
+            &path.child("averageUtilization"),
+            share,
+            "must be greater than 0",
+        );
     }
 }
 
 /// `cpu: 10%/80%`, and no more than two of them.
 pub fn shown(scaler: &Value) -> String {
     const MAX_SHOWN: usize = 2;
-    let (metrics, current) = (scaler.sub("spec").items("metrics"), scaler.sub("status").items("currentMetrics"));
+    let (metrics, current) = (
+        scaler.sub("spec").items("metrics"),
+        scaler.sub("status").items("currentMetrics"),
+    );
     let shown: Vec<String> = metrics
         .iter()
         .take(MAX_SHOWN)
@@ -125,16 +171,24 @@ pub fn shown(scaler: &Value) -> String {
         .collect();
     match metrics.len() {
         0 => cells::NONE.to_owned(),
-        count if count > MAX_SHOWN => format!("{} + {} more...", shown.join(", "), count - MAX_SHOWN),
+        count if count > MAX_SHOWN => {
+            format!("{} + {} more...", shown.join(", "), count - MAX_SHOWN)
+        }
         _ => shown.join(", "),
     }
 }
 
 fn one(metric: &Value, status: &Value) -> String {
-    let Some((_, field)) = SOURCES.iter().find(|(name, _)| *name == metric.text("type")) else {
+    let Some((_, field)) = SOURCES
+        .iter()
+        .find(|(name, _)| *name == metric.text("type"))
+    else {
         return "<unknown type>".to_owned();
     };
-    let (target, current) = (metric.sub(field).sub("target"), status.sub(field).sub("current"));
+    let (target, current) = (
+        metric.sub(field).sub("target"),
+        status.sub(field).sub("current"),
+    );
     let is_resource = field.to_ascii_lowercase().ends_with("resource");
     let is_average = target.present("averageValue");
     let which = match (is_average, is_resource) {
@@ -142,7 +196,11 @@ fn one(metric: &Value, status: &Value) -> String {
         (false, true) => "averageUtilization",
         (false, false) => "value",
     };
-    let percent = if which == "averageUtilization" { "%" } else { "" };
+    let percent = if which == "averageUtilization" {
+        "%"
+    } else {
+        ""
+    };
     let value = |from: &Value, without: &str| match from.sub(which) {
         Value::Null => without.to_owned(),
         Value::String(text) => text.clone(),
@@ -170,7 +228,10 @@ mod tests {
                 {"type": "Utilization", "averageUtilization": 80}}}),
                 "",
             ),
-            (json!({"type": "Resource"}), "must populate information for the given metric source"),
+            (
+                json!({"type": "Resource"}),
+                "must populate information for the given metric source",
+            ),
             (
                 json!({"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization"}}}),
                 EITHER_RESOURCE,
@@ -188,7 +249,10 @@ mod tests {
             let mut errors = Errors::new();
             validate(&metric, &Path::root("m"), &mut errors);
             let found: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-            assert!(found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(), "{found:?}");
+            assert!(
+                found.join("; ").contains(expected) && found.is_empty() == expected.is_empty(),
+                "{found:?}"
+            );
         }
     }
 
@@ -201,6 +265,9 @@ mod tests {
         scaler["status"] = json!({"currentMetrics": [now]});
         assert_eq!(shown(&scaler), "cpu: 7%/80%");
         scaler["spec"]["metrics"] = json!([cpu, cpu, cpu]);
-        assert_eq!(shown(&scaler), "cpu: 7%/80%, cpu: <unknown>/80% + 1 more...");
+        assert_eq!(
+            shown(&scaler),
+            "cpu: 7%/80%, cpu: <unknown>/80% + 1 more..."
+        );
     }
 }

@@ -16,30 +16,47 @@ pub fn kind() -> Kind {
 
 /// What all versions have in common.
 pub(super) fn of_version(version: &'static str) -> Kind {
-    let column = |name, description, read| Column::new(name, "string", description, Cell::Read(read));
-    Kind::new("autoscaling", version, "HorizontalPodAutoscaler", "horizontalpodautoscalers")
-        .short_names(&["hpa"])
-        .categories(&["all"])
-        .columns(vec![
-            cells::name_column(),
-            column("Reference", "What is scaled.", |scaler, _| {
-                let target = scaler.at(&["spec", "scaleTargetRef"]);
-                format!("{}/{}", target.text("kind"), target.text("name")).into()
-            }),
-            column("Targets", "Current and wanted values of the metrics.", |scaler, _| metrics::shown(scaler).into()),
-            column("MinPods", "The lowest number of replicas.", |scaler, _| {
-                scaler.sub("spec").int("minReplicas").map_or("<unset>".to_owned(), |count| count.to_string()).into()
-            }),
-            column("MaxPods", "The highest number of replicas.", |scaler, _| {
-                cells::count(scaler, &["spec", "maxReplicas"])
-            }),
-            column("Replicas", "How many there are.", |scaler, _| cells::count(scaler, &["status", "currentReplicas"])),
-            cells::age_column(),
-        ])
-        .subresource(Subresource::status())
+    let column =
+        |name, description, read| Column::new(name, "string", description, Cell::Read(read));
+    Kind::new(
+        "autoscaling",
+        version,
+        "HorizontalPodAutoscaler",
+        "horizontalpodautoscalers",
+    )
+    .short_names(&["hpa"])
+    .categories(&["all"])
+    .columns(vec![
+        cells::name_column(),
+        column("Reference", "What is scaled.", |scaler, _| {
+            let target = scaler.at(&["spec", "scaleTargetRef"]);
+            format!("{}/{}", target.text("kind"), target.text("name")).into()
+        }),
+        column(
+            "Targets",
+            "Current and wanted values of the metrics.",
+            |scaler, _| metrics::shown(scaler).into(),
+        ),
+        column("MinPods", "The lowest number of replicas.", |scaler, _| {
+            scaler
+                .sub("spec")
+                .int("minReplicas")
+                .map_or("<unset>".to_owned(), |count| count.to_string())
+                .into()
+        }),
+        column("MaxPods", "The highest number of replicas.", |scaler, _| {
+            cells::count(scaler, &["spec", "maxReplicas"])
+        }),
+        column("Replicas", "How many there are.", |scaler, _| {
+            cells::count(scaler, &["status", "currentReplicas"])
+        }),
+        cells::age_column(),
+    ])
+    .subresource(Subresource::status())
 }
 
-/// The default target of a HorizontalPodAutoscaler without metrics, in per cent of the CPU that its pods request.
+/// The default target of a HorizontalPodAutoscaler without metrics, in per cent of the CPU that its
+/// pods request.
 pub(super) const USUAL_PERCENT: u8 = 80;
 
 pub(super) fn cpu_time(percent: Value) -> Value {
@@ -61,24 +78,38 @@ impl Strategy for ScalerStrategy {
     }
 
     fn prepare_for_create(&self, _context: &Context<'_>, scaler: &mut Value) {
-        scaler.put("status", json!({ "desiredReplicas": 0, "currentMetrics": null }));
+        scaler.put(
+            "status",
+            json!({ "desiredReplicas": 0, "currentMetrics": null }),
+        );
     }
 
     fn validate(&self, _context: &Context<'_>, scaler: &Value) -> Vec<FieldError> {
         Errors::of(|errors| validate(scaler.sub("spec"), &Path::root("spec"), errors))
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, scaler: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        scaler: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         let mut errors = Errors::new();
         for field in ["currentReplicas", "desiredReplicas"] {
-            errors.non_negative(&Path::root("status").child(field), scaler.sub("status").int(field));
+            errors.non_negative(
+                &Path::root("status").child(field),
+                scaler.sub("status").int(field),
+            );
         }
         errors.into_vec()
     }
 }
 
 fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
-    let (least, most) = (spec.int("minReplicas"), spec.int("maxReplicas").unwrap_or(0));
+    let (least, most) = (
+        spec.int("minReplicas"),
+        spec.int("maxReplicas").unwrap_or(0),
+    );
     errors.non_negative(&path.child("minReplicas"), least);
     let needs_no_pods = |metric: &Value| matches!(metric.text("type"), "Object" | "External");
     if least == Some(0) && !spec.items("metrics").iter().any(needs_no_pods) {
@@ -92,13 +123,21 @@ fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         _ => {}
     }
     if least.is_some_and(|least| most < least) {
-        errors.invalid(&most_path, most, "must be greater than or equal to `minReplicas`");
+        errors.invalid(
+            &most_path,
+            most,
+            "must be greater than or equal to `minReplicas`",
+        );
     }
     let (target, target_path) = (spec.sub("scaleTargetRef"), path.child("scaleTargetRef"));
     references::versioned(target, &target_path, errors);
     let version = target.text("apiVersion");
     if !version.contains('/') && target.text("kind") != "ReplicationController" {
-        errors.invalid(&target_path.child("apiVersion"), version, "apiVersion must specify API group");
+        errors.invalid(
+            &target_path.child("apiVersion"),
+            version,
+            "apiVersion must specify API group",
+        );
     }
     for (index, metric) in spec.items("metrics").iter().enumerate() {
         metrics::validate(metric, &path.child("metrics").index(index), errors);
@@ -119,7 +158,12 @@ mod tests {
         change(&mut scaler["spec"]);
         let mut errors = Errors::new();
         validate(&scaler["spec"], &Path::root("spec"), &mut errors);
-        errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        errors
+            .into_vec()
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     #[test]
@@ -130,11 +174,27 @@ mod tests {
     #[test]
     fn limits_and_target_are_validated() {
         let problem = problems(|spec| spec.put("maxReplicas", 0));
-        assert!(problem.starts_with("spec.maxReplicas: Required value: must be set and greater than 0"), "{problem}");
-        assert!(problems(|spec| spec.put("minReplicas", 0)).contains("at least one Object or External metric"));
-        assert!(problems(|spec| spec.put("minReplicas", 5)).contains("must be greater than or equal to `minReplicas`"));
-        assert_eq!(problems(|spec| spec["scaleTargetRef"].put("name", "")), "spec.scaleTargetRef.name: Required value");
-        let window = problems(|spec| spec["behavior"]["scaleDown"].put("stabilizationWindowSeconds", 3601));
-        assert!(window.contains("must be less than or equal to 3600"), "{window}");
+        assert!(
+            problem.starts_with("spec.maxReplicas: Required value: must be set and greater than 0"),
+            "{problem}"
+        );
+        assert!(
+            problems(|spec| spec.put("minReplicas", 0))
+                .contains("at least one Object or External metric")
+        );
+        assert!(
+            problems(|spec| spec.put("minReplicas", 5))
+                .contains("must be greater than or equal to `minReplicas`")
+        );
+        assert_eq!(
+            problems(|spec| spec["scaleTargetRef"].put("name", "")),
+            "spec.scaleTargetRef.name: Required value"
+        );
+        let window =
+            problems(|spec| spec["behavior"]["scaleDown"].put("stabilizationWindowSeconds", 3601));
+        assert!(
+            window.contains("must be less than or equal to 3600"),
+            "{window}"
+        );
     }
 }

@@ -20,13 +20,20 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         errors.too_many(&path, rules.len(), RULES);
     }
     let pod = spec.at(&["template", "spec"]);
-    let containers = pod.items("containers").iter().chain(pod.items("initContainers"));
+    let containers = pod
+        .items("containers")
+        .iter()
+        .chain(pod.items("initContainers"));
     let containers: HashSet<&str> = containers.map(|container| container.text("name")).collect();
     for (index, rule) in rules.iter().enumerate() {
         let path = path.index(index);
         let action = rule.text("action");
         if action == "FailIndex" && !spec.present("backoffLimitPerIndex") {
-            errors.invalid(&path.child("action"), action, "requires the backoffLimitPerIndex to be set");
+            errors.invalid(
+                &path.child("action"),
+                action,
+                "requires the backoffLimitPerIndex to be set",
+            );
         }
         known(action, ACTIONS, &path.child("action"), errors);
         let (codes, conditions) = (rule.sub("onExitCodes"), rule.items("onPodConditions"));
@@ -36,10 +43,16 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         validate_conditions(conditions, &path.child("onPodConditions"), errors);
         match (codes.is_null(), conditions.is_empty()) {
             (false, false) => {
-                errors.invalid_whole(&path, "specifying both OnExitCodes and OnPodConditions is not supported");
+                errors.invalid_whole(
+                    &path,
+                    "specifying both OnExitCodes and OnPodConditions is not supported",
+                );
             }
             (true, true) => {
-                errors.invalid_whole(&path, "specifying one of OnExitCodes and OnPodConditions is required");
+                errors.invalid_whole(
+                    &path,
+                    "specifying one of OnExitCodes and OnPodConditions is required",
+                );
             }
             _ => {}
         }
@@ -92,6 +105,11 @@ fn validate_conditions(conditions: &[Value], path: &Path, errors: &mut Errors) {
         let path = path.index(index);
         let kind = condition.text("type");
         errors.messages(&path.child("type"), kind, names::qualified_name(kind));
-        known(condition.text("status"), STATUSES, &path.child("status"), errors);
+        known(
+            condition.text("status"),
+            STATUSES,
+            &path.child("status"),
+            errors,
+        );
     }
 }

@@ -7,7 +7,9 @@ pub fn count(list: &str, completions: i64) -> Result<i64, String> {
     for interval in intervals(list, completions) {
         let (from, to) = interval?;
         if let Some(last) = last.filter(|last| *last >= from) {
-            return Err(format!("non-increasing order, previous: {last}, current: {from}"));
+            return Err(format!(
+                "non-increasing order, previous: {last}, current: {from}"
+            ));
         }
         total += to - from + 1;
         last = Some(to);
@@ -19,7 +21,9 @@ pub fn count(list: &str, completions: i64) -> Result<i64, String> {
 pub fn overlap(left: &str, right: &str, completions: i64) -> Option<i64> {
     let mut left = intervals(left, completions).flatten().peekable();
     let mut right = intervals(right, completions).flatten().peekable();
-    while let (Some((left_from, left_to)), Some((right_from, right_to))) = (left.peek(), right.peek()) {
+    while let (Some((left_from, left_to)), Some((right_from, right_to))) =
+        (left.peek(), right.peek())
+    {
         if left_from <= right_to && right_from <= left_to {
             return Some(*left_from.max(right_from));
         }
@@ -33,14 +37,21 @@ pub fn overlap(left: &str, right: &str, completions: i64) -> Option<i64> {
 }
 
 fn intervals(list: &str, completions: i64) -> impl Iterator<Item = Result<(i64, i64), String>> {
-    list.split(',').filter(move |_| !list.is_empty()).map(move |text| interval(text, completions))
+    list.split(',')
+        .filter(move |_| !list.is_empty())
+        .map(move |text| interval(text, completions))
 }
 
 fn interval(text: &str, completions: i64) -> Result<(i64, i64), String> {
     let number = |text: &str| {
-        let number =
-            text.parse::<i64>().map_err(|_| format!("cannot convert string to integer for index: {text:?}"))?;
-        if number >= completions { Err(format!("too large index: {text:?}")) } else { Ok(number) }
+        let number = text
+            .parse::<i64>()
+            .map_err(|_| format!("cannot convert string to integer for index: {text:?}"))?;
+        if number >= completions {
+            Err(format!("too large index: {text:?}"))
+        } else {
+            Ok(number)
+        }
     };
     let mut parts = text.split('-');
     let (from, to) = (parts.next().unwrap_or_default(), parts.next());
@@ -50,10 +61,14 @@ fn interval(text: &str, completions: i64) -> Result<(i64, i64), String> {
         ));
     }
     let from = number(from)?;
-    let Some(to) = to else { return Ok((from, from)) };
+    let Some(to) = to else {
+        return Ok((from, from));
+    };
     let to = number(to)?;
     if from >= to {
-        return Err(format!("non-increasing order, previous: {from}, current: {to}"));
+        return Err(format!(
+            "non-increasing order, previous: {from}, current: {to}"
+        ));
     }
     Ok((from, to))
 }
@@ -70,14 +85,22 @@ mod tests {
             ("0,0", Err("non-increasing order, previous: 0, current: 0")),
             ("3-1", Err("non-increasing order, previous: 3, current: 1")),
             ("10", Err("too large index: \"10\"")),
-            ("a", Err("cannot convert string to integer for index: \"a\"")),
+            (
+                "a",
+                Err("cannot convert string to integer for index: \"a\""),
+            ),
             ("1-2-3", Err("the fragment \"1-2-3\" violates")),
-            ("1,", Err("cannot convert string to integer for index: \"\"")),
+            (
+                "1,",
+                Err("cannot convert string to integer for index: \"\""),
+            ),
         ];
         for (list, expected) in table {
             match (count(list, 10), expected) {
                 (Ok(count), Ok(expected)) => assert_eq!(count, expected, "{list}"),
-                (Err(problem), Err(expected)) => assert!(problem.starts_with(expected), "{list}: {problem}"),
+                (Err(problem), Err(expected)) => {
+                    assert!(problem.starts_with(expected), "{list}: {problem}")
+                }
                 (found, _) => panic!("{list}: {found:?}"),
             }
         }

@@ -27,7 +27,9 @@ pub fn kind() -> Kind {
         .traced()
         .with_generation()
         .columns(columns::columns())
-        .selectable_field("status.successful", |job| job.sub("status").int("succeeded").unwrap_or(0).to_string())
+        .selectable_field("status.successful", |job| {
+            job.sub("status").int("succeeded").unwrap_or(0).to_string()
+        })
         .subresource(Subresource::status())
         .strategy(JobStrategy)
 }
@@ -45,9 +47,17 @@ impl Strategy for JobStrategy {
             spec.put("completions", 1);
         }
         spec.put_if_absent("parallelism", 1);
-        let retries = if spec.present("backoffLimitPerIndex") { i64::from(i32::MAX) } else { BACKOFF_LIMIT };
+        let retries = if spec.present("backoffLimitPerIndex") {
+            i64::from(i32::MAX)
+        } else {
+            BACKOFF_LIMIT
+        };
         spec.put_if_absent("backoffLimit", retries);
-        let replacement = if spec.present("podFailurePolicy") { "Failed" } else { "TerminatingOrFailed" };
+        let replacement = if spec.present("podFailurePolicy") {
+            "Failed"
+        } else {
+            "TerminatingOrFailed"
+        };
         spec.put_if_absent("podReplacementPolicy", replacement);
         spec.put_if_absent("completionMode", "NonIndexed");
         spec.put_if_absent("suspend", false);
@@ -88,7 +98,12 @@ impl Strategy for JobStrategy {
         Errors::of(|errors| update::validate(job, old, errors))
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, job: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        job: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| status::validate(job, old, errors))
     }
 
@@ -125,7 +140,10 @@ pub fn warnings_of_spec(spec: &Value) -> Option<String> {
 /// A pod of an indexed Job is called by the Job's name and its index.
 fn validate_hostnames(job: &Value, errors: &mut Errors) {
     let spec = job.sub("spec");
-    let Some(completions) = spec.int("completions").filter(|completions| *completions > 0 && is_indexed(spec)) else {
+    let Some(completions) = spec
+        .int("completions")
+        .filter(|completions| *completions > 0 && is_indexed(spec))
+    else {
         return;
     };
     let name = job.sub("metadata").text("name");

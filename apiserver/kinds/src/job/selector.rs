@@ -17,7 +17,9 @@ pub fn generate(job: &mut Value) {
         labels.put_if_absent(key, value.as_str());
     }
     let (key, uid) = &expected[expected.len() - 1];
-    spec.object("selector").object("matchLabels").put_if_absent(key, uid.as_str());
+    spec.object("selector")
+        .object("matchLabels")
+        .put_if_absent(key, uid.as_str());
 }
 
 /// A Job without labels has those of its pods.
@@ -39,7 +41,12 @@ pub fn rename(job: &mut Value, before: &str) {
             }
         }
     };
-    rename(job.object("spec").object("template").object("metadata").object("labels"));
+    rename(
+        job.object("spec")
+            .object("template")
+            .object("metadata")
+            .object("labels"),
+    );
     if job.sub("metadata").present("labels") {
         rename(job.object("metadata").object("labels"));
     }
@@ -48,7 +55,11 @@ pub fn rename(job: &mut Value, before: &str) {
 fn expected_labels(job: &Value) -> Vec<(&'static str, String)> {
     let metadata = job.sub("metadata");
     let of = |keys: [&'static str; 2], value: &str| keys.map(|key| (key, value.to_owned()));
-    [of(NAME_LABELS, metadata.text("name")), of(UID_LABELS, metadata.text("uid"))].concat()
+    [
+        of(NAME_LABELS, metadata.text("name")),
+        of(UID_LABELS, metadata.text("uid")),
+    ]
+    .concat()
 }
 
 pub fn validate_generated(job: &Value, errors: &mut Errors) {
@@ -70,11 +81,17 @@ pub fn validate_generated(job: &Value, errors: &mut Errors) {
             Some(_) => {}
         }
     }
-    let expected: serde_json::Map<String, Value> =
-        expected.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+    let expected: serde_json::Map<String, Value> = expected
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.into()))
+        .collect();
     let selector = spec.sub("selector");
     if selectors::is_parsable(selector) && !selectors::matches(selector, &Value::Object(expected)) {
-        errors.invalid(&path.child("selector"), selector.clone(), "`selector` not auto-generated");
+        errors.invalid(
+            &path.child("selector"),
+            selector.clone(),
+            "`selector` not auto-generated",
+        );
     }
 }
 
@@ -87,6 +104,11 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         selectors::validate(selector, &selector_path, errors);
     }
     if selectors::is_parsable(selector) {
-        crate::pod::template::must_match(spec.sub("template"), selector, &path.child("template"), errors);
+        crate::pod::template::must_match(
+            spec.sub("template"),
+            selector,
+            &path.child("template"),
+            errors,
+        );
     }
 }

@@ -9,7 +9,8 @@ use crate::pod::template;
 
 const MAX_PARALLEL: i64 = 100_000;
 const MAX_FAILED_INDEXES: i64 = 100_000;
-/// With more completions than this, and retries counted for each index, less may be under way or fail.
+/// With more completions than this, and retries counted for each index, less may be under way or
+/// fail.
 const MANY_COMPLETIONS: i64 = 100_000;
 const MAX_PARALLELISM_OF_LARGE_JOB: i64 = 10_000;
 const MANAGER: usize = 63;
@@ -28,7 +29,10 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         errors.non_negative(&path.child(field), spec.int(field));
     }
     if spec.present("maxFailedIndexes") && !spec.present("backoffLimitPerIndex") {
-        errors.required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified");
+        errors.required(
+            &path.child("backoffLimitPerIndex"),
+            "when maxFailedIndexes is specified",
+        );
     }
     if spec.present("managedBy") {
         let (manager, path) = (spec.text("managedBy"), path.child("managedBy"));
@@ -39,14 +43,22 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     let mode = spec.text("completionMode");
     if spec.present("completionMode") && !["NonIndexed", "Indexed"].contains(&mode) {
-        errors.not_supported_in_order(&path.child("completionMode"), mode, &["NonIndexed", "Indexed"]);
+        errors.not_supported_in_order(
+            &path.child("completionMode"),
+            mode,
+            &["NonIndexed", "Indexed"],
+        );
     }
     if is_indexed(spec) {
         validate_indexed(spec, path, errors);
     } else {
         for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
             if let Some(value) = spec.int(field) {
-                errors.invalid(&path.child(field), value, "requires indexed completion mode");
+                errors.invalid(
+                    &path.child(field),
+                    value,
+                    "requires indexed completion mode",
+                );
             }
         }
     }
@@ -62,30 +74,60 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
 }
 
 fn validate_indexed(spec: &Value, path: &Path, errors: &mut Errors) {
-    let (completions, parallelism, failed) =
-        (spec.int("completions"), spec.int("parallelism"), spec.int("maxFailedIndexes"));
-    let (parallelism_path, failed_path) = (path.child("parallelism"), path.child("maxFailedIndexes"));
+    let (completions, parallelism, failed) = (
+        spec.int("completions"),
+        spec.int("parallelism"),
+        spec.int("maxFailedIndexes"),
+    );
+    let (parallelism_path, failed_path) =
+        (path.child("parallelism"), path.child("maxFailedIndexes"));
     let mut at_most = |value: Option<i64>, limit: i64, path: &Path, rest: &str| {
         if let Some(value) = value.filter(|value| *value > limit) {
-            errors.invalid(path, value, format!("must be less than or equal to {limit}{rest}"));
+            errors.invalid(
+                path,
+                value,
+                format!("must be less than or equal to {limit}{rest}"),
+            );
         }
     };
-    at_most(parallelism, MAX_PARALLEL, &parallelism_path, " when completion mode is Indexed");
+    at_most(
+        parallelism,
+        MAX_PARALLEL,
+        &parallelism_path,
+        " when completion mode is Indexed",
+    );
     at_most(failed, MAX_FAILED_INDEXES, &failed_path, "");
     let is_large = completions.is_some_and(|completions| completions > MANY_COMPLETIONS);
     let is_large = is_large && spec.present("backoffLimitPerIndex");
     if is_large {
-        let rest = format!(" when completions are above {MANY_COMPLETIONS} and used with backoff limit per index");
-        at_most(parallelism, MAX_PARALLELISM_OF_LARGE_JOB, &parallelism_path, &rest);
+        let rest = format!(
+            " when completions are above {MANY_COMPLETIONS} and used with backoff limit per index"
+        );
+        at_most(
+            parallelism,
+            MAX_PARALLELISM_OF_LARGE_JOB,
+            &parallelism_path,
+            &rest,
+        );
         at_most(failed, MAX_PARALLELISM_OF_LARGE_JOB, &failed_path, &rest);
     }
     if is_large && failed.is_none() {
-        errors.required(&failed_path, format!("must be specified when completions is above {MANY_COMPLETIONS}"));
+        errors.required(
+            &failed_path,
+            format!("must be specified when completions is above {MANY_COMPLETIONS}"),
+        );
     }
     match (completions, failed) {
-        (None, _) => errors.required(&path.child("completions"), "when completion mode is Indexed"),
+        (None, _) => errors.required(
+            &path.child("completions"),
+            "when completion mode is Indexed",
+        ),
         (Some(completions), Some(failed)) if failed > completions => {
-            errors.invalid(&failed_path, failed, "must be less than or equal to completions");
+            errors.invalid(
+                &failed_path,
+                failed,
+                "must be less than or equal to completions",
+            );
         }
         _ => {}
     }
@@ -95,24 +137,35 @@ fn validate_replacement(spec: &Value, path: &Path, errors: &mut Errors) {
     if !spec.present("podReplacementPolicy") {
         return;
     }
-    let known: &[&str] =
-        if spec.present("podFailurePolicy") { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
+    let known: &[&str] = if spec.present("podFailurePolicy") {
+        &["Failed"]
+    } else {
+        &["Failed", "TerminatingOrFailed"]
+    };
     let policy = spec.text("podReplacementPolicy");
     if !known.contains(&policy) {
         errors.not_supported(path, policy, known);
     }
 }
 
-/// Pods that restart always never complete, and that is what a template says that leaves the policy out.
+/// Pods that restart always never complete, and that is what a template says that leaves the policy
+/// out.
 fn validate_restart(spec: &Value, path: &Path, errors: &mut Errors) {
-    let (template, policy) = (path.child("template"), spec.at(&["template", "spec"]).text("restartPolicy"));
+    let (template, policy) = (
+        path.child("template"),
+        spec.at(&["template", "spec"]).text("restartPolicy"),
+    );
     let spec_path = template.child("spec");
     let path = spec_path.child("restartPolicy");
     match policy {
         "" | "Always" => errors.required(&path, "valid values: \"OnFailure\", \"Never\""),
         "Never" => {}
         "OnFailure" if spec.present("podFailurePolicy") => {
-            errors.invalid(&path, policy, "only \"Never\" is supported when podFailurePolicy is specified");
+            errors.invalid(
+                &path,
+                policy,
+                "only \"Never\" is supported when podFailurePolicy is specified",
+            );
         }
         "OnFailure" => {}
         _ => errors.not_supported_in_order(&path, policy, &["OnFailure", "Never"]),

@@ -17,7 +17,10 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     let (rules, path) = (policy.items("rules"), path.child("rules"));
     if rules.is_empty() {
-        errors.required(&path, "at least one rules must be specified when the successPolicy is specified");
+        errors.required(
+            &path,
+            "at least one rules must be specified when the successPolicy is specified",
+        );
     }
     if rules.len() > RULES {
         errors.too_many(&path, rules.len(), RULES);
@@ -30,9 +33,14 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
 
 fn validate_rule(rule: &Value, completions: i64, path: &Path, errors: &mut Errors) {
     let count = rule.int("succeededCount");
-    let listed = rule.present("succeededIndexes").then(|| rule.text("succeededIndexes"));
+    let listed = rule
+        .present("succeededIndexes")
+        .then(|| rule.text("succeededIndexes"));
     if count.is_none() && listed.is_none() {
-        errors.required(path, "at least one of succeededCount or succeededIndexes must be specified");
+        errors.required(
+            path,
+            "at least one of succeededCount or succeededIndexes must be specified",
+        );
     }
     let mut total = 0;
     if let Some(listed) = listed {
@@ -42,14 +50,20 @@ fn validate_rule(rule: &Value, completions: i64, path: &Path, errors: &mut Error
         }
         match indexes::count(listed, completions) {
             Ok(count) => total = count,
-            Err(problem) => errors.invalid(&path, listed, format!("error parsing succeededIndexes: {problem}")),
+            Err(problem) => errors.invalid(
+                &path,
+                listed,
+                format!("error parsing succeededIndexes: {problem}"),
+            ),
         }
     }
     let Some(count) = count else { return };
     let path = path.child("succeededCount");
     errors.non_negative(&path, Some(count));
     if count > completions {
-        let detail = format!("must be less than or equal to {completions} (the number of specified completions)");
+        let detail = format!(
+            "must be less than or equal to {completions} (the number of specified completions)"
+        );
         errors.invalid(&path, count, detail);
     }
     if listed.is_some() && count > total {

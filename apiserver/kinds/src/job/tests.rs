@@ -1,15 +1,19 @@
 use super::*;
 
 fn completed(mut job: Value) -> Value {
-    let schema = apiserver_schema::builtin().kind("batch", "v1", "Job").expect("a kind");
+    let schema = apiserver_schema::builtin()
+        .kind("batch", "v1", "Job")
+        .expect("a kind");
     apiserver_schema::default(&mut job, schema);
     JobStrategy.default(&mut job);
     job
 }
 
 fn job() -> Value {
-    let mut job = completed(json!({"metadata": {"name": "pi", "uid": "u1"}, "spec": {"template": {
-        "spec": {"restartPolicy": "Never", "containers": [{"name": "pi", "image": "perl:5"}]}}}}));
+    let mut job = completed(
+        json!({"metadata": {"name": "pi", "uid": "u1"}, "spec": {"template": {
+        "spec": {"restartPolicy": "Never", "containers": [{"name": "pi", "image": "perl:5"}]}}}}),
+    );
     selector::generate(&mut job);
     selector::share_labels(&mut job);
     job
@@ -33,11 +37,21 @@ fn validate(job: &Value) -> Vec<String> {
 fn a_job_finds_its_pods_by_its_uid() {
     let mut job = job();
     assert_eq!(validate(&job), [""; 0]);
-    assert_eq!(job.at(&["spec", "selector"]), &json!({"matchLabels": {"batch.kubernetes.io/controller-uid": "u1"}}));
-    assert_eq!(job.at(&["metadata", "labels"]), job.at(&["spec", "template", "metadata", "labels"]));
+    assert_eq!(
+        job.at(&["spec", "selector"]),
+        &json!({"matchLabels": {"batch.kubernetes.io/controller-uid": "u1"}})
+    );
+    assert_eq!(
+        job.at(&["metadata", "labels"]),
+        job.at(&["spec", "template", "metadata", "labels"])
+    );
     let spec = job.sub("spec");
     assert_eq!(
-        (spec.int("completions"), spec.int("parallelism"), spec.int("backoffLimit")),
+        (
+            spec.int("completions"),
+            spec.int("parallelism"),
+            spec.int("backoffLimit")
+        ),
         (Some(1), Some(1), Some(6))
     );
 
@@ -85,7 +99,8 @@ fn jobs_are_validated() {
         (
             |spec| {
                 spec["completionMode"] = "Indexed".into();
-                spec["successPolicy"] = json!({"rules": [{"succeededIndexes": "0", "succeededCount": 2}]});
+                spec["successPolicy"] =
+                    json!({"rules": [{"succeededIndexes": "0", "succeededCount": 2}]});
             },
             "spec.successPolicy.rules[0].succeededCount: Invalid value: 2: must be less than or equal to 1 (the number of specified completions); spec.successPolicy.rules[0].succeededCount: Invalid value: 2: must be less than or equal to 1 (the number of indexes in the specified succeededIndexes field)",
         ),
@@ -93,13 +108,19 @@ fn jobs_are_validated() {
             |spec| spec["managedBy"] = "me".into(),
             "spec.managedBy: Invalid value: \"me\": must be a domain-prefixed path (such as \"acme.io/foo\")",
         ),
-        (|spec| spec["template"]["metadata"]["labels"]["job-name"] = "other".into(), "must be 'pi'"),
+        (
+            |spec| spec["template"]["metadata"]["labels"]["job-name"] = "other".into(),
+            "must be 'pi'",
+        ),
     ];
     for (change, expected) in table {
         let mut job = job();
         change(&mut job["spec"]);
         let found = validate(&job).join("; ");
-        assert!(found == expected || (expected.len() < 20 && found.contains(expected)), "{found}");
+        assert!(
+            found == expected || (expected.len() < 20 && found.contains(expected)),
+            "{found}"
+        );
     }
 }
 
@@ -115,13 +136,18 @@ fn a_waiting_job_may_be_sent_elsewhere() {
     };
     let refused = validate(&new, &old);
     assert!(
-        refused.len() == 1 && refused[0].starts_with("spec.template: ") && refused[0].ends_with("field is immutable")
+        refused.len() == 1
+            && refused[0].starts_with("spec.template: ")
+            && refused[0].ends_with("field is immutable")
     );
     let mut waiting = old.clone();
     waiting["spec"]["suspend"] = true.into();
     assert_eq!(validate(&new, &waiting), [""; 0]);
     new["spec"]["completions"] = 9.into();
-    assert_eq!(validate(&new, &waiting), ["spec.completions: Invalid value: 9: field is immutable"]);
+    assert_eq!(
+        validate(&new, &waiting),
+        ["spec.completions: Invalid value: 9: field is immutable"]
+    );
 }
 
 #[test]
@@ -135,8 +161,9 @@ fn an_end_stays_an_end() {
     let times = ("2026-01-01T00:00:00Z", "2026-01-01T00:01:00Z");
     let running = with(json!({"startTime": times.0, "active": 1}));
     let conditions = json!([condition("SuccessCriteriaMet"), condition("Complete")]);
-    let complete =
-        with(json!({"startTime": times.0, "completionTime": times.1, "succeeded": 1, "conditions": conditions}));
+    let complete = with(
+        json!({"startTime": times.0, "completionTime": times.1, "succeeded": 1, "conditions": conditions}),
+    );
     let validate = |new: &Value, old: &Value| {
         let mut errors = Errors::new();
         status::validate(new, old, &mut errors);
@@ -145,10 +172,15 @@ fn an_end_stays_an_end() {
     assert_eq!(validate(&running, &with(json!({}))), [""; 0]);
     assert_eq!(validate(&complete, &running), [""; 0]);
     let back = validate(&running, &complete).join("; ");
-    for expected in ["cannot disable the terminal Complete=True condition", "cannot decrease the succeeded counter"] {
+    for expected in [
+        "cannot disable the terminal Complete=True condition",
+        "cannot decrease the succeeded counter",
+    ] {
         assert!(back.contains(expected), "{back}");
     }
-    let early = with(json!({"startTime": times.0, "completionTime": times.1, "conditions": [condition("Complete")]}));
+    let early = with(
+        json!({"startTime": times.0, "completionTime": times.1, "conditions": [condition("Complete")]}),
+    );
     assert_eq!(
         validate(&early, &running),
         [

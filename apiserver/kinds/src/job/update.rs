@@ -7,8 +7,14 @@ use serde_json::Value;
 use super::columns::has_condition;
 use super::is_indexed;
 
-const FIXED: &[&str] =
-    &["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"];
+const FIXED: &[&str] = &[
+    "selector",
+    "completionMode",
+    "podFailurePolicy",
+    "backoffLimitPerIndex",
+    "managedBy",
+    "successPolicy",
+];
 
 pub fn validate(job: &Value, old: &Value, errors: &mut Errors) {
     let (spec, before, path) = (job.sub("spec"), old.sub("spec"), Path::root("spec"));
@@ -16,7 +22,11 @@ pub fn validate(job: &Value, old: &Value, errors: &mut Errors) {
     if !is_indexed(spec) {
         errors.immutable(&path.child("completions"), now, was);
     } else if now != was && !now.is_null() && now != spec.sub("parallelism") {
-        errors.invalid(&path.child("completions"), now.clone(), "can only be modified in tandem with spec.parallelism");
+        errors.invalid(
+            &path.child("completions"),
+            now.clone(),
+            "can only be modified in tandem with spec.parallelism",
+        );
     }
     for field in FIXED {
         errors.immutable(&path.child(field), spec.sub(field), before.sub(field));
@@ -32,7 +42,9 @@ pub fn validate(job: &Value, old: &Value, errors: &mut Errors) {
 fn waits(job: &Value) -> bool {
     let status = job.sub("status");
     let is_stopped = !status.present("startTime") || has_condition(status, "Suspended", "True");
-    job.sub("spec").flag("suspend") == Some(true) && is_stopped && status.int("active").unwrap_or(0) == 0
+    job.sub("spec").flag("suspend") == Some(true)
+        && is_stopped
+        && status.int("active").unwrap_or(0) == 0
 }
 
 /// Where pods go and what they may use (KEP-2926, KEP-5440).

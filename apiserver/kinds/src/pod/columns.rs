@@ -71,13 +71,18 @@ fn readiness_gates(pod: &Value) -> Value {
     if gates.is_empty() {
         return cells::NONE.into();
     }
-    let open = gates.iter().filter(|gate| has_condition(pod, gate.text("conditionType"))).count();
+    let open = gates
+        .iter()
+        .filter(|gate| has_condition(pod, gate.text("conditionType")))
+        .count();
     format!("{open}/{}", gates.len()).into()
 }
 
 fn has_condition(pod: &Value, kind: &str) -> bool {
     let conditions = pod.sub("status").items("conditions");
-    conditions.iter().any(|condition| condition.text("type") == kind && condition.text("status") == "True")
+    conditions
+        .iter()
+        .any(|condition| condition.text("type") == kind && condition.text("status") == "True")
 }
 
 /// What the containers' states come to.
@@ -94,15 +99,24 @@ impl Summary {
     fn of(pod: &Value) -> Summary {
         let (spec, status) = (pod.sub("spec"), pod.sub("status"));
         let phase = status.text("phase");
-        let mut reason = if status.text("reason").is_empty() { phase } else { status.text("reason") }.to_owned();
+        let mut reason = if status.text("reason").is_empty() {
+            phase
+        } else {
+            status.text("reason")
+        }
+        .to_owned();
         let gated = |condition: &Value| {
-            condition.text("type") == "PodScheduled" && condition.text("reason") == "SchedulingGated"
+            condition.text("type") == "PodScheduled"
+                && condition.text("reason") == "SchedulingGated"
         };
         if status.items("conditions").iter().any(gated) {
             reason = "SchedulingGated".to_owned();
         }
         let init = spec.items("initContainers");
-        let sidecars = init.iter().filter(|container| is_sidecar(container)).count();
+        let sidecars = init
+            .iter()
+            .filter(|container| is_sidecar(container))
+            .count();
         let mut summary = Summary {
             ready: 0,
             total: spec.items("containers").len() + sidecars,
@@ -113,7 +127,8 @@ impl Summary {
         let sidecar_restarts = summary.add_init(init, status);
         let initializing = sidecar_restarts.is_none();
         if !initializing || has_condition(pod, "Initialized") {
-            let (restarts, last) = sidecar_restarts.unwrap_or_else(|| sidecar_history(init, status));
+            let (restarts, last) =
+                sidecar_restarts.unwrap_or_else(|| sidecar_history(init, status));
             summary.restarts = restarts;
             summary.last_restart = last;
             summary.add_regular(pod);
@@ -128,10 +143,13 @@ impl Summary {
         summary
     }
 
-    /// Walks the init containers up to the first that is not done. `None`: the pod is still initializing; otherwise
-    /// the restarts of its sidecars.
+    /// Walks the init containers up to the first that is not done. `None`: the pod is still
+    /// initializing; otherwise the restarts of its sidecars.
     fn add_init(&mut self, init: &[Value], status: &Value) -> Option<(i64, Option<i64>)> {
-        let sidecar = |name: &str| init.iter().any(|container| container.text("name") == name && is_sidecar(container));
+        let sidecar = |name: &str| {
+            init.iter()
+                .any(|container| container.text("name") == name && is_sidecar(container))
+        };
         for (index, container) in status.items("initContainerStatuses").iter().enumerate() {
             self.restarts += container.int("restartCount").unwrap_or(0);
             self.last_restart = self.last_restart.max(last_end(container));
@@ -174,14 +192,23 @@ impl Summary {
             }
         }
         if self.reason == "Completed" && running {
-            self.reason = if has_condition(pod, "Ready") { "Running" } else { "NotReady" }.to_owned();
+            self.reason = if has_condition(pod, "Ready") {
+                "Running"
+            } else {
+                "NotReady"
+            }
+            .to_owned();
         }
     }
 
     fn restarts_text(&self, now: i64) -> String {
         match self.last_restart {
             Some(last) if self.restarts > 0 => {
-                format!("{} ({} ago)", self.restarts, keelson_formats::durations::human_duration(now - last))
+                format!(
+                    "{} ({} ago)",
+                    self.restarts,
+                    keelson_formats::durations::human_duration(now - last)
+                )
             }
             _ => self.restarts.to_string(),
         }
@@ -193,7 +220,10 @@ fn sidecar_history(init: &[Value], status: &Value) -> (i64, Option<i64>) {
     let mut last = None;
     for container in status.items("initContainerStatuses") {
         let name = container.text("name");
-        if init.iter().any(|spec| spec.text("name") == name && is_sidecar(spec)) {
+        if init
+            .iter()
+            .any(|spec| spec.text("name") == name && is_sidecar(spec))
+        {
             restarts += container.int("restartCount").unwrap_or(0);
             last = last.max(last_end(container));
         }
@@ -264,11 +294,18 @@ mod tests {
                     {"name": "a", "state": {"terminated": {"exitCode": 0, "reason": "Completed"}}}]}),
                 ("0/1", "Completed", "0"),
             ),
-            (json!({"phase": "Failed", "reason": "Evicted"}), ("0/1", "Evicted", "0")),
+            (
+                json!({"phase": "Failed", "reason": "Evicted"}),
+                ("0/1", "Evicted", "0"),
+            ),
         ];
         for (status, (ready, reason, restarts)) in table {
             let pod = json!({"spec": spec, "status": status});
-            assert_eq!(row(&pod), (ready.to_owned(), reason.to_owned(), restarts.to_owned()), "{pod}");
+            assert_eq!(
+                row(&pod),
+                (ready.to_owned(), reason.to_owned(), restarts.to_owned()),
+                "{pod}"
+            );
         }
     }
 
@@ -277,7 +314,8 @@ mod tests {
         let metadata = json!({"deletionTimestamp": "1970-01-01T00:00:00Z"});
         let running = json!({"metadata": metadata, "spec": {"containers": [{}]}, "status": {"phase": "Running"}});
         assert_eq!(row(&running).1, "Terminating");
-        let lost = json!({"metadata": metadata, "status": {"phase": "Running", "reason": "NodeLost"}});
+        let lost =
+            json!({"metadata": metadata, "status": {"phase": "Running", "reason": "NodeLost"}});
         assert_eq!(row(&lost).1, "Unknown");
         let ended = json!({"metadata": metadata, "status": {"phase": "Succeeded"}});
         assert_eq!(row(&ended).1, "Succeeded");
@@ -293,6 +331,9 @@ mod tests {
                 "containerStatuses": [{"name": "a", "ready": true, "restartCount": 2, "state": {"running": {}}}],
             },
         });
-        assert_eq!(row(&pod), ("2/2".to_owned(), "Running".to_owned(), "3".to_owned()));
+        assert_eq!(
+            row(&pod),
+            ("2/2".to_owned(), "Running".to_owned(), "3".to_owned())
+        );
     }
 }

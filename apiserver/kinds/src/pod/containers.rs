@@ -39,8 +39,17 @@ pub fn validate_regular(containers: &[Value], facts: &PodFacts, path: &Path, err
     host_port_conflicts(containers, path, &mut HashSet::new(), errors);
 }
 
-pub fn validate_init(init: &[Value], regular: &[Value], facts: &PodFacts, path: &Path, errors: &mut Errors) {
-    let mut names: HashSet<&str> = regular.iter().map(|container| container.text("name")).collect();
+pub fn validate_init(
+    init: &[Value],
+    regular: &[Value],
+    facts: &PodFacts,
+    path: &Path,
+    errors: &mut Errors,
+) {
+    let mut names: HashSet<&str> = regular
+        .iter()
+        .map(|container| container.text("name"))
+        .collect();
     for (index, container) in init.iter().enumerate() {
         let list = path;
         let path = path.index(index);
@@ -53,13 +62,23 @@ pub fn validate_init(init: &[Value], regular: &[Value], facts: &PodFacts, path: 
             names.insert(name);
         }
         // init containers run one by one, so each is validated alone
-        host_port_conflicts(std::slice::from_ref(container), list, &mut HashSet::new(), errors);
+        host_port_conflicts(
+            std::slice::from_ref(container),
+            list,
+            &mut HashSet::new(),
+            errors,
+        );
 
         if is_sidecar(container) {
             validate_hooks_and_probes(container, facts, &path, errors);
             continue;
         }
-        for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
+        for field in [
+            "lifecycle",
+            "livenessProbe",
+            "readinessProbe",
+            "startupProbe",
+        ] {
             if container.present(field) {
                 errors.forbidden(&path.child(field), FOR_SIDECAR_ONLY);
             }
@@ -83,7 +102,11 @@ pub fn is_sidecar(container: &Value) -> bool {
 pub fn validate_ephemeral(spec: &Value, facts: &PodFacts, path: &Path, errors: &mut Errors) {
     let mut others = HashSet::new();
     for list in ["containers", "initContainers"] {
-        others.extend(spec.items(list).iter().map(|container| container.text("name")));
+        others.extend(
+            spec.items(list)
+                .iter()
+                .map(|container| container.text("name")),
+        );
     }
     let mut names = others.clone();
     for (index, container) in spec.items("ephemeralContainers").iter().enumerate() {
@@ -116,7 +139,10 @@ pub fn validate_ephemeral(spec: &Value, facts: &PodFacts, path: &Path, errors: &
                 errors.forbidden(&path.child(field), NOT_FOR_EPHEMERAL);
             }
         }
-        if container.map("resources").is_some_and(|resources| !resources.is_empty()) {
+        if container
+            .map("resources")
+            .is_some_and(|resources| !resources.is_empty())
+        {
             errors.forbidden(&path.child("resources"), NOT_FOR_EPHEMERAL);
         }
         let mounts_path = path.child("volumeMounts");
@@ -135,7 +161,11 @@ pub fn validate_ephemeral(spec: &Value, facts: &PodFacts, path: &Path, errors: &
 pub fn validate_for_pod(container: &Value, path: &Path, errors: &mut Errors) {
     let image = container.text("image");
     if image.trim() != image {
-        errors.invalid(&path.child("image"), image, "must not have leading or trailing whitespace");
+        errors.invalid(
+            &path.child("image"),
+            image,
+            "must not have leading or trailing whitespace",
+        );
     }
 }
 
@@ -155,17 +185,42 @@ fn validate_common(container: &Value, facts: &PodFacts, path: &Path, errors: &mu
         &["File", "FallbackToLogsOnError"],
     );
     ports::container_ports(container.items("ports"), &path.child("ports"), errors);
-    env::validate_env(container.items("env"), facts.volumes, &path.child("env"), errors);
+    env::validate_env(
+        container.items("env"),
+        facts.volumes,
+        &path.child("env"),
+        errors,
+    );
     env::validate_env_from(container.items("envFrom"), &path.child("envFrom"), errors);
-    mounts::validate_mounts(container, facts.volumes, &path.child("volumeMounts"), errors);
-    mounts::validate_devices(container, facts.volumes, &path.child("volumeDevices"), errors);
+    mounts::validate_mounts(
+        container,
+        facts.volumes,
+        &path.child("volumeMounts"),
+        errors,
+    );
+    mounts::validate_devices(
+        container,
+        facts.volumes,
+        &path.child("volumeDevices"),
+        errors,
+    );
     errors.one_of(
         &path.child("imagePullPolicy"),
         container.text("imagePullPolicy"),
         &["Always", "IfNotPresent", "Never"],
     );
-    resources::validate(container.sub("resources"), &facts.claim_names, &path.child("resources"), errors);
-    validate_resize_policy(container.items("resizePolicy"), facts.restart_policy, &path.child("resizePolicy"), errors);
+    resources::validate(
+        container.sub("resources"),
+        &facts.claim_names,
+        &path.child("resources"),
+        errors,
+    );
+    validate_resize_policy(
+        container.items("resizePolicy"),
+        facts.restart_policy,
+        &path.child("resizePolicy"),
+        errors,
+    );
     security::validate_container(
         container.sub("securityContext"),
         facts.host_users,
@@ -174,19 +229,40 @@ fn validate_common(container: &Value, facts: &PodFacts, path: &Path, errors: &mu
     );
 }
 
-fn validate_hooks_and_probes(container: &Value, facts: &PodFacts, path: &Path, errors: &mut Errors) {
+fn validate_hooks_and_probes(
+    container: &Value,
+    facts: &PodFacts,
+    path: &Path,
+    errors: &mut Errors,
+) {
     if container.present("lifecycle") {
-        probes::validate_lifecycle(container.sub("lifecycle"), facts.grace_period, &path.child("lifecycle"), errors);
+        probes::validate_lifecycle(
+            container.sub("lifecycle"),
+            facts.grace_period,
+            &path.child("lifecycle"),
+            errors,
+        );
     }
-    for kind in [probes::Kind::Liveness, probes::Kind::Readiness, probes::Kind::Startup] {
+    for kind in [
+        probes::Kind::Liveness,
+        probes::Kind::Readiness,
+        probes::Kind::Startup,
+    ] {
         let probe = container.sub(kind.field());
         if !probe.is_null() {
-            probes::validate(probe, kind, facts.grace_period, &path.child(kind.field()), errors);
+            probes::validate(
+                probe,
+                kind,
+                facts.grace_period,
+                &path.child(kind.field()),
+                errors,
+            );
         }
     }
 }
 
-/// KEP-5307: a container may say how it restarts. An init container with Always is a sidecar; rules need a policy.
+/// KEP-5307: a container may say how it restarts. An init container with Always is a sidecar; rules
+/// need a policy.
 fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
     let policy = container.text("restartPolicy");
     let rules = container.items("restartPolicyRules");
@@ -196,7 +272,10 @@ fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
             errors.not_supported(&path.child("restartPolicy"), policy, POLICIES);
         }
     } else if !rules.is_empty() {
-        errors.required(&path.child("restartPolicy"), "must specify restartPolicy when restart rules are used");
+        errors.required(
+            &path.child("restartPolicy"),
+            "must specify restartPolicy when restart rules are used",
+        );
     }
     const RULES_LIMIT: usize = 20;
     const CODES_LIMIT: usize = 255;
@@ -206,14 +285,22 @@ fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
     }
     for (index, rule) in rules.iter().enumerate() {
         let path = rules_path.index(index);
-        errors.one_of(&path.child("action"), rule.text("action"), &["Restart", "RestartAllContainers"]);
+        errors.one_of(
+            &path.child("action"),
+            rule.text("action"),
+            &["Restart", "RestartAllContainers"],
+        );
         let codes = rule.sub("exitCodes");
         let codes_path = path.child("exitCodes");
         if codes.is_null() {
             errors.required(&codes_path, "must be specified");
             continue;
         }
-        errors.one_of(&codes_path.child("operator"), codes.text("operator"), &["In", "NotIn"]);
+        errors.one_of(
+            &codes_path.child("operator"),
+            codes.text("operator"),
+            &["In", "NotIn"],
+        );
         let values = codes.items("values");
         if values.len() > CODES_LIMIT {
             errors.too_many(&codes_path.child("values"), values.len(), CODES_LIMIT);
@@ -221,7 +308,12 @@ fn validate_restart_rules(container: &Value, path: &Path, errors: &mut Errors) {
     }
 }
 
-fn validate_resize_policy(policies: &[Value], restart_policy: &str, path: &Path, errors: &mut Errors) {
+fn validate_resize_policy(
+    policies: &[Value],
+    restart_policy: &str,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let mut seen = HashSet::new();
     for (index, policy) in policies.iter().enumerate() {
         let resource = policy.text("resourceName");
@@ -232,12 +324,21 @@ fn validate_resize_policy(policies: &[Value], restart_policy: &str, path: &Path,
         let restart = policy.text("restartPolicy");
         errors.one_of(path, restart, &["NotRequired", "RestartContainer"]);
         if restart_policy == "Never" && restart != "NotRequired" {
-            errors.invalid(path, restart, "must be 'NotRequired' when `restartPolicy` is 'Never'");
+            errors.invalid(
+                path,
+                restart,
+                "must be 'NotRequired' when `restartPolicy` is 'Never'",
+            );
         }
     }
 }
 
-fn host_port_conflicts(containers: &[Value], path: &Path, taken: &mut HashSet<String>, errors: &mut Errors) {
+fn host_port_conflicts(
+    containers: &[Value],
+    path: &Path,
+    taken: &mut HashSet<String>,
+    errors: &mut Errors,
+) {
     for (index, container) in containers.iter().enumerate() {
         let container_path = path.index(index);
         let ports_path = container_path.child("ports");
@@ -246,7 +347,11 @@ fn host_port_conflicts(containers: &[Value], path: &Path, taken: &mut HashSet<St
             if host_port == 0 {
                 continue;
             }
-            let claim = format!("{}/{}/{host_port}", port.text("protocol"), port.text("hostIP"));
+            let claim = format!(
+                "{}/{}/{host_port}",
+                port.text("protocol"),
+                port.text("hostIP")
+            );
             if !taken.insert(claim.clone()) {
                 errors.duplicate(&ports_path.index(index).child("hostPort"), claim);
             }

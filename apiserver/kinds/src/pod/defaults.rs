@@ -1,4 +1,5 @@
-//! Defaults of a pod's spec that depend on other fields. What is always the same comes from the schema.
+//! Defaults of a pod's spec that depend on other fields. What is always the same comes from the
+//! schema.
 
 use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
@@ -15,7 +16,10 @@ pub fn of_pod(pod: &mut Value) {
     if spec.flag("hostNetwork") == Some(true) {
         host_ports(spec);
     }
-    if spec.int("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
+    if spec
+        .int("terminationGracePeriodSeconds")
+        .is_some_and(|seconds| seconds < 0)
+    {
         spec.put("terminationGracePeriodSeconds", 1);
     }
     spec.put_if_absent("enableServiceLinks", true);
@@ -34,8 +38,11 @@ pub fn of_spec(spec: &mut Value) {
     // one account under two names: the old one follows the new one
     let (name, old_name) = (spec.text("serviceAccountName"), spec.text("serviceAccount"));
     if name != old_name {
-        let (field, account) =
-            if name.is_empty() { ("serviceAccountName", old_name) } else { ("serviceAccount", name) };
+        let (field, account) = if name.is_empty() {
+            ("serviceAccountName", old_name)
+        } else {
+            ("serviceAccount", name)
+        };
         spec.put(field, account.to_owned());
     }
     spec.put_if_absent("restartPolicy", "Always");
@@ -47,7 +54,11 @@ pub fn of_spec(spec: &mut Value) {
 
 fn of_container(container: &mut Value) {
     if !container.present("imagePullPolicy") || container.text("imagePullPolicy").is_empty() {
-        let policy = if is_latest(container.text("image")) { "Always" } else { "IfNotPresent" };
+        let policy = if is_latest(container.text("image")) {
+            "Always"
+        } else {
+            "IfNotPresent"
+        };
         container.put("imagePullPolicy", policy);
     }
     container.put_if_absent("terminationMessagePath", "/dev/termination-log");
@@ -58,7 +69,10 @@ fn of_container(container: &mut Value) {
     }
     for variable in container.items_mut("env") {
         if variable.sub("valueFrom").present("fieldRef") {
-            variable.object("valueFrom").object("fieldRef").put_if_absent("apiVersion", "v1");
+            variable
+                .object("valueFrom")
+                .object("fieldRef")
+                .put_if_absent("apiVersion", "v1");
         }
     }
     for kind in ["livenessProbe", "readinessProbe", "startupProbe"] {
@@ -77,9 +91,12 @@ fn of_container(container: &mut Value) {
 }
 
 fn of_probe(probe: &mut Value) {
-    for (field, default) in
-        [("timeoutSeconds", 1), ("periodSeconds", 10), ("successThreshold", 1), ("failureThreshold", 3)]
-    {
+    for (field, default) in [
+        ("timeoutSeconds", 1),
+        ("periodSeconds", 10),
+        ("successThreshold", 1),
+        ("failureThreshold", 3),
+    ] {
         // a zero cannot be told from an absent value in upstream's types
         if probe.int(field).unwrap_or(0) == 0 {
             probe.put(field, default);
@@ -121,7 +138,9 @@ fn of_volume(volume: &mut Value) {
     if volume.present("projected") {
         for source in volume.object("projected").items_mut("sources") {
             if source.present("serviceAccountToken") {
-                source.object("serviceAccountToken").put_if_absent("expirationSeconds", 3600);
+                source
+                    .object("serviceAccountToken")
+                    .put_if_absent("expirationSeconds", 3600);
             }
             if source.present("downwardAPI") {
                 of_downward_items(source.object("downwardAPI"));
@@ -131,13 +150,20 @@ fn of_volume(volume: &mut Value) {
     if volume.present("image") {
         let image = volume.object("image");
         if image.text("pullPolicy").is_empty() {
-            let policy = if is_latest(image.text("reference")) { "Always" } else { "IfNotPresent" };
+            let policy = if is_latest(image.text("reference")) {
+                "Always"
+            } else {
+                "IfNotPresent"
+            };
             image.put("pullPolicy", policy);
         }
     }
-    let sources = volume
-        .as_object()
-        .map_or(0, |volume| volume.iter().filter(|(key, value)| *key != "name" && !value.is_null()).count());
+    let sources = volume.as_object().map_or(0, |volume| {
+        volume
+            .iter()
+            .filter(|(key, value)| *key != "name" && !value.is_null())
+            .count()
+    });
     if sources == 0 && volume.is_object() {
         volume.put("emptyDir", json!({}));
     }
@@ -154,14 +180,21 @@ fn of_downward_items(source: &mut Value) {
 /// A limit without a request is also the request.
 fn requests_from_limits(container: &mut Value) {
     let resources = container.sub("resources");
-    let limits =
-        resources.map("limits").into_iter().flatten().filter(|(name, _)| !resources.sub("requests").present(name));
+    let limits = resources
+        .map("limits")
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| !resources.sub("requests").present(name));
     for (name, limit) in Vec::from_iter(limits.map(|(name, limit)| (name.clone(), limit.clone()))) {
-        container.object("resources").object("requests").put(&name, limit);
+        container
+            .object("resources")
+            .object("requests")
+            .put(&name, limit);
     }
 }
 
-/// Defaults each `hostPort` to its `containerPort`, since in the host's network they are the same port. Templates stay as they are written.
+/// Defaults each `hostPort` to its `containerPort`, since in the host's network they are the same
+/// port. Templates stay as they are written.
 fn host_ports(spec: &mut Value) {
     for list in ["containers", "initContainers"] {
         for container in spec.items_mut(list) {
@@ -191,17 +224,30 @@ fn is_latest(image: &str) -> bool {
 /// What is no image's name has no tag, not even an implied one.
 fn is_repository(name: &str) -> bool {
     const MAX_NAME_LENGTH: usize = 255;
-    let is_host =
-        |first: &str| first.contains(['.', ':']) || first == "localhost" || first.contains(char::is_uppercase);
-    let (host, path) = name.split_once('/').filter(|(first, _)| is_host(first)).unwrap_or(("docker.io", name));
-    let implied = if host == "docker.io" && !path.contains('/') { "library/" } else { "" };
+    let is_host = |first: &str| {
+        first.contains(['.', ':']) || first == "localhost" || first.contains(char::is_uppercase)
+    };
+    let (host, path) = name
+        .split_once('/')
+        .filter(|(first, _)| is_host(first))
+        .unwrap_or(("docker.io", name));
+    let implied = if host == "docker.io" && !path.contains('/') {
+        "library/"
+    } else {
+        ""
+    };
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_part = |part: &str| {
-        let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
-        part.starts_with(is_plain) && part.ends_with(is_plain) && part.split(is_plain).all(is_separator)
+        let is_separator =
+            |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
+        part.starts_with(is_plain)
+            && part.ends_with(is_plain)
+            && part.split(is_plain).all(is_separator)
     };
     host.starts_with(|letter: char| letter.is_ascii_alphanumeric() || letter == '[')
-        && host.chars().all(|letter| letter.is_ascii_alphanumeric() || ".:-[]".contains(letter))
+        && host
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || ".:-[]".contains(letter))
         && implied.len() + path.len() <= MAX_NAME_LENGTH
         && path.split('/').all(is_part)
 }
@@ -250,11 +296,17 @@ mod tests {
         });
         of_spec(&mut spec);
         assert_eq!(spec.text("serviceAccountName"), "robot");
-        assert_eq!(spec.items("volumes")[0].at(&["secret", "defaultMode"]), &json!(420));
+        assert_eq!(
+            spec.items("volumes")[0].at(&["secret", "defaultMode"]),
+            &json!(420)
+        );
         assert_eq!(spec.items("volumes")[1].sub("emptyDir"), &json!({}));
         let probe = spec.items("containers")[0].sub("livenessProbe");
         assert_eq!(probe.at(&["httpGet", "path"]), &json!("/"));
         assert_eq!(probe.int("failureThreshold"), Some(3));
-        assert_eq!(spec.items("containers")[0].items("ports")[0].text("protocol"), "TCP");
+        assert_eq!(
+            spec.items("containers")[0].items("ports")[0].text("protocol"),
+            "TCP"
+        );
     }
 }

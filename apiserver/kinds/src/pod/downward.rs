@@ -18,8 +18,13 @@ pub const ENV_FIELDS: &[&str] = &[
 ];
 
 /// What a file of a downward API volume may be taken from.
-pub const VOLUME_FIELDS: &[&str] =
-    &["metadata.annotations", "metadata.labels", "metadata.name", "metadata.namespace", "metadata.uid"];
+pub const VOLUME_FIELDS: &[&str] = &[
+    "metadata.annotations",
+    "metadata.labels",
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.uid",
+];
 
 /// What `fieldPath` may say in v1 at all, before the narrower list of its place is looked at.
 const KNOWN_FIELDS: &[&str] = &[
@@ -49,7 +54,9 @@ const RESOURCES: &[&str] = &[
     "requests.memory",
 ];
 const HUGE_PAGES: [&str; 2] = ["limits.hugepages-", "requests.hugepages-"];
-const BYTE_DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
+const BYTE_DIVISORS: &[&str] = &[
+    "1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei",
+];
 
 pub fn validate_field_ref(reference: &Value, allowed: &[&str], path: &Path, errors: &mut Errors) {
     if reference.text("apiVersion").is_empty() {
@@ -88,7 +95,10 @@ pub fn validate_field_ref(reference: &Value, allowed: &[&str], path: &Path, erro
 
 /// `metadata.labels['app']` is the field `metadata.labels` with the subscript `app`.
 fn split_subscript(field: &str) -> (&str, Option<&str>) {
-    match field.strip_suffix("']").and_then(|rest| rest.split_once("['")) {
+    match field
+        .strip_suffix("']")
+        .and_then(|rest| rest.split_once("['"))
+    {
         Some((name, key)) if !name.is_empty() => (name, Some(key)),
         _ => (field, None),
     }
@@ -100,29 +110,41 @@ pub fn validate_resource_ref(reference: &Value, in_volume: bool, path: &Path, er
         errors.required(&path.child("containerName"), "");
     } else if resource.is_empty() {
         errors.required(&path.child("resource"), "");
-    } else if !RESOURCES.contains(&resource) && !HUGE_PAGES.iter().any(|prefix| resource.starts_with(prefix)) {
+    } else if !RESOURCES.contains(&resource)
+        && !HUGE_PAGES.iter().any(|prefix| resource.starts_with(prefix))
+    {
         errors.not_supported(&path.child("resource"), resource, RESOURCES);
     }
 
-    let Some(divisor) = quantity_of(reference.sub("divisor")) else { return };
+    let Some(divisor) = quantity_of(reference.sub("divisor")) else {
+        return;
+    };
     if divisor.is_zero() {
         return;
     }
     let divisor = divisor.to_string();
     let (allowed, what): (&[&str], _) = match resource {
-        "limits.cpu" | "requests.cpu" => (&["1m", "1"], "values 1m and 1 are supported with the cpu resource"),
+        "limits.cpu" | "requests.cpu" => (
+            &["1m", "1"],
+            "values 1m and 1 are supported with the cpu resource",
+        ),
         "limits.memory" | "requests.memory" => (BYTE_DIVISORS, "the memory resource"),
         "limits.ephemeral-storage" | "requests.ephemeral-storage" => {
             (BYTE_DIVISORS, "the local ephemeral storage resource")
         }
-        other if HUGE_PAGES.iter().any(|prefix| other.starts_with(prefix)) => (BYTE_DIVISORS, "the hugepages resource"),
+        other if HUGE_PAGES.iter().any(|prefix| other.starts_with(prefix)) => {
+            (BYTE_DIVISORS, "the hugepages resource")
+        }
         _ => return,
     };
     if !allowed.contains(&divisor.as_str()) {
         let detail = if allowed.len() == 2 {
             format!("only divisor's {what}")
         } else {
-            format!("only divisor's values {} are supported with {what}", BYTE_DIVISORS.join(", "))
+            format!(
+                "only divisor's values {} are supported with {what}",
+                BYTE_DIVISORS.join(", ")
+            )
         };
         errors.invalid(&path.child("divisor"), resource, detail);
     }
@@ -134,8 +156,14 @@ mod tests {
 
     #[test]
     fn subscripts_are_split_off() {
-        assert_eq!(split_subscript("metadata.labels['a/b']"), ("metadata.labels", Some("a/b")));
+        assert_eq!(
+            split_subscript("metadata.labels['a/b']"),
+            ("metadata.labels", Some("a/b"))
+        );
         assert_eq!(split_subscript("metadata.name"), ("metadata.name", None));
-        assert_eq!(split_subscript("metadata.labels[a]"), ("metadata.labels[a]", None));
+        assert_eq!(
+            split_subscript("metadata.labels[a]"),
+            ("metadata.labels[a]", None)
+        );
     }
 }

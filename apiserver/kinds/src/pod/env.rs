@@ -20,16 +20,33 @@ pub fn validate_env(variables: &[Value], volumes: &Volumes, path: &Path, errors:
         }
         let source = variable.sub("valueFrom");
         if !source.is_null() {
-            validate_source(variable.text("value"), source, volumes, &path.child("valueFrom"), errors);
+            validate_source(
+                variable.text("value"),
+                source,
+                volumes,
+                &path.child("valueFrom"),
+                errors,
+            );
         }
     }
 }
 
-fn validate_source(value: &str, source: &Value, volumes: &Volumes, path: &Path, errors: &mut Errors) {
+fn validate_source(
+    value: &str,
+    source: &Value,
+    volumes: &Volumes,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let mut sources = 0;
     if source.present("fieldRef") {
         sources += 1;
-        downward::validate_field_ref(source.sub("fieldRef"), downward::ENV_FIELDS, &path.child("fieldRef"), errors);
+        downward::validate_field_ref(
+            source.sub("fieldRef"),
+            downward::ENV_FIELDS,
+            &path.child("fieldRef"),
+            errors,
+        );
     }
     if source.present("resourceFieldRef") {
         sources += 1;
@@ -44,7 +61,12 @@ fn validate_source(value: &str, source: &Value, volumes: &Volumes, path: &Path, 
     }
     if source.present("fileKeyRef") {
         sources += 1;
-        validate_file_key(source.sub("fileKeyRef"), volumes, &path.child("fileKeyRef"), errors);
+        validate_file_key(
+            source.sub("fileKeyRef"),
+            volumes,
+            &path.child("fileKeyRef"),
+            errors,
+        );
     }
     if sources == 0 {
         errors.invalid(
@@ -80,8 +102,15 @@ fn validate_file_key(reference: &Value, volumes: &Volumes, path: &Path, errors: 
     let volume = reference.text("volumeName");
     if !volume.is_empty() && !volumes.contains(volume) {
         errors.not_found(&path.child("volumeName"), volume);
-    } else if volumes.source(volume).is_some_and(|source| !source.present("emptyDir")) {
-        errors.invalid(&path.child("volumeName"), volume, "referenced volume must be of type emptyDir");
+    } else if volumes
+        .source(volume)
+        .is_some_and(|source| !source.present("emptyDir"))
+    {
+        errors.invalid(
+            &path.child("volumeName"),
+            volume,
+            "referenced volume must be of type emptyDir",
+        );
     }
     files::local_descending_path(reference.text("path"), &path.child("path"), errors);
     let key = reference.text("key");
@@ -108,11 +137,19 @@ pub fn validate_env_from(sources: &[Value], path: &Path, errors: &mut Errors) {
             if name.is_empty() {
                 errors.required(&field_path.child("name"), "");
             } else {
-                errors.messages(&field_path.child("name"), name, names::subdomain(name, true));
+                errors.messages(
+                    &field_path.child("name"),
+                    name,
+                    names::subdomain(name, true),
+                );
             }
         }
         match count {
-            0 => errors.invalid(path, "", "must specify one of: `configMapRef` or `secretRef`"),
+            0 => errors.invalid(
+                path,
+                "",
+                "must specify one of: `configMapRef` or `secretRef`",
+            ),
             1 => {}
             _ => errors.invalid(path, "", TOO_MANY_SOURCES),
         }

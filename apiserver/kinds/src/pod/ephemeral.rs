@@ -1,5 +1,5 @@
-//! pods/ephemeralcontainers: containers that somebody adds to a running pod to look for a fault in it. None is changed or taken
-//! away again.
+//! pods/ephemeralcontainers: containers that somebody adds to a running pod to look for a fault in
+//! it. None is changed or taken away again.
 
 use apiserver_registry::{Context, Variant};
 use apiserver_validation::fields::{Fields, FieldsMut, same};
@@ -28,7 +28,10 @@ impl Variant for EphemeralContainers {
 fn validate(pod: &Value, old: &Value) -> Errors {
     let mut errors = Errors::new();
     if annotations::is_mirror(old) {
-        errors.forbidden(&Path::root(""), "static pods do not support ephemeral containers");
+        errors.forbidden(
+            &Path::root(""),
+            "static pods do not support ephemeral containers",
+        );
         return errors;
     }
     strategy::validate_pod(pod, &mut errors);
@@ -37,10 +40,19 @@ fn validate(pod: &Value, old: &Value) -> Errors {
     let containers = pod.sub("spec").items(LIST);
     for before in old.sub("spec").items(LIST) {
         let name = before.text("name");
-        match containers.iter().find(|container| container.text("name") == name) {
-            None => errors.forbidden(&path, format!("existing ephemeral containers {name:?} may not be removed\n")),
+        match containers
+            .iter()
+            .find(|container| container.text("name") == name)
+        {
+            None => errors.forbidden(
+                &path,
+                format!("existing ephemeral containers {name:?} may not be removed\n"),
+            ),
             Some(now) if !same(now, before) => {
-                errors.forbidden(&path, format!("existing ephemeral containers {name:?} may not be changed\n"));
+                errors.forbidden(
+                    &path,
+                    format!("existing ephemeral containers {name:?} may not be changed\n"),
+                );
             }
             Some(_) => {}
         }
@@ -74,17 +86,25 @@ mod tests {
     fn containers_come_and_stay() {
         let container = |name: &str, image: &str| json!({"name": name, "image": image});
         let texts = |new: Value, old: Value| {
-            validate(&pod(new), &pod(old)).into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            validate(&pod(new), &pod(old))
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         let (one, two) = (container("one", "x"), container("two", "x"));
         assert_eq!(texts(json!([one, two]), json!([one])), Vec::<String>::new());
         assert_eq!(
             texts(json!([two]), json!([one])),
-            ["spec.ephemeralContainers: Forbidden: existing ephemeral containers \"one\" may not be removed\n"]
+            [
+                "spec.ephemeralContainers: Forbidden: existing ephemeral containers \"one\" may not be removed\n"
+            ]
         );
         assert_eq!(
             texts(json!([container("one", "y")]), json!([one])),
-            ["spec.ephemeralContainers: Forbidden: existing ephemeral containers \"one\" may not be changed\n"]
+            [
+                "spec.ephemeralContainers: Forbidden: existing ephemeral containers \"one\" may not be changed\n"
+            ]
         );
     }
 }

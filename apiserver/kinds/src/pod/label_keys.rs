@@ -1,5 +1,6 @@
-//! `matchLabelKeys` and `mismatchLabelKeys` (KEP-3633, KEP-3243): keys whose values the pod's own labels give. They are
-//! resolved once, at creation, into the label selector beside them, so that the scheduler sees plain selectors.
+//! `matchLabelKeys` and `mismatchLabelKeys` (KEP-3633, KEP-3243): keys whose values the pod's own
+//! labels give. They are resolved once, at creation, into the label selector beside them, so that
+//! the scheduler sees plain selectors.
 
 use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
@@ -39,9 +40,12 @@ fn extend(holder: &mut Value, field: &str, operator: &str, labels: &Value) {
     if holder.items(field).is_empty() || !holder.present("labelSelector") {
         return;
     }
-    let known = holder.strings(field).filter_map(|key| labels.get(key).map(|value| (key, value)));
-    let added: Vec<Value> =
-        known.map(|(key, value)| json!({ "key": key, "operator": operator, "values": [value] })).collect();
+    let known = holder
+        .strings(field)
+        .filter_map(|key| labels.get(key).map(|value| (key, value)));
+    let added: Vec<Value> = known
+        .map(|(key, value)| json!({ "key": key, "operator": operator, "values": [value] }))
+        .collect();
     if added.is_empty() {
         return;
     }
@@ -64,7 +68,9 @@ mod tests {
                 "matchLabelKeys": ["hash", "missing"], "mismatchLabelKeys": ["hash"]}]}}},
         });
         resolve(&mut pod);
-        let term = &pod.at(&["spec", "affinity", "podAntiAffinity"]).items(REQUIRED)[0];
+        let term = &pod
+            .at(&["spec", "affinity", "podAntiAffinity"])
+            .items(REQUIRED)[0];
         assert_eq!(
             term.at(&["labelSelector", "matchExpressions"]),
             &json!([

@@ -30,10 +30,18 @@ pub fn validate_mounts(container: &Value, volumes: &Volumes, path: &Path, errors
             errors.invalid(&path.child("mountPath"), point, "must be unique");
         }
         if device_names.contains(name) {
-            errors.invalid(&path.child("name"), name, "must not already exist in volumeDevices");
+            errors.invalid(
+                &path.child("name"),
+                name,
+                "must not already exist in volumeDevices",
+            );
         }
         if device_paths.contains(point) {
-            errors.invalid(&path.child("mountPath"), point, "must not already exist as a path in volumeDevices");
+            errors.invalid(
+                &path.child("mountPath"),
+                point,
+                "must not already exist as a path in volumeDevices",
+            );
         }
 
         let (sub_path, expression) = (mount.text("subPath"), mount.text("subPathExpr"));
@@ -59,11 +67,21 @@ fn validate_propagation(mount: &Value, container: &Value, path: &Path, errors: &
     if mount.present("mountPropagation") {
         let path = path.child("mountPropagation");
         if !["Bidirectional", "HostToContainer", "None"].contains(&propagation) {
-            errors.not_supported(&path, propagation, &["Bidirectional", "HostToContainer", "None"]);
+            errors.not_supported(
+                &path,
+                propagation,
+                &["Bidirectional", "HostToContainer", "None"],
+            );
         }
-        let privileged = container.sub("securityContext").flag("privileged").unwrap_or(false);
+        let privileged = container
+            .sub("securityContext")
+            .flag("privileged")
+            .unwrap_or(false);
         if propagation == "Bidirectional" && !privileged {
-            errors.forbidden(&path, "Bidirectional mount propagation is available only to privileged containers");
+            errors.forbidden(
+                &path,
+                "Bidirectional mount propagation is available only to privileged containers",
+            );
         }
     }
     let recursive = mount.text("recursiveReadOnly");
@@ -78,7 +96,10 @@ fn validate_propagation(mount: &Value, container: &Value, path: &Path, errors: &
                 errors.forbidden(&path, "may only be specified when readOnly is true");
             }
             if !propagation.is_empty() && propagation != "None" {
-                errors.forbidden(&path, "may only be specified when mountPropagation is None or not specified");
+                errors.forbidden(
+                    &path,
+                    "may only be specified when mountPropagation is None or not specified",
+                );
             }
         }
         other => errors.not_supported(&path, other, &["Disabled", "Enabled", "IfPossible"]),
@@ -89,7 +110,8 @@ pub fn validate_devices(container: &Value, volumes: &Volumes, path: &Path, error
     if container.items("volumeDevices").is_empty() {
         return;
     }
-    let [mount_names, mount_paths] = ["name", "mountPath"].map(|field| texts(container.items("volumeMounts"), field));
+    let [mount_names, mount_paths] =
+        ["name", "mountPath"].map(|field| texts(container.items("volumeMounts"), field));
     let (mut paths, mut names) = (HashSet::new(), HashSet::new());
     for (index, device) in container.items("volumeDevices").iter().enumerate() {
         let path = path.index(index);
@@ -102,7 +124,9 @@ pub fn validate_devices(container: &Value, volumes: &Volumes, path: &Path, error
         }
         match volumes.source(name) {
             None => errors.not_found(&path.child("name"), name),
-            Some(source) if !source.present("persistentVolumeClaim") && !source.present("ephemeral") => {
+            Some(source)
+                if !source.present("persistentVolumeClaim") && !source.present("ephemeral") =>
+            {
                 errors.invalid(
                     &path.child("name"),
                     name,
@@ -118,13 +142,25 @@ pub fn validate_devices(container: &Value, volumes: &Volumes, path: &Path, error
             errors.invalid(&path.child("devicePath"), point, "must be unique");
         }
         if files::has_backsteps(point) {
-            errors.invalid(&path.child("devicePath"), point, "can not contain backsteps ('..')");
+            errors.invalid(
+                &path.child("devicePath"),
+                point,
+                "can not contain backsteps ('..')",
+            );
         }
         if mount_names.contains(name) {
-            errors.invalid(&path.child("name"), name, "must not already exist in volumeMounts");
+            errors.invalid(
+                &path.child("name"),
+                name,
+                "must not already exist in volumeMounts",
+            );
         }
         if mount_paths.contains(point) {
-            errors.invalid(&path.child("devicePath"), point, "must not already exist as a path in volumeMounts");
+            errors.invalid(
+                &path.child("devicePath"),
+                point,
+                "must not already exist as a path in volumeMounts",
+            );
         }
     }
 }

@@ -28,7 +28,11 @@ pub fn validate_affinity(affinity: &Value, path: &Path, errors: &mut Errors) {
         for (index, term) in pods.items(PREFERRED).iter().enumerate() {
             let path = preferred.index(index);
             weight(term, &path, errors);
-            pod_term(term.sub("podAffinityTerm"), &path.child("podAffinityTerm"), errors);
+            pod_term(
+                term.sub("podAffinityTerm"),
+                &path.child("podAffinityTerm"),
+                errors,
+            );
         }
     }
 }
@@ -48,7 +52,12 @@ fn node_affinity(affinity: &Value, path: &Path, errors: &mut Errors) {
     for (index, term) in affinity.items(PREFERRED).iter().enumerate() {
         let path = preferred.index(index);
         weight(term, &path, errors);
-        node_term(term.sub("preference"), false, &path.child("preference"), errors);
+        node_term(
+            term.sub("preference"),
+            false,
+            &path.child("preference"),
+            errors,
+        );
     }
 }
 
@@ -71,16 +80,27 @@ fn node_term(term: &Value, strict_values: bool, path: &Path, errors: &mut Errors
         let count = requirement.items("values").len();
         match requirement.text("operator") {
             "In" | "NotIn" if count == 0 => {
-                errors.required(&path.child("values"), "must be specified when `operator` is 'In' or 'NotIn'");
+                errors.required(
+                    &path.child("values"),
+                    "must be specified when `operator` is 'In' or 'NotIn'",
+                );
             }
-            "Exists" | "DoesNotExist" if count > 0 => errors
-                .forbidden(&path.child("values"), "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"),
+            "Exists" | "DoesNotExist" if count > 0 => errors.forbidden(
+                &path.child("values"),
+                "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
+            ),
             "Gt" | "Lt" if count != 1 => {
-                errors
-                    .required(&path.child("values"), "must be specified single value when `operator` is 'Lt' or 'Gt'");
+                errors.required(
+                    &path.child("values"),
+                    "must be specified single value when `operator` is 'Lt' or 'Gt'",
+                );
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
-            other => errors.invalid(&path.child("operator"), other, "not a valid selector operator"),
+            other => errors.invalid(
+                &path.child("operator"),
+                other,
+                "not a valid selector operator",
+            ),
         }
         meta::label_name(requirement.text("key"), &path.child("key"), errors);
         if strict_values {
@@ -102,7 +122,11 @@ fn node_term(term: &Value, strict_values: bool, path: &Path, errors: &mut Errors
                     );
                 }
             }
-            other => errors.invalid(&path.child("operator"), other, "not a valid selector operator"),
+            other => errors.invalid(
+                &path.child("operator"),
+                other,
+                "not a valid selector operator",
+            ),
         }
         let key = requirement.text("key");
         if key != "metadata.name" {
@@ -117,10 +141,22 @@ fn node_term(term: &Value, strict_values: bool, path: &Path, errors: &mut Errors
 }
 
 fn pod_term(term: &Value, path: &Path, errors: &mut Errors) {
-    selectors::validate(term.sub("labelSelector"), &path.child("labelSelector"), errors);
-    selectors::validate(term.sub("namespaceSelector"), &path.child("namespaceSelector"), errors);
+    selectors::validate(
+        term.sub("labelSelector"),
+        &path.child("labelSelector"),
+        errors,
+    );
+    selectors::validate(
+        term.sub("namespaceSelector"),
+        &path.child("namespaceSelector"),
+        errors,
+    );
     for namespace in term.strings("namespaces") {
-        errors.messages(&path.child("namespace"), namespace, names::dns1123_label(namespace));
+        errors.messages(
+            &path.child("namespace"),
+            namespace,
+            names::dns1123_label(namespace),
+        );
     }
     for field in ["matchLabelKeys", "mismatchLabelKeys"] {
         label_keys(term, field, &path.child(field), errors);
@@ -128,13 +164,24 @@ fn pod_term(term: &Value, path: &Path, errors: &mut Errors) {
     let keys = path.child("matchLabelKeys");
     for (index, key) in term.strings("matchLabelKeys").enumerate() {
         if term.strings("mismatchLabelKeys").any(|other| other == key) {
-            errors.invalid(&keys.index(index), key, "exists in both matchLabelKeys and mismatchLabelKeys");
+            errors.invalid(
+                &keys.index(index),
+                key,
+                "exists in both matchLabelKeys and mismatchLabelKeys",
+            );
         }
         // One expression is the key's own, resolved when the pod was made.
         let selector = term.sub("labelSelector");
-        let expressions = selector.items("matchExpressions").iter().filter(|expression| expression.text("key") == key);
+        let expressions = selector
+            .items("matchExpressions")
+            .iter()
+            .filter(|expression| expression.text("key") == key);
         if expressions.count() + usize::from(selector.sub("matchLabels").present(key)) > 1 {
-            errors.invalid(&path.index(index), key, "exists in both matchLabelKeys and labelSelector");
+            errors.invalid(
+                &path.index(index),
+                key,
+                "exists in both matchLabelKeys and labelSelector",
+            );
         }
     }
     let topology = term.text("topologyKey");
@@ -169,14 +216,22 @@ pub fn validate_taints(taints: &[Value], path: &Path, errors: &mut Errors) {
         }
         errors.one_of_in_order(&path.child("effect"), effect, EFFECTS);
         if !seen.insert((key, effect)) {
-            errors.duplicate_because(&path, taint.clone(), "taints must be unique by key and effect pair");
+            errors.duplicate_because(
+                &path,
+                taint.clone(),
+                "taints must be unique by key and effect pair",
+            );
         }
     }
 }
 
 pub fn validate_topology_spread(constraints: &[Value], path: &Path, errors: &mut Errors) {
-    let pairs =
-        constraints.iter().map(|constraint| (constraint.text("topologyKey"), constraint.text("whenUnsatisfiable")));
+    let pairs = constraints.iter().map(|constraint| {
+        (
+            constraint.text("topologyKey"),
+            constraint.text("whenUnsatisfiable"),
+        )
+    });
     let last_with_pair: HashMap<(&str, &str), usize> = pairs.zip(0..).collect();
     for (index, constraint) in constraints.iter().enumerate() {
         let path = path.index(index);
@@ -184,22 +239,38 @@ pub fn validate_topology_spread(constraints: &[Value], path: &Path, errors: &mut
         if skew <= 0 {
             errors.invalid(&path.child("maxSkew"), skew, "must be greater than zero");
         }
-        let (topology, when) = (constraint.text("topologyKey"), constraint.text("whenUnsatisfiable"));
+        let (topology, when) = (
+            constraint.text("topologyKey"),
+            constraint.text("whenUnsatisfiable"),
+        );
         if topology.is_empty() {
             errors.required(&path.child("topologyKey"), "can not be empty");
         }
         if !["DoNotSchedule", "ScheduleAnyway"].contains(&when) {
-            errors.not_supported(&path.child("whenUnsatisfiable"), when, &["DoNotSchedule", "ScheduleAnyway"]);
+            errors.not_supported(
+                &path.child("whenUnsatisfiable"),
+                when,
+                &["DoNotSchedule", "ScheduleAnyway"],
+            );
         }
         if last_with_pair[&(topology, when)] != index {
-            errors.duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), format!("{{{topology}, {when}}}"));
+            errors.duplicate(
+                &path.child("{topologyKey, whenUnsatisfiable}"),
+                format!("{{{topology}, {when}}}"),
+            );
         }
         if let Some(domains) = constraint.int("minDomains") {
             if domains <= 0 {
-                errors.invalid(&path.child("minDomains"), domains, "must be greater than zero");
+                errors.invalid(
+                    &path.child("minDomains"),
+                    domains,
+                    "must be greater than zero",
+                );
             }
             if when != "DoNotSchedule" {
-                let detail = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {when}");
+                let detail = format!(
+                    "can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {when}"
+                );
                 errors.invalid(&path.child("minDomains"), domains, detail);
             }
         }
@@ -209,15 +280,31 @@ pub fn validate_topology_spread(constraints: &[Value], path: &Path, errors: &mut
                 errors.not_supported(&path.child(field), policy, &["Honor", "Ignore"]);
             }
         }
-        label_keys(constraint, "matchLabelKeys", &path.child("matchLabelKeys"), errors);
+        label_keys(
+            constraint,
+            "matchLabelKeys",
+            &path.child("matchLabelKeys"),
+            errors,
+        );
         let selector = constraint.sub("labelSelector");
         let keys = path.child("matchLabelKeys");
         for (index, key) in constraint.strings("matchLabelKeys").enumerate() {
             // one expression is the key's own, resolved when the pod was made
             let in_labels = selector.sub("matchLabels").get(key).is_some();
             let own = |expression: &&Value| expression.text("key") == key;
-            if in_labels || selector.items("matchExpressions").iter().filter(own).count() > 1 {
-                errors.invalid(&keys.index(index), key, "exists in both matchLabelKeys and labelSelector");
+            if in_labels
+                || selector
+                    .items("matchExpressions")
+                    .iter()
+                    .filter(own)
+                    .count()
+                    > 1
+            {
+                errors.invalid(
+                    &keys.index(index),
+                    key,
+                    "exists in both matchLabelKeys and labelSelector",
+                );
             }
         }
         selectors::validate(selector, &path.child("labelSelector"), errors);

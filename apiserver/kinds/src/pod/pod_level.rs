@@ -5,10 +5,11 @@ use apiserver_validation::quantities::is_huge_pages;
 use apiserver_validation::{Errors, Path, amounts};
 use serde_json::Value;
 
-/// With limits, what is not requested is what the containers request, or else the limit. For new pods only: earlier releases
-/// stored pods without that, and a pod's spec may not change.
+/// With limits, what is not requested is what the containers request, or else the limit. For new
+/// pods only: earlier releases stored pods without that, and a pod's spec may not change.
 pub fn default(spec: &mut Value) {
-    let [mut requests, mut limits] = ["requests", "limits"].map(|list| amounts::read(spec.sub("resources").sub(list)));
+    let [mut requests, mut limits] =
+        ["requests", "limits"].map(|list| amounts::read(spec.sub("resources").sub(list)));
     if requests.is_empty() && limits.is_empty() {
         return;
     }
@@ -21,13 +22,17 @@ pub fn default(spec: &mut Value) {
         return;
     }
     let of_containers = amounts::of_containers(spec, "requests");
-    let of_containers = of_containers.into_iter().filter(|(name, _)| name == "cpu" || name == "memory");
+    let of_containers = of_containers
+        .into_iter()
+        .filter(|(name, _)| name == "cpu" || name == "memory");
     for (name, request) in of_containers.chain(limits.clone()) {
         requests.entry(name).or_insert(request);
     }
     for (list, amounts) in [("limits", limits), ("requests", requests)] {
         for (name, amount) in amounts {
-            spec.object("resources").object(list).put_if_absent(&name, amount.to_string());
+            spec.object("resources")
+                .object(list)
+                .put_if_absent(&name, amount.to_string());
         }
     }
 }
@@ -46,9 +51,15 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         let own = amounts::read(spec.sub("resources").sub(list));
         for (name, sum) in amounts::of_containers(spec, list) {
             // Containers' limits may add up to more than they can have together.
-            let Some(own) = own.get(&name).filter(|_| list == "requests" || is_huge_pages(&name)) else { continue };
+            let Some(own) = own
+                .get(&name)
+                .filter(|_| list == "requests" || is_huge_pages(&name))
+            else {
+                continue;
+            };
             if sum > *own {
-                let detail = format!("must be greater than or equal to aggregate container {list} of {sum}");
+                let detail =
+                    format!("must be greater than or equal to aggregate container {list} of {sum}");
                 errors.invalid(&path.child(list).key(&name), own.to_string(), detail);
             }
         }
@@ -59,7 +70,11 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
             if let Some(most) = limits.get(&name).filter(|most| limit > **most) {
                 let detail = format!("must be less than or equal to pod limits of {most}");
                 errors.invalid(
-                    &path.child("containers").index(index).key(&name).child("limits"),
+                    &path
+                        .child("containers")
+                        .index(index)
+                        .key(&name)
+                        .child("limits"),
                     limit.to_string(),
                     detail,
                 );
@@ -80,10 +95,16 @@ mod tests {
 
     #[test]
     fn requests_follow_from_containers_and_limits() {
-        let sent = spec(json!({"limits": {"cpu": "2", "memory": "1Gi"}}), json!({"requests": {"cpu": "300m"}}));
+        let sent = spec(
+            json!({"limits": {"cpu": "2", "memory": "1Gi"}}),
+            json!({"requests": {"cpu": "300m"}}),
+        );
         let mut made = sent.clone();
         default(&mut made);
-        assert_eq!(made["resources"]["requests"], json!({"cpu": "300m", "memory": "1Gi"}));
+        assert_eq!(
+            made["resources"]["requests"],
+            json!({"cpu": "300m", "memory": "1Gi"})
+        );
         for stored in [&made, &sent] {
             let mut again = sent.clone();
             default_as(&mut again, stored);
@@ -100,6 +121,13 @@ mod tests {
             "spec.resources.requests[cpu]: Invalid value: \"1\": must be greater than or equal to aggregate container requests of 2",
             "spec.resources.containers[0][cpu].limits: Invalid value: \"2\": must be less than or equal to pod limits of 1",
         ];
-        assert_eq!(errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
+            expected
+        );
     }
 }

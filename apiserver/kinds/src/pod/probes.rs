@@ -21,14 +21,36 @@ impl Kind {
     }
 }
 
-pub fn validate(probe: &Value, kind: Kind, grace_period: Option<i64>, path: &Path, errors: &mut Errors) {
-    handler(probe, &["exec", "httpGet", "tcpSocket", "grpc"], grace_period, path, errors);
-    for field in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"] {
+pub fn validate(
+    probe: &Value,
+    kind: Kind,
+    grace_period: Option<i64>,
+    path: &Path,
+    errors: &mut Errors,
+) {
+    handler(
+        probe,
+        &["exec", "httpGet", "tcpSocket", "grpc"],
+        grace_period,
+        path,
+        errors,
+    );
+    for field in [
+        "initialDelaySeconds",
+        "timeoutSeconds",
+        "periodSeconds",
+        "successThreshold",
+        "failureThreshold",
+    ] {
         errors.non_negative(&path.child(field), probe.int(field));
     }
     let termination = probe.int("terminationGracePeriodSeconds");
     if let Some(seconds) = termination.filter(|seconds| *seconds <= 0) {
-        errors.invalid(&path.child("terminationGracePeriodSeconds"), seconds, "must be greater than 0");
+        errors.invalid(
+            &path.child("terminationGracePeriodSeconds"),
+            seconds,
+            "must be greater than 0",
+        );
     }
     if kind == Kind::Readiness {
         if let Some(seconds) = termination {
@@ -47,11 +69,22 @@ pub fn validate(probe: &Value, kind: Kind, grace_period: Option<i64>, path: &Pat
     }
 }
 
-pub fn validate_lifecycle(lifecycle: &Value, grace_period: Option<i64>, path: &Path, errors: &mut Errors) {
+pub fn validate_lifecycle(
+    lifecycle: &Value,
+    grace_period: Option<i64>,
+    path: &Path,
+    errors: &mut Errors,
+) {
     for field in ["postStart", "preStop"] {
         if lifecycle.present(field) {
             let types = ["exec", "httpGet", "tcpSocket", "sleep"];
-            handler(lifecycle.sub(field), &types, grace_period, &path.child(field), errors);
+            handler(
+                lifecycle.sub(field),
+                &types,
+                grace_period,
+                &path.child(field),
+                errors,
+            );
         }
     }
     if lifecycle.present("stopSignal") {
@@ -67,7 +100,13 @@ pub fn validate_lifecycle(lifecycle: &Value, grace_period: Option<i64>, path: &P
     }
 }
 
-fn handler(holder: &Value, types: &[&str], grace_period: Option<i64>, path: &Path, errors: &mut Errors) {
+fn handler(
+    holder: &Value,
+    types: &[&str],
+    grace_period: Option<i64>,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let mut count = 0;
     for field in types {
         let action = holder.sub(field);
@@ -107,7 +146,11 @@ fn http_get(action: &Value, path: &Path, errors: &mut Errors) {
     }
     for header in action.items("httpHeaders") {
         let name = header.text("name");
-        errors.messages(&path.child("httpHeaders"), name, names::http_header_name(name));
+        errors.messages(
+            &path.child("httpHeaders"),
+            name,
+            names::http_header_name(name),
+        );
     }
 }
 
@@ -116,7 +159,8 @@ fn sleep(action: &Value, grace_period: Option<i64>, path: &Path, errors: &mut Er
     if let Some(grace) = grace_period
         && !(0..=grace).contains(&seconds)
     {
-        let detail = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
+        let detail =
+            format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
         errors.invalid(path, seconds, detail);
     }
 }

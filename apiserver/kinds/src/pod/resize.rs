@@ -24,7 +24,8 @@ impl Variant for Resize {
     }
 }
 
-/// The stored pod with the resources that were sent. Other containers than its own are taken as they are, to be refused.
+/// The stored pod with the resources that were sent. Other containers than its own are taken as
+/// they are, to be refused.
 fn take_resources(pod: &mut Value, old: &Value) {
     let sent = std::mem::replace(pod, ephemeral::unowned(old));
     let (sent, spec) = (sent.sub("spec"), pod.object("spec"));
@@ -50,7 +51,9 @@ fn take(into: &mut Value, from: &Value, field: &str) {
 }
 
 fn names<'a>(spec: &'a Value, list: &'a str) -> impl Iterator<Item = &'a str> {
-    spec.items(list).iter().map(|container| container.text("name"))
+    spec.items(list)
+        .iter()
+        .map(|container| container.text("name"))
 }
 
 fn validate(pod: &Value, old: &Value) -> Errors {
@@ -72,7 +75,11 @@ fn validate(pod: &Value, old: &Value) -> Errors {
         class => class,
     };
     if class != qos::class(spec) {
-        errors.invalid(&path, class, "Pod QOS Class may not change as a result of resizing");
+        errors.invalid(
+            &path,
+            class,
+            "Pod QOS Class may not change as a result of resizing",
+        );
     }
     if !is_supported(old) {
         errors.forbidden(&path, "Pod running on node without support for resize");
@@ -83,17 +90,28 @@ fn validate(pod: &Value, old: &Value) -> Errors {
     }
     for list in LISTS {
         let of_list = path.child(list);
-        for (index, (container, was)) in spec.items(list).iter().zip(before.items(list)).enumerate() {
-            let (now, was, own) = (container.sub("resources"), was.sub("resources"), of_list.index(index));
+        for (index, (container, was)) in spec.items(list).iter().zip(before.items(list)).enumerate()
+        {
+            let (now, was, own) = (
+                container.sub("resources"),
+                was.sub("resources"),
+                of_list.index(index),
+            );
             validate_removals(now, was, "resource", &own.child("resources"), &mut errors);
             match (list, same(&others(now), &others(was))) {
                 (_, true) => {}
-                ("containers", false) => errors.forbidden(&path, "only cpu and memory resources are mutable"),
-                _ => errors.forbidden(&own, "only cpu and memory resources for init or sidecar containers are mutable"),
+                ("containers", false) => {
+                    errors.forbidden(&path, "only cpu and memory resources are mutable")
+                }
+                _ => errors.forbidden(
+                    &own,
+                    "only cpu and memory resources for init or sidecar containers are mutable",
+                ),
             }
             let restarts = |policy: &Value| policy.text("restartPolicy") == "RestartContainer";
             let runs_once = list == "initContainers" && !is_sidecar(container);
-            if runs_once && !same(now, was) && container.items("resizePolicy").iter().any(restarts) {
+            if runs_once && !same(now, was) && container.items("resizePolicy").iter().any(restarts)
+            {
                 let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
                 errors.forbidden(&own, detail);
             }
@@ -106,11 +124,23 @@ fn validate(pod: &Value, old: &Value) -> Errors {
 fn validate_whole(spec: &Value, before: &Value, path: &Path, errors: &mut Errors) {
     let (now, was) = (spec.sub("resources"), before.sub("resources"));
     if now.is_null() && (was.map("requests").is_some() || was.map("limits").is_some()) {
-        return errors.forbidden(&path.child("resources"), "pod-level resources cannot be removed");
+        return errors.forbidden(
+            &path.child("resources"),
+            "pod-level resources cannot be removed",
+        );
     }
-    validate_removals(now, was, "pod-level resource", &path.child("resources"), errors);
+    validate_removals(
+        now,
+        was,
+        "pod-level resource",
+        &path.child("resources"),
+        errors,
+    );
     if !same(&others(now), &others(was)) {
-        errors.forbidden(path, "only cpu and memory resources are mutable at pod-level");
+        errors.forbidden(
+            path,
+            "only cpu and memory resources are mutable at pod-level",
+        );
     }
 }
 
@@ -118,25 +148,41 @@ fn has_its_containers(spec: &Value, before: &Value, path: &Path, errors: &mut Er
     for list in LISTS {
         let path = path.child(list);
         if spec.items(list).len() != before.items(list).len() {
-            errors.forbidden(&path, format!("{list} may not be added or removed on resize"));
+            errors.forbidden(
+                &path,
+                format!("{list} may not be added or removed on resize"),
+            );
             continue;
         }
-        for (index, _) in names(spec, list).zip(names(before, list)).enumerate().filter(|(_, (now, was))| now != was) {
+        for (index, _) in names(spec, list)
+            .zip(names(before, list))
+            .enumerate()
+            .filter(|(_, (now, was))| now != was)
+        {
             errors.forbidden(
                 &path.index(index).child("name"),
                 format!("{list} may not be renamed or reordered on resize"),
             );
         }
     }
-    LISTS.into_iter().all(|list| names(spec, list).eq(names(before, list)))
+    LISTS
+        .into_iter()
+        .all(|list| names(spec, list).eq(names(before, list)))
 }
 
 /// What is limited or requested once stays so: only the amounts change.
 fn validate_removals(now: &Value, was: &Value, what: &str, path: &Path, errors: &mut Errors) {
     for list in ["requests", "limits"] {
-        let has_lost = was.map(list).into_iter().flatten().any(|(name, _)| !now.sub(list).present(name));
+        let has_lost = was
+            .map(list)
+            .into_iter()
+            .flatten()
+            .any(|(name, _)| !now.sub(list).present(name));
         if has_lost {
-            errors.forbidden(&path.child(list), format!("{what} {list} cannot be removed"));
+            errors.forbidden(
+                &path.child(list),
+                format!("{what} {list} cannot be removed"),
+            );
         }
     }
 }
@@ -145,7 +191,9 @@ fn validate_removals(now: &Value, was: &Value, what: &str, path: &Path, errors: 
 fn others(resources: &Value) -> Value {
     let mut rest = resources.clone();
     for list in ["requests", "limits"] {
-        RESIZABLE.iter().for_each(|name| drop(rest.object(list).remove_field(name)));
+        RESIZABLE
+            .iter()
+            .for_each(|name| drop(rest.object(list).remove_field(name)));
     }
     rest
 }
@@ -153,7 +201,9 @@ fn others(resources: &Value) -> Value {
 /// An agent that can resize says what a running container has.
 fn is_supported(pod: &Value) -> bool {
     let statuses = pod.sub("status").items("containerStatuses");
-    let running = statuses.iter().find(|status| status.sub("state").present("running"));
+    let running = statuses
+        .iter()
+        .find(|status| status.sub("state").present("running"));
     running.is_none_or(|status| status.present("resources"))
 }
 
@@ -189,29 +239,47 @@ mod tests {
         old["spec"]["resources"] = json!({"requests": {"cpu": "1"}});
         let table = [
             ("/spec/resources/requests/cpu", json!("2"), None),
-            ("/spec/initContainers/0/resources/requests/cpu", json!("2m"), None),
-            ("/spec/resources", Value::Null, Some("spec.resources: Forbidden: pod-level resources cannot be removed")),
+            (
+                "/spec/initContainers/0/resources/requests/cpu",
+                json!("2m"),
+                None,
+            ),
+            (
+                "/spec/resources",
+                Value::Null,
+                Some("spec.resources: Forbidden: pod-level resources cannot be removed"),
+            ),
             (
                 "/spec/resources/requests",
                 json!({"memory": "1Gi"}),
-                Some("spec.resources.requests: Forbidden: pod-level resource requests cannot be removed"),
+                Some(
+                    "spec.resources.requests: Forbidden: pod-level resource requests cannot be removed",
+                ),
             ),
             (
                 "/spec/containers/0/name",
                 json!("z"),
-                Some("spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize"),
+                Some(
+                    "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize",
+                ),
             ),
             (
                 "/spec/initContainers",
                 json!([]),
-                Some("spec.initContainers: Forbidden: initContainers may not be added or removed on resize"),
+                Some(
+                    "spec.initContainers: Forbidden: initContainers may not be added or removed on resize",
+                ),
             ),
         ];
         for (pointer, value, expected) in table {
             let mut sent = old.clone();
             *sent.pointer_mut(pointer).expect("the pod has it") = value.clone();
             take_resources(&mut sent, &old);
-            let found: Vec<String> = validate(&sent, &old).into_vec().iter().map(ToString::to_string).collect();
+            let found: Vec<String> = validate(&sent, &old)
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect();
             assert_eq!(found, Vec::from_iter(expected), "{pointer}");
             assert_eq!(sent.pointer(pointer).unwrap_or(&Value::Null), &value);
         }
@@ -221,14 +289,21 @@ mod tests {
     fn what_may_not_change_is_named() {
         let old = json!({"requests": {"cpu": "1", "memory": "1Gi"}, "limits": {"memory": "2Gi"}});
         let table: [(Value, &[&str]); 5] = [
-            (json!({"requests": {"cpu": "2", "memory": "1Gi"}, "limits": {"memory": "2Gi", "cpu": "3"}}), &[]),
+            (
+                json!({"requests": {"cpu": "2", "memory": "1Gi"}, "limits": {"memory": "2Gi", "cpu": "3"}}),
+                &[],
+            ),
             (
                 json!({"requests": {"memory": "1Gi"}, "limits": {"memory": "2Gi"}}),
-                &["spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed"],
+                &[
+                    "spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed",
+                ],
             ),
             (
                 json!({"requests": {"cpu": "1", "memory": "1Gi"}}),
-                &["spec.containers[0].resources.limits: Forbidden: resource limits cannot be removed"],
+                &[
+                    "spec.containers[0].resources.limits: Forbidden: resource limits cannot be removed",
+                ],
             ),
             (
                 json!({"requests": {"cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi"}, "limits": {"memory": "2Gi"}}),
@@ -243,7 +318,11 @@ mod tests {
         ];
         for (new, expected) in table {
             let found = validate(&pod(new.clone()), &pod(old.clone())).into_vec();
-            assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), expected, "{new}");
+            assert_eq!(
+                found.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                expected,
+                "{new}"
+            );
         }
         let mut best_effort = pod(json!({}));
         best_effort["spec"]["initContainers"] = json!([]);
@@ -253,7 +332,9 @@ mod tests {
         let found = validate(&asking, &best_effort).into_vec();
         assert_eq!(
             found.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            ["spec: Invalid value: \"BestEffort\": Pod QOS Class may not change as a result of resizing"]
+            [
+                "spec: Invalid value: \"BestEffort\": Pod QOS Class may not change as a result of resizing"
+            ]
         );
     }
 }

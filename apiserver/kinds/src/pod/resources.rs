@@ -10,18 +10,31 @@ use serde_json::Value;
 
 pub fn validate(resources: &Value, claim_names: &HashSet<&str>, path: &Path, errors: &mut Errors) {
     validate_amounts(resources, container_resource_name, path, errors);
-    validate_claims(resources.items("claims"), claim_names, &path.child("claims"), errors);
+    validate_claims(
+        resources.items("claims"),
+        claim_names,
+        &path.child("claims"),
+        errors,
+    );
 }
 
 /// Resources of the pod as a whole (KEP-2837).
 pub fn validate_pod_level(resources: &Value, path: &Path, errors: &mut Errors) {
     if resources.present("claims") {
-        errors.forbidden(&path.child("claims"), "claims cannot be set for Resources at pod-level");
+        errors.forbidden(
+            &path.child("claims"),
+            "claims cannot be set for Resources at pod-level",
+        );
     }
     validate_amounts(resources, pod_resource_name, path, errors);
 }
 
-fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), path: &Path, errors: &mut Errors) {
+fn validate_amounts(
+    resources: &Value,
+    name_rule: fn(&str, &Path, &mut Errors),
+    path: &Path,
+    errors: &mut Errors,
+) {
     let (limits_path, requests_path) = (path.child("limits"), path.child("requests"));
     let (mut computes, mut huge_pages) = (false, false);
     let limits = resources.map("limits");
@@ -38,10 +51,15 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
     for (name, amount) in resources.map("requests").into_iter().flatten() {
         let path = requests_path.key(name);
         name_rule(name, &path, errors);
-        let Some(request) = quantity_of(amount) else { continue };
+        let Some(request) = quantity_of(amount) else {
+            continue;
+        };
         resource_quantity(name, &request, &path, errors);
         whole_pages(name, &request, &path, errors);
-        match limits.and_then(|limits| limits.get(name)).and_then(quantity_of) {
+        match limits
+            .and_then(|limits| limits.get(name))
+            .and_then(quantity_of)
+        {
             Some(limit) if request != limit && !may_overcommit(name) => {
                 errors.invalid(
                     &requests_path,
@@ -57,7 +75,10 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
                 );
             }
             None if !may_overcommit(name) => {
-                errors.required(&limits_path, "Limit must be set for non overcommitable resources");
+                errors.required(
+                    &limits_path,
+                    "Limit must be set for non overcommitable resources",
+                );
             }
             _ => {}
         }
@@ -71,10 +92,19 @@ fn validate_amounts(resources: &Value, name_rule: fn(&str, &Path, &mut Errors), 
 
 /// `hugepages-2Mi` comes in pages of that size.
 fn whole_pages(name: &str, amount: &Quantity, path: &Path, errors: &mut Errors) {
-    let Some(size) = name.strip_prefix("hugepages-") else { return };
-    let size = size.parse::<Quantity>().ok().filter(|size| size.is_integer() && size.value() > 0);
+    let Some(size) = name.strip_prefix("hugepages-") else {
+        return;
+    };
+    let size = size
+        .parse::<Quantity>()
+        .ok()
+        .filter(|size| size.is_integer() && size.value() > 0);
     if size.is_none_or(|size| amount.value() % size.value() != 0) {
-        errors.invalid(path, amount.to_string(), format!("{amount} is not positive integer multiple of {name}"));
+        errors.invalid(
+            path,
+            amount.to_string(),
+            format!("{amount} is not positive integer multiple of {name}"),
+        );
     }
 }
 
@@ -100,7 +130,12 @@ fn pod_resource_name(name: &str, path: &Path, errors: &mut Errors) {
     }
 }
 
-fn validate_claims(claims: &[Value], claim_names: &HashSet<&str>, path: &Path, errors: &mut Errors) {
+fn validate_claims(
+    claims: &[Value],
+    claim_names: &HashSet<&str>,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let mut seen: HashSet<(&str, &str)> = HashSet::new();
     for (index, claim) in claims.iter().enumerate() {
         let path = path.index(index);
@@ -113,17 +148,29 @@ fn validate_claims(claims: &[Value], claim_names: &HashSet<&str>, path: &Path, e
             *known == name && (part.is_empty() || request.is_empty() || *part == request)
         };
         if seen.iter().any(overlaps) {
-            let text = if request.is_empty() { name.to_owned() } else { format!("{name}/{request}") };
+            let text = if request.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{name}/{request}")
+            };
             errors.duplicate(&path, text);
         }
         seen.insert((name, request));
         if !request.is_empty() {
-            errors.messages(&path.child("request"), request, names::dns1123_label(request));
+            errors.messages(
+                &path.child("request"),
+                request,
+                names::dns1123_label(request),
+            );
         }
         if !claim_names.contains(name) {
             let mut known: Vec<&str> = claim_names.iter().copied().collect();
             known.sort_unstable();
-            let which = if known.is_empty() { " which is empty".to_owned() } else { format!(": {}", known.join(", ")) };
+            let which = if known.is_empty() {
+                " which is empty".to_owned()
+            } else {
+                format!(": {}", known.join(", "))
+            };
             errors.not_found_because(
                 &path,
                 name,

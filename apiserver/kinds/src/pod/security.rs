@@ -14,7 +14,12 @@ pub fn validate_pod(context: &Value, spec: &Value, path: &Path, errors: &mut Err
     for (index, group) in context.items("supplementalGroups").iter().enumerate() {
         id(group.as_i64(), &groups.index(index), errors);
     }
-    sysctls(context.items("sysctls"), spec, &path.child("sysctls"), errors);
+    sysctls(
+        context.items("sysctls"),
+        spec,
+        &path.child("sysctls"),
+        errors,
+    );
     for (field, supported) in [
         ("fsGroupChangePolicy", ["Always", "OnRootMismatch"]),
         ("supplementalGroupsPolicy", ["Merge", "Strict"]),
@@ -39,7 +44,11 @@ pub fn validate_container(context: &Value, host_users: bool, path: &Path, errors
         if !["Default", "Unmasked"].contains(&mount) {
             errors.not_supported(&path.child("procMount"), mount, &["Default", "Unmasked"]);
         } else if host_users && mount == "Unmasked" {
-            errors.invalid(&path.child("procMount"), mount, "`hostUsers` must be false to use `Unmasked`");
+            errors.invalid(
+                &path.child("procMount"),
+                mount,
+                "`hostUsers` must be false to use `Unmasked`",
+            );
         }
     }
     if context.flag("allowPrivilegeEscalation") == Some(false) {
@@ -50,7 +59,11 @@ pub fn validate_container(context: &Value, host_users: bool, path: &Path, errors
                 "cannot set `allowPrivilegeEscalation` to false and `privileged` to true",
             );
         }
-        if context.sub("capabilities").strings("add").any(|capability| capability == "CAP_SYS_ADMIN") {
+        if context
+            .sub("capabilities")
+            .strings("add")
+            .any(|capability| capability == "CAP_SYS_ADMIN")
+        {
             errors.invalid(
                 path,
                 context.clone(),
@@ -71,25 +84,42 @@ fn id(id: Option<i64>, path: &Path, errors: &mut Errors) {
 /// Seccomp and AppArmor: what type, and a local file exactly when the type is Localhost.
 fn profiles(context: &Value, path: &Path, errors: &mut Errors) {
     const TYPES: &[&str] = &["Localhost", "RuntimeDefault", "Unconfined"];
-    for (field, label) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
+    for (field, label) in [
+        ("seccompProfile", "seccomp"),
+        ("appArmorProfile", "AppArmor"),
+    ] {
         let profile = context.sub(field);
         if profile.is_null() {
             continue;
         }
         let path = path.child(field);
-        let local = profile.present("localhostProfile").then(|| profile.text("localhostProfile"));
+        let local = profile
+            .present("localhostProfile")
+            .then(|| profile.text("localhostProfile"));
         match (profile.text("type"), local) {
-            ("", _) => errors.required(&path.child("type"), format!("type is required when {field} is set")),
-            ("Localhost", None) => {
-                errors.required(&path.child("localhostProfile"), format!("must be set when {label} type is Localhost"))
-            }
+            ("", _) => errors.required(
+                &path.child("type"),
+                format!("type is required when {field} is set"),
+            ),
+            ("Localhost", None) => errors.required(
+                &path.child("localhostProfile"),
+                format!("must be set when {label} type is Localhost"),
+            ),
             ("Localhost", Some(file)) if field == "seccompProfile" => {
                 files::local_descending_path(file, &path.child("localhostProfile"), errors);
             }
-            ("Localhost", Some(file)) => app_armor_file(file, &path.child("localhostProfile"), errors),
-            (kind, _) if !TYPES.contains(&kind) => errors.not_supported(&path.child("type"), kind, TYPES),
+            ("Localhost", Some(file)) => {
+                app_armor_file(file, &path.child("localhostProfile"), errors)
+            }
+            (kind, _) if !TYPES.contains(&kind) => {
+                errors.not_supported(&path.child("type"), kind, TYPES)
+            }
             (_, Some(file)) => {
-                let value = if field == "seccompProfile" { profile.clone() } else { file.into() };
+                let value = if field == "seccompProfile" {
+                    profile.clone()
+                } else {
+                    file.into()
+                };
                 let detail = format!("can only be set when {label} type is Localhost");
                 errors.invalid(&path.child("localhostProfile"), value, detail);
             }
@@ -130,10 +160,15 @@ fn sysctls(sysctls: &[Value], spec: &Value, path: &Path, errors: &mut Errors) {
         }
         let dotted = name.replace('/', ".");
         if spec.flag("hostNetwork") == Some(true) && dotted.starts_with("net.") {
-            errors.invalid(&path, name, "may not be specified when 'hostNetwork' is true");
+            errors.invalid(
+                &path,
+                name,
+                "may not be specified when 'hostNetwork' is true",
+            );
         }
-        let of_ipc =
-            ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."].iter().any(|prefix| dotted.starts_with(prefix));
+        let of_ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."]
+            .iter()
+            .any(|prefix| dotted.starts_with(prefix));
         if spec.flag("hostIPC") == Some(true) && of_ipc {
             errors.invalid(&path, name, "may not be specified when 'hostIPC' is true");
         }
@@ -142,8 +177,12 @@ fn sysctls(sysctls: &[Value], spec: &Value, path: &Path, errors: &mut Errors) {
 
 fn is_sysctl(name: &str) -> bool {
     name.split(['.', '/']).all(|part| {
-        let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-' || byte == b'_';
-        let edge = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+        let inner = |byte: u8| {
+            byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-' || byte == b'_'
+        };
+        let edge = |byte: Option<&u8>| {
+            byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+        };
         part.bytes().all(inner) && edge(part.as_bytes().first()) && edge(part.as_bytes().last())
     })
 }

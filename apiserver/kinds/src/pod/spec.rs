@@ -22,7 +22,11 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
         errors.required(&path.child("terminationGracePeriodSeconds"), "");
     }
     let volumes = volumes::validate(spec.items("volumes"), &path.child("volumes"), errors);
-    let claim_names = validate_resource_claims(spec.items("resourceClaims"), &path.child("resourceClaims"), errors);
+    let claim_names = validate_resource_claims(
+        spec.items("resourceClaims"),
+        &path.child("resourceClaims"),
+        errors,
+    );
     let facts = PodFacts {
         volumes: &volumes,
         claim_names,
@@ -41,15 +45,29 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     }
 
     validate_host_network(spec, owner, path, errors);
-    errors.one_of_in_order(&path.child("restartPolicy"), spec.text("restartPolicy"), &["Always", "OnFailure", "Never"]);
+    errors.one_of_in_order(
+        &path.child("restartPolicy"),
+        spec.text("restartPolicy"),
+        &["Always", "OnFailure", "Never"],
+    );
     errors.one_of_in_order(
         &path.child("dnsPolicy"),
         spec.text("dnsPolicy"),
         &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"],
     );
-    meta::labels(spec.sub("nodeSelector"), &path.child("nodeSelector"), errors);
-    security::validate_pod(spec.sub("securityContext"), spec, &path.child("securityContext"), errors);
-    if spec.sub("securityContext").present("shareProcessNamespace") || spec.flag("shareProcessNamespace") == Some(true)
+    meta::labels(
+        spec.sub("nodeSelector"),
+        &path.child("nodeSelector"),
+        errors,
+    );
+    security::validate_pod(
+        spec.sub("securityContext"),
+        spec,
+        &path.child("securityContext"),
+        errors,
+    );
+    if spec.sub("securityContext").present("shareProcessNamespace")
+        || spec.flag("shareProcessNamespace") == Some(true)
     {
         validate_shared_processes(spec, path, errors);
     }
@@ -58,9 +76,17 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     let gates = path.child("readinessGates");
     for (index, gate) in spec.items("readinessGates").iter().enumerate() {
         let condition = gate.text("conditionType");
-        errors.messages(&gates.index(index).child("conditionType"), condition, names::qualified_name(condition));
+        errors.messages(
+            &gates.index(index).child("conditionType"),
+            condition,
+            names::qualified_name(condition),
+        );
     }
-    validate_scheduling_gates(spec.items("schedulingGates"), &path.child("schedulingGates"), errors);
+    validate_scheduling_gates(
+        spec.items("schedulingGates"),
+        &path.child("schedulingGates"),
+        errors,
+    );
     placement::validate_topology_spread(
         spec.items("topologySpreadConstraints"),
         &path.child("topologySpreadConstraints"),
@@ -68,8 +94,16 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     );
     validate_host_users(spec, path, errors);
     validate_names(spec, path, errors);
-    placement::validate_tolerations(spec.items("tolerations"), &path.child("tolerations"), errors);
-    validate_host_aliases(spec.items("hostAliases"), &path.child("hostAliases"), errors);
+    placement::validate_tolerations(
+        spec.items("tolerations"),
+        &path.child("tolerations"),
+        errors,
+    );
+    validate_host_aliases(
+        spec.items("hostAliases"),
+        &path.child("hostAliases"),
+        errors,
+    );
 
     if let Some(seconds) = spec.int("activeDeadlineSeconds")
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
@@ -79,7 +113,11 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     }
     if spec.present("preemptionPolicy") {
         let policy = spec.text("preemptionPolicy");
-        errors.one_of_in_order(&path.child("preemptionPolicy"), policy, &["PreemptLowerPriority", "Never"]);
+        errors.one_of_in_order(
+            &path.child("preemptionPolicy"),
+            policy,
+            &["PreemptLowerPriority", "Never"],
+        );
     }
     if spec.present("overhead") {
         let limits = serde_json::json!({ "limits": spec.sub("overhead") });
@@ -88,7 +126,11 @@ pub fn validate(spec: &Value, owner: SpecOf, path: &Path, errors: &mut Errors) {
     super::os::validate(spec, path, errors);
 }
 
-fn validate_resource_claims<'a>(claims: &'a [Value], path: &Path, errors: &mut Errors) -> HashSet<&'a str> {
+fn validate_resource_claims<'a>(
+    claims: &'a [Value],
+    path: &Path,
+    errors: &mut Errors,
+) -> HashSet<&'a str> {
     let mut known = HashSet::new();
     for (index, claim) in claims.iter().enumerate() {
         let path = path.index(index);
@@ -100,7 +142,10 @@ fn validate_resource_claims<'a>(claims: &'a [Value], path: &Path, errors: &mut E
         } else {
             errors.messages(&path.child("name"), name, names::dns1123_label(name));
         }
-        let (direct, template) = (claim.present("resourceClaimName"), claim.present("resourceClaimTemplateName"));
+        let (direct, template) = (
+            claim.present("resourceClaimName"),
+            claim.present("resourceClaimTemplateName"),
+        );
         if direct && template {
             let detail = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified";
             errors.invalid(&path, claim.clone(), detail);
@@ -110,7 +155,11 @@ fn validate_resource_claims<'a>(claims: &'a [Value], path: &Path, errors: &mut E
         }
         for field in ["resourceClaimName", "resourceClaimTemplateName"] {
             if claim.present(field) {
-                errors.messages(&path.child(field), claim.text(field), names::subdomain(claim.text(field), false));
+                errors.messages(
+                    &path.child(field),
+                    claim.text(field),
+                    names::subdomain(claim.text(field), false),
+                );
             }
         }
     }
@@ -153,7 +202,11 @@ fn validate_host_users(spec: &Value, path: &Path, errors: &mut Errors) {
     if spec.flag("hostUsers") != Some(false) {
         return;
     }
-    for (field, name) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
+    for (field, name) in [
+        ("hostNetwork", "hostNetwork"),
+        ("hostPID", "HostPID"),
+        ("hostIPC", "HostIPC"),
+    ] {
         if spec.flag(field) == Some(true) {
             errors.forbidden(&path.child(name), "when `hostUsers` is false");
         }
@@ -169,7 +222,12 @@ fn validate_host_users(spec: &Value, path: &Path, errors: &mut Errors) {
 const HOST_NAME_MAX: usize = 64;
 
 fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {
-    for field in ["serviceAccountName", "nodeName", "priorityClassName", "runtimeClassName"] {
+    for field in [
+        "serviceAccountName",
+        "nodeName",
+        "priorityClassName",
+        "runtimeClassName",
+    ] {
         let name = spec.text(field);
         if !name.is_empty() || (field == "runtimeClassName" && spec.present(field)) {
             errors.messages(&path.child(field), name, names::subdomain(name, false));
@@ -183,7 +241,10 @@ fn validate_names(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     if let Some(name) = spec.sub("hostnameOverride").as_str() {
         let path = path.child("hostnameOverride");
-        for field in ["setHostnameAsFQDN", "hostNetwork"].into_iter().filter(|field| spec.flag(field) == Some(true)) {
+        for field in ["setHostnameAsFQDN", "hostNetwork"]
+            .into_iter()
+            .filter(|field| spec.flag(field) == Some(true))
+        {
             errors.forbidden(&path, format!("may not be specified when {field} is true"));
         }
         if name.len() > HOST_NAME_MAX {
@@ -236,16 +297,25 @@ fn validate_dns_config(spec: &Value, path: &Path, errors: &mut Errors) {
         let detail = format!("must not have more than {SEARCHES} search paths");
         errors.invalid(&searches_path, config.sub("searches").clone(), detail);
     }
-    let characters = config.strings("searches").map(|search| search.len() + 1).sum::<usize>().saturating_sub(1);
+    let characters = config
+        .strings("searches")
+        .map(|search| search.len() + 1)
+        .sum::<usize>()
+        .saturating_sub(1);
     if characters > SEARCH_CHARACTERS {
-        let detail =
-            format!("must not have more than {SEARCH_CHARACTERS} characters (including spaces) in the search list");
+        let detail = format!(
+            "must not have more than {SEARCH_CHARACTERS} characters (including spaces) in the search list"
+        );
         errors.invalid(&searches_path, config.sub("searches").clone(), detail);
     }
     for (index, search) in config.strings("searches").enumerate() {
         if search != "." {
             let search = search.strip_suffix('.').unwrap_or(search);
-            errors.messages(&searches_path.index(index), search, names::subdomain_with_underscore(search));
+            errors.messages(
+                &searches_path.index(index),
+                search,
+                names::subdomain_with_underscore(search),
+            );
         }
     }
     let options = path.child("options");
@@ -262,7 +332,11 @@ fn validate_host_aliases(aliases: &[Value], path: &Path, errors: &mut Errors) {
         ips::ip(alias.text("ip"), &path.child("ip"), errors);
         let names_path = path.child("hostnames");
         for (index, name) in alias.strings("hostnames").enumerate() {
-            errors.messages(&names_path.index(index), name, names::dns1123_subdomain(name));
+            errors.messages(
+                &names_path.index(index),
+                name,
+                names::dns1123_subdomain(name),
+            );
         }
     }
 }

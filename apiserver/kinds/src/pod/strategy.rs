@@ -7,7 +7,9 @@ use keelson_objects::field::FieldError;
 use serde_json::{Value, json};
 
 use super::spec::{self, SpecOf};
-use super::{annotations, app_armor, containers, defaults, label_keys, pod_level, qos, update, warnings};
+use super::{
+    annotations, app_armor, containers, defaults, label_keys, pod_level, qos, update, warnings,
+};
 
 pub struct PodStrategy;
 
@@ -43,25 +45,41 @@ impl Strategy for PodStrategy {
     fn prepare_for_status_update(&self, _context: &Context<'_>, pod: &mut Value, old: &Value) {
         keep(pod, old, "spec");
         // a node agent must not change who owns the pod
-        keep(pod.object("metadata"), old.sub("metadata"), "ownerReferences");
+        keep(
+            pod.object("metadata"),
+            old.sub("metadata"),
+            "ownerReferences",
+        );
         let class = old.sub("status").text("qosClass").to_owned();
         let status = pod.object("status");
         if status.text("qosClass").is_empty() && !class.is_empty() {
             status.put("qosClass", class);
         }
-        // A client that does not know these fields would take the claims from a pod that its node has yet to release them for.
+        // A client that does not know these fields would take the claims from a pod that its node
+        // has yet to release them for.
         for field in ["resourceClaimStatuses", "extendedResourceClaimStatus"] {
-            if old.sub("status").present(field) && !status.present(field) && old.sub("spec").present("nodeName") {
+            if old.sub("status").present(field)
+                && !status.present(field)
+                && old.sub("spec").present("nodeName")
+            {
                 keep(status, old.sub("status"), field);
             }
         }
         // the single address and the first of the list are one fact in two fields
         for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
             let address = status.text(single).to_owned();
-            let first = status.items(list).first().map(|first| first.text("ip").to_owned());
-            if let Some(first) = first.as_ref().filter(|_| single == "podIP" && address.is_empty()) {
+            let first = status
+                .items(list)
+                .first()
+                .map(|first| first.text("ip").to_owned());
+            if let Some(first) = first
+                .as_ref()
+                .filter(|_| single == "podIP" && address.is_empty())
+            {
                 status.put(single, first.as_str());
-            } else if !address.is_empty() && first.is_none_or(|first| single == "podIP" && first != address) {
+            } else if !address.is_empty()
+                && first.is_none_or(|first| single == "podIP" && first != address)
+            {
                 status.put(list, json!([{ "ip": address }]));
             }
         }
@@ -70,7 +88,8 @@ impl Strategy for PodStrategy {
     fn validate(&self, _context: &Context<'_>, pod: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate_pod(pod, &mut errors);
-        // an update with ephemeral containers carries the stored ones, which validate_update compares
+        // an update with ephemeral containers carries the stored ones, which validate_update
+        // compares
         if pod.sub("metadata").text("resourceVersion").is_empty() {
             validate_new(pod, &mut errors);
         }
@@ -81,13 +100,22 @@ impl Strategy for PodStrategy {
         let mut errors = Errors::new();
         let prefix = pod.sub("metadata").text("generateName");
         if !prefix.is_empty() && prefix != old.sub("metadata").text("generateName") {
-            errors.messages(&Path::root("metadata").child("generateName"), prefix, self.validate_name(prefix, true));
+            errors.messages(
+                &Path::root("metadata").child("generateName"),
+                prefix,
+                self.validate_name(prefix, true),
+            );
         }
         update::validate_spec(pod, old, &mut errors);
         errors.into_vec()
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, pod: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        pod: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| update::validate_status(pod, old, errors))
     }
 
@@ -105,7 +133,9 @@ impl Strategy for PodStrategy {
     /// The caller's grace, else the pod's own; none for a pod that runs nowhere or has ended.
     fn termination(&self, pod: &Value, options: &DeleteOptions) -> Termination {
         let asked = options.grace_period_seconds;
-        let mut seconds = asked.or(pod.sub("spec").int("terminationGracePeriodSeconds")).unwrap_or(0);
+        let mut seconds = asked
+            .or(pod.sub("spec").int("terminationGracePeriodSeconds"))
+            .unwrap_or(0);
         let ended = matches!(pod.sub("status").text("phase"), "Failed" | "Succeeded");
         if pod.sub("spec").text("nodeName").is_empty() || ended {
             seconds = 0;
@@ -128,7 +158,12 @@ fn keep(object: &mut Value, old: &Value, field: &str) {
 /// What holds for every stored pod.
 pub fn validate_pod(pod: &Value, errors: &mut Errors) {
     let metadata = Path::root("metadata");
-    annotations::validate(pod.sub("metadata"), pod.sub("spec"), &metadata.child("annotations"), errors);
+    annotations::validate(
+        pod.sub("metadata"),
+        pod.sub("spec"),
+        &metadata.child("annotations"),
+        errors,
+    );
     let path = Path::root("spec");
     let pod_spec = pod.sub("spec");
     spec::validate(pod_spec, SpecOf::Pod, &path, errors);
@@ -162,10 +197,16 @@ fn validate_new(pod: &Value, errors: &mut Errors) {
     let path = Path::root("spec");
     let pod_spec = pod.sub("spec");
     if !pod_spec.items("ephemeralContainers").is_empty() {
-        errors.forbidden(&path.child("ephemeralContainers"), "cannot be set on create");
+        errors.forbidden(
+            &path.child("ephemeralContainers"),
+            "cannot be set on create",
+        );
     }
     if !pod_spec.text("nodeName").is_empty() && !pod_spec.items("schedulingGates").is_empty() {
-        errors.forbidden(&path.child("nodeName"), "cannot be set until all schedulingGates have been cleared");
+        errors.forbidden(
+            &path.child("nodeName"),
+            "cannot be set until all schedulingGates have been cleared",
+        );
     }
     super::profile_annotations::validate_match(pod, &path, errors);
 }

@@ -23,21 +23,40 @@ pub fn validate(template: &Value, path: &Path, errors: &mut Errors) {
 pub fn validate_metadata(template: &Value, path: &Path, errors: &mut Errors) {
     let metadata = template.sub("metadata");
     meta::labels(metadata.sub("labels"), &path.child("labels"), errors);
-    meta::annotations(metadata.sub("annotations"), &path.child("annotations"), errors);
-    annotations::validate(metadata, template.sub("spec"), &path.child("annotations"), errors);
+    meta::annotations(
+        metadata.sub("annotations"),
+        &path.child("annotations"),
+        errors,
+    );
+    annotations::validate(
+        metadata,
+        template.sub("spec"),
+        &path.child("annotations"),
+        errors,
+    );
 }
 
-/// The labels satisfy the selector of the object that makes pods of the template. No selector at all selects nothing.
+/// The labels satisfy the selector of the object that makes pods of the template. No selector at
+/// all selects nothing.
 pub fn must_match(template: &Value, selector: &Value, path: &Path, errors: &mut Errors) {
     let labels = template.sub("metadata").sub("labels");
     if selector.is_null() || !selectors::matches(selector, labels) {
         let path = path.child("metadata");
-        let shown = if labels.is_null() { serde_json::json!({}) } else { labels.clone() };
-        errors.invalid(&path.child("labels"), shown, "`selector` does not match template `labels`");
+        let shown = if labels.is_null() {
+            serde_json::json!({})
+        } else {
+            labels.clone()
+        };
+        errors.invalid(
+            &path.child("labels"),
+            shown,
+            "`selector` does not match template `labels`",
+        );
     }
 }
 
-/// Pods that are to be there always: they restart always and have no end. `owner` is the kind that makes them.
+/// Pods that are to be there always: they restart always and have no end. `owner` is the kind that
+/// makes them.
 pub fn validate_lasting(template: &Value, owner: &str, path: &Path, errors: &mut Errors) {
     let pod_spec = template.sub("spec");
     let policy = pod_spec.text("restartPolicy");
@@ -51,7 +70,8 @@ pub fn validate_lasting(template: &Value, owner: &str, path: &Path, errors: &mut
     }
 }
 
-/// The template of a ReplicaSet or a Deployment: its labels satisfy the selector and its pods restart always.
+/// The template of a ReplicaSet or a Deployment: its labels satisfy the selector and its pods
+/// restart always.
 pub fn validate_for_replicas(template: &Value, selector: &Value, path: &Path, errors: &mut Errors) {
     if !selectors::is_empty(selector) {
         must_match(template, selector, path, errors);
@@ -67,7 +87,10 @@ pub fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
         return Vec::new();
     }
     let spec = Path::root("spec");
-    warnings::of_pod(object.at(&["spec", "template"]), Some(&spec.child("template")))
+    warnings::of_pod(
+        object.at(&["spec", "template"]),
+        Some(&spec.child("template")),
+    )
 }
 
 /// What is said of the name of a new object whose pods are named after it.

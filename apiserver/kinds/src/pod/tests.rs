@@ -35,11 +35,19 @@ fn a_plain_pod_is_accepted() {
 fn what_is_wrong_is_named() {
     type Change = fn(&mut Value);
     let table: Vec<(Change, &[&str])> = vec![
-        (|spec| spec["containers"] = json!([]), &["spec.containers: Required value"]),
-        (|spec| spec["containers"][0]["image"] = json!(""), &["spec.containers[0].image: Required value"]),
+        (
+            |spec| spec["containers"] = json!([]),
+            &["spec.containers: Required value"],
+        ),
+        (
+            |spec| spec["containers"][0]["image"] = json!(""),
+            &["spec.containers[0].image: Required value"],
+        ),
         (
             |spec| spec["containers"][0]["image"] = json!(" nginx"),
-            &["spec.containers[0].image: Invalid value: \" nginx\": must not have leading or trailing whitespace"],
+            &[
+                "spec.containers[0].image: Invalid value: \" nginx\": must not have leading or trailing whitespace",
+            ],
         ),
         (
             |spec| {
@@ -53,26 +61,36 @@ fn what_is_wrong_is_named() {
             &["spec.containers[0].name: Invalid value: \"a.b\": must not contain dots"],
         ),
         (
-            |spec| spec["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]),
+            |spec| {
+                spec["containers"][0]["volumeMounts"] =
+                    json!([{"name": "data", "mountPath": "/data"}])
+            },
             &["spec.containers[0].volumeMounts[0].name: Not found: \"data\""],
         ),
         (
             |spec| {
-                spec["containers"][0]["resources"] = json!({"requests": {"cpu": "2"}, "limits": {"cpu": "1"}});
+                spec["containers"][0]["resources"] =
+                    json!({"requests": {"cpu": "2"}, "limits": {"cpu": "1"}});
             },
             &[
                 "spec.containers[0].resources.requests: Invalid value: \"2\": must be less than or equal to cpu limit of 1",
             ],
         ),
         (
-            |spec| spec["containers"][0]["resources"] = json!({"limits": {"gpu": "1"}, "requests": {"gpu": "1"}}),
+            |spec| {
+                spec["containers"][0]["resources"] =
+                    json!({"limits": {"gpu": "1"}, "requests": {"gpu": "1"}})
+            },
             &[
                 "spec.containers[0].resources.limits[gpu]: Invalid value: \"gpu\": must be a standard resource for containers",
                 "spec.containers[0].resources.requests[gpu]: Invalid value: \"gpu\": must be a standard resource for containers",
             ],
         ),
         (
-            |spec| spec["containers"][0]["ports"] = json!([{"containerPort": 99999, "protocol": "TCP"}]),
+            |spec| {
+                spec["containers"][0]["ports"] =
+                    json!([{"containerPort": 99999, "protocol": "TCP"}])
+            },
             &[
                 "spec.containers[0].ports[0].containerPort: Invalid value: 99999: must be between 1 and 65535, inclusive",
             ],
@@ -84,17 +102,15 @@ fn what_is_wrong_is_named() {
             ],
         ),
         (
-            |spec| {
-                spec["containers"][0]["env"] =
-                    json!([{"name": "A", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "spec.nope"}}}])
-            },
+            |spec| spec["containers"][0]["env"] = json!([{"name": "A", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "spec.nope"}}}]),
             &[
                 "spec.containers[0].env[0].valueFrom.fieldRef.fieldPath: Invalid value: \"spec.nope\": error converting fieldPath: field label not supported: spec.nope",
             ],
         ),
         (
             |spec| {
-                spec["containers"][0]["livenessProbe"] = json!({"successThreshold": 2, "exec": {"command": ["true"]}})
+                spec["containers"][0]["livenessProbe"] =
+                    json!({"successThreshold": 2, "exec": {"command": ["true"]}})
             },
             &["spec.containers[0].livenessProbe.successThreshold: Invalid value: 2: must be 1"],
         ),
@@ -129,11 +145,17 @@ fn what_is_wrong_is_named() {
             ],
         ),
         (
-            |spec| spec["volumes"] = json!([{"name": "v", "emptyDir": {}, "hostPath": {"path": "/x", "type": ""}}]),
+            |spec| {
+                spec["volumes"] =
+                    json!([{"name": "v", "emptyDir": {}, "hostPath": {"path": "/x", "type": ""}}])
+            },
             &["spec.volumes[0].hostPath: Forbidden: may not specify more than 1 volume type"],
         ),
         (
-            |spec| spec["volumes"] = json!([{"name": "v", "hostPath": {"path": "/a/../b", "type": "Nope"}}]),
+            |spec| {
+                spec["volumes"] =
+                    json!([{"name": "v", "hostPath": {"path": "/a/../b", "type": "Nope"}}])
+            },
             &[
                 "spec.volumes[0].hostPath.path: Invalid value: \"/a/../b\": must not contain '..'",
                 "spec.volumes[0].hostPath.type: Unsupported value: \"Nope\": supported values: \"\", \"BlockDevice\", \"CharDevice\", \"Directory\", \"DirectoryOrCreate\", \"File\", \"FileOrCreate\", \"Socket\"",
@@ -147,9 +169,7 @@ fn what_is_wrong_is_named() {
             ],
         ),
         (
-            |spec| {
-                spec["affinity"] = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": []}}})
-            },
+            |spec| spec["affinity"] = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": []}}}),
             &[
                 "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms: Required value: must have at least one node selector term",
             ],
@@ -178,7 +198,8 @@ fn what_is_wrong_is_named() {
             |spec| {
                 spec["volumes"] = json!([{"name": "v", "secret": {"secretName": "s"}}]);
                 let file = json!({"volumeName": "v", "path": "p", "key": "k"});
-                spec["containers"][0]["env"] = json!([{"name": "A", "valueFrom": {"fileKeyRef": file}}]);
+                spec["containers"][0]["env"] =
+                    json!([{"name": "A", "valueFrom": {"fileKeyRef": file}}]);
             },
             &[
                 "spec.containers[0].env[0].valueFrom.fileKeyRef.volumeName: Invalid value: \"v\": referenced volume must be of type emptyDir",
@@ -186,12 +207,15 @@ fn what_is_wrong_is_named() {
         ),
         (
             |spec| spec["securityContext"] = json!({"runAsUser": -1}),
-            &["spec.securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive"],
+            &[
+                "spec.securityContext.runAsUser: Invalid value: -1: must be between 0 and 2147483647, inclusive",
+            ],
         ),
         (
             |spec| {
                 spec["hostNetwork"] = json!(true);
-                spec["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": 81, "protocol": "TCP"}]);
+                spec["containers"][0]["ports"] =
+                    json!([{"containerPort": 80, "hostPort": 81, "protocol": "TCP"}]);
             },
             &[
                 "spec.containers[0].ports[0].hostPort: Invalid value: 81: must match `containerPort` when `hostNetwork` is true",
@@ -199,7 +223,9 @@ fn what_is_wrong_is_named() {
         ),
         (
             |spec| spec["activeDeadlineSeconds"] = json!(0),
-            &["spec.activeDeadlineSeconds: Invalid value: 0: must be between 1 and 2147483647, inclusive"],
+            &[
+                "spec.activeDeadlineSeconds: Invalid value: 0: must be between 1 and 2147483647, inclusive",
+            ],
         ),
     ];
     for (change, expected) in table {
@@ -218,7 +244,12 @@ fn an_update_does_not_make_a_container_root() {
     ];
     for change in changes {
         let errors = update_errors(change);
-        assert!(errors.concat().starts_with("spec: Forbidden: pod updates may not change"), "{errors:?}");
+        assert!(
+            errors
+                .concat()
+                .starts_with("spec: Forbidden: pod updates may not change"),
+            "{errors:?}"
+        );
     }
 }
 
@@ -227,7 +258,9 @@ fn update_errors(change: fn(&mut Value)) -> Vec<String> {
     let mut new = old.clone();
     change(&mut new["spec"]);
     // As the pipeline does.
-    let schema = apiserver_schema::builtin().kind("", "v1", "Pod").expect("a built-in kind");
+    let schema = apiserver_schema::builtin()
+        .kind("", "v1", "Pod")
+        .expect("a built-in kind");
     apiserver_schema::respell(&mut old, &new, schema);
     let mut errors = Errors::new();
     update::validate_spec(&new, &old, &mut errors);
@@ -238,20 +271,26 @@ fn update_errors(change: fn(&mut Value)) -> Vec<String> {
 fn an_image_may_change_and_little_else() {
     assert!(update_errors(|spec| spec["containers"][0]["image"] = json!("nginx:1.28")).is_empty());
     assert!(update_errors(|spec| spec["activeDeadlineSeconds"] = json!(10)).is_empty());
-    assert!(update_errors(|spec| spec["tolerations"] = json!([{"key": "a", "operator": "Exists"}])).is_empty());
-    assert!(update_errors(|spec| spec["hostNetwork"] = json!(false)).is_empty(), "false and absent are the same");
+    assert!(
+        update_errors(|spec| spec["tolerations"] = json!([{"key": "a", "operator": "Exists"}]))
+            .is_empty()
+    );
+    assert!(
+        update_errors(|spec| spec["hostNetwork"] = json!(false)).is_empty(),
+        "false and absent are the same"
+    );
     assert_eq!(
         update_errors(|spec| spec["containers"] = json!([])),
         ["spec.containers: Forbidden: pod updates may not add or remove containers"]
     );
     let texts = update_errors(|spec| spec["containers"][0]["name"] = json!("other"));
     assert_eq!(texts.len(), 1);
+    assert!(texts[0].starts_with(
+        "spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`"
+    ));
     assert!(
         texts[0]
-            .starts_with("spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`")
-    );
-    assert!(
-        texts[0].contains("- spec.containers[0].name: \"web\"\n+ spec.containers[0].name: \"other\""),
+            .contains("- spec.containers[0].name: \"web\"\n+ spec.containers[0].name: \"other\""),
         "{}",
         texts[0]
     );
@@ -265,7 +304,9 @@ fn an_ended_container_does_not_come_back() {
     update::validate_status(&state(json!({"running": {}})), &old, &mut errors);
     assert_eq!(
         texts(errors),
-        ["status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state"]
+        [
+            "status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state"
+        ]
     );
     let mut errors = Errors::new();
     update::validate_status(&old, &old, &mut errors);
@@ -278,7 +319,10 @@ fn grace_ends_where_nothing_runs() {
 
     use super::strategy::PodStrategy;
     let seconds = |pod: &Value, asked: Option<i64>| {
-        let options = DeleteOptions { grace_period_seconds: asked, ..DeleteOptions::default() };
+        let options = DeleteOptions {
+            grace_period_seconds: asked,
+            ..DeleteOptions::default()
+        };
         match PodStrategy.termination(pod, &options) {
             Termination::Graceful { seconds } => seconds,
             Termination::Immediate => panic!("a pod's end is graceful"),

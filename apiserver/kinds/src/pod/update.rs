@@ -1,4 +1,5 @@
-//! What may change in a pod after its creation: hardly anything of its spec, and of its status what is not history.
+//! What may change in a pod after its creation: hardly anything of its spec, and of its status what
+//! is not history.
 
 use std::collections::HashSet;
 
@@ -14,7 +15,12 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
 
 pub fn validate_spec(new: &Value, old: &Value, errors: &mut Errors) {
     let metadata = Path::root("metadata");
-    annotations::validate_update(new.sub("metadata"), old.sub("metadata"), &metadata.child("annotations"), errors);
+    annotations::validate_update(
+        new.sub("metadata"),
+        old.sub("metadata"),
+        &metadata.child("annotations"),
+        errors,
+    );
 
     let path = Path::root("spec");
     let (new, old) = (new.sub("spec"), old.sub("spec"));
@@ -71,17 +77,28 @@ fn validate_images(new: &[Value], old: &[Value], path: &Path, errors: &mut Error
             errors.required(&path.child("image"), "");
         }
         if image.trim() != image {
-            errors.invalid(&path.child("image"), image, "must not have leading or trailing whitespace");
+            errors.invalid(
+                &path.child("image"),
+                image,
+                "must not have leading or trailing whitespace",
+            );
         }
     }
     true
 }
 
 fn validate_deadline(new: &Value, old: &Value, path: &Path, errors: &mut Errors) -> bool {
-    let (new, old) = (new.int("activeDeadlineSeconds"), old.int("activeDeadlineSeconds"));
+    let (new, old) = (
+        new.int("activeDeadlineSeconds"),
+        old.int("activeDeadlineSeconds"),
+    );
     match (new, old) {
         (Some(new), _) if !(0..=i64::from(i32::MAX)).contains(&new) => {
-            errors.invalid(path, new, format!("must be between 0 and {}, inclusive", i32::MAX));
+            errors.invalid(
+                path,
+                new,
+                format!("must be between 0 and {}, inclusive", i32::MAX),
+            );
             false
         }
         (Some(new), Some(old)) if old < new => {
@@ -89,7 +106,11 @@ fn validate_deadline(new: &Value, old: &Value, path: &Path, errors: &mut Errors)
             false
         }
         (None, Some(_)) => {
-            errors.invalid(path, Value::Null, "must not update from a positive integer to nil value");
+            errors.invalid(
+                path,
+                Value::Null,
+                "must not update from a positive integer to nil value",
+            );
             true
         }
         _ => true,
@@ -103,8 +124,14 @@ fn validate_tolerations(new: &Value, old: &Value, path: &Path, errors: &mut Erro
         ["key", "operator", "value", "effect"].map(|field| toleration.text(field))
     }
     let kept: HashSet<[&str; 4]> = new.iter().map(without_seconds).collect();
-    if !old.iter().all(|before| kept.contains(&without_seconds(before))) {
-        return errors.forbidden(path, "existing toleration can not be modified except its tolerationSeconds");
+    if !old
+        .iter()
+        .all(|before| kept.contains(&without_seconds(before)))
+    {
+        return errors.forbidden(
+            path,
+            "existing toleration can not be modified except its tolerationSeconds",
+        );
     }
     placement::validate_tolerations(new, path, errors);
 }
@@ -122,7 +149,8 @@ fn validate_gates(new: &Value, old: &Value, path: &Path, errors: &mut Errors) {
     }
 }
 
-/// A gated pod's placement may still be narrowed: node selectors added, node affinity made stricter.
+/// A gated pod's placement may still be narrowed: node selectors added, node affinity made
+/// stricter.
 fn validate_gated_placement(new: &mut Value, old: &Value, path: &Path, errors: &mut Errors) {
     let selector = path.child("nodeSelector");
     for (key, value) in old.entries("nodeSelector") {
@@ -143,7 +171,10 @@ fn validate_gated_placement(new: &mut Value, old: &Value, path: &Path, errors: &
     new.put("nodeSelector", old.sub("nodeSelector").clone());
 
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-    let terms = |spec: &Value| spec.at(&["affinity", "nodeAffinity", REQUIRED, "nodeSelectorTerms"]).clone();
+    let terms = |spec: &Value| {
+        spec.at(&["affinity", "nodeAffinity", REQUIRED, "nodeSelectorTerms"])
+            .clone()
+    };
     let (new_terms, old_terms) = (terms(new), terms(old));
     if let Some(old_terms) = old_terms.as_array() {
         let affinity = path.child("affinity");
@@ -172,10 +203,12 @@ fn validate_gated_placement(new: &mut Value, old: &Value, path: &Path, errors: &
     copy_node_affinity(new, old);
 }
 
-/// Gives a pod's spec the node affinity of another. An `affinity` that holds nothing else is then there or not, as the other's is.
+/// Gives a pod's spec the node affinity of another. An `affinity` that holds nothing else is then
+/// there or not, as the other's is.
 pub(crate) fn copy_node_affinity(spec: &mut Value, from: &Value) {
     let node_affinity = from.at(&["affinity", "nodeAffinity"]);
-    spec.object("affinity").put("nodeAffinity", node_affinity.clone());
+    spec.object("affinity")
+        .put("nodeAffinity", node_affinity.clone());
     if !from.present("affinity") && spec.map("affinity").is_some_and(serde_json::Map::is_empty) {
         spec.remove_field("affinity");
     }
@@ -184,7 +217,11 @@ pub(crate) fn copy_node_affinity(spec: &mut Value, from: &Value) {
 fn is_narrowed(after: &Value, before: &Value) -> bool {
     ["matchExpressions", "matchFields"].iter().all(|field| {
         let (after, before) = (after.items(field), before.items(field));
-        before.len() <= after.len() && before.iter().zip(after).all(|(before, after)| same(before, after))
+        before.len() <= after.len()
+            && before
+                .iter()
+                .zip(after)
+                .all(|(before, after)| same(before, after))
     })
 }
 
@@ -198,7 +235,9 @@ fn describe_difference(new: &Value, old: &Value, path: &str, out: &mut String) {
         (Value::Object(new), Value::Object(old)) => {
             let added = new.keys().filter(|key| !old.contains_key(*key));
             for key in old.keys().chain(added) {
-                let field = |object: &serde_json::Map<String, Value>| object.get(key).cloned().unwrap_or(Value::Null);
+                let field = |object: &serde_json::Map<String, Value>| {
+                    object.get(key).cloned().unwrap_or(Value::Null)
+                };
                 describe_difference(&field(new), &field(old), &format!("{path}.{key}"), out);
             }
         }
@@ -219,28 +258,54 @@ fn describe_difference(new: &Value, old: &Value, path: &str, out: &mut String) {
 
 pub fn validate_status(new: &Value, old: &Value, errors: &mut Errors) {
     let metadata = Path::root("metadata");
-    annotations::validate_update(new.sub("metadata"), old.sub("metadata"), &metadata.child("annotations"), errors);
+    annotations::validate_update(
+        new.sub("metadata"),
+        old.sub("metadata"),
+        &metadata.child("annotations"),
+        errors,
+    );
 
     let path = Path::root("status");
     let spec = old.sub("spec");
     let (new, old) = (new.sub("status"), old.sub("status"));
     let nominated = new.text("nominatedNodeName");
     if nominated != old.text("nominatedNodeName") && !nominated.is_empty() {
-        errors.messages(&path.child("nominatedNodeName"), nominated, names::subdomain(nominated, false));
+        errors.messages(
+            &path.child("nominatedNodeName"),
+            nominated,
+            names::subdomain(nominated, false),
+        );
     }
-    errors.immutable(&path.child("qosClass"), new.sub("qosClass"), old.sub("qosClass"));
+    errors.immutable(
+        &path.child("qosClass"),
+        new.sub("qosClass"),
+        old.sub("qosClass"),
+    );
     for (index, condition) in new.items("conditions").iter().enumerate() {
         let kind = condition.text("type");
         if !["PodScheduled", "Ready", "Initialized"].contains(&kind) {
             let conditions = metadata.child("conditions");
-            errors.messages(&conditions.index(index).child("Type"), kind, names::qualified_name(kind));
+            errors.messages(
+                &conditions.index(index).child("Type"),
+                kind,
+                names::qualified_name(kind),
+            );
         }
     }
     let policy = spec.text("restartPolicy");
-    for (list, policy) in
-        [("containerStatuses", policy), ("initContainerStatuses", policy), ("ephemeralContainerStatuses", "Never")]
-    {
-        validate_transitions(new.items(list), old.items(list), policy, spec, &path.child(list), errors);
+    for (list, policy) in [
+        ("containerStatuses", policy),
+        ("initContainerStatuses", policy),
+        ("ephemeralContainerStatuses", "Never"),
+    ] {
+        validate_transitions(
+            new.items(list),
+            old.items(list),
+            policy,
+            spec,
+            &path.child(list),
+            errors,
+        );
     }
     for (list, single) in [("podIPs", None), ("hostIPs", Some("hostIP"))] {
         validate_ips(new, list, single, &path.child(list), errors);
@@ -248,7 +313,14 @@ pub fn validate_status(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 /// A container that ended for good does not come back.
-fn validate_transitions(new: &[Value], old: &[Value], policy: &str, spec: &Value, path: &Path, errors: &mut Errors) {
+fn validate_transitions(
+    new: &[Value],
+    old: &[Value],
+    policy: &str,
+    spec: &Value,
+    path: &Path,
+    errors: &mut Errors,
+) {
     if policy == "Always" {
         return;
     }
@@ -259,30 +331,51 @@ fn validate_transitions(new: &[Value], old: &[Value], policy: &str, spec: &Value
         if ended.is_null() || (failed && policy == "OnFailure") || restarts_by_itself(spec, name) {
             continue;
         }
-        let revived =
-            new.iter().any(|after| after.text("name") == name && after.at(&["state", "terminated"]).is_null());
+        let revived = new.iter().any(|after| {
+            after.text("name") == name && after.at(&["state", "terminated"]).is_null()
+        });
         if revived {
-            errors.forbidden(&path.index(index).child("state"), "may not be transitioned to non-terminated state");
+            errors.forbidden(
+                &path.index(index).child("state"),
+                "may not be transitioned to non-terminated state",
+            );
         }
     }
 }
 
 /// Sidecars, and containers with a restart policy of their own.
 fn restarts_by_itself(spec: &Value, name: &str) -> bool {
-    let init = spec.items("initContainers").iter().find(|container| container.text("name") == name);
-    let regular = spec.items("containers").iter().find(|container| container.text("name") == name);
+    let init = spec
+        .items("initContainers")
+        .iter()
+        .find(|container| container.text("name") == name);
+    let regular = spec
+        .items("containers")
+        .iter()
+        .find(|container| container.text("name") == name);
     init.is_some_and(is_sidecar)
         || regular.is_some_and(|container| {
-            !container.text("restartPolicy").is_empty() || !container.items("restartPolicyRules").is_empty()
+            !container.text("restartPolicy").is_empty()
+                || !container.items("restartPolicyRules").is_empty()
         })
 }
 
-fn validate_ips(status: &Value, list: &str, single: Option<&str>, path: &Path, errors: &mut Errors) {
+fn validate_ips(
+    status: &Value,
+    list: &str,
+    single: Option<&str>,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let addresses = status.items(list);
     if let (Some(single), Some(first)) = (single, addresses.first())
         && status.text(single) != first.text("ip")
     {
-        errors.invalid(&path.index(0).child("ip"), first.text("ip"), format!("must be equal to `{single}`"));
+        errors.invalid(
+            &path.index(0).child("ip"),
+            first.text("ip"),
+            format!("must be equal to `{single}`"),
+        );
     }
     let mut families = [0, 0];
     let mut seen = std::collections::HashSet::new();
@@ -295,6 +388,10 @@ fn validate_ips(status: &Value, list: &str, single: Option<&str>, path: &Path, e
         }
     }
     if families.iter().any(|count| *count > 1) {
-        errors.invalid(path, Value::Array(addresses.to_vec()), "may specify no more than one IP for each IP family");
+        errors.invalid(
+            path,
+            Value::Array(addresses.to_vec()),
+            "may specify no more than one IP for each IP family",
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! PodCertificateRequest (certificates.k8s.io/v1): a node asks a signer for the certificate of one of its pods (KEP-4317).
+//! PodCertificateRequest (certificates.k8s.io/v1): a node asks a signer for the certificate of one
+//! of its pods (KEP-4317).
 
 mod x509;
 
@@ -24,33 +25,73 @@ const MINUTE: i64 = 60;
 
 pub fn kind() -> Kind {
     let text = |name, description, cell| Column::new(name, "string", description, cell);
-    let annotations = Cell::Read(|request, _| cells::labels(request.at(&["spec", "unverifiedUserAnnotations"])).into());
-    Kind::new(GROUP, "v1", "PodCertificateRequest", "podcertificaterequests")
-        .columns(vec![
-            text("PodName", "The pod that mounts the certificate.", Cell::Path(&["spec", "podName"])),
-            text("ServiceAccountName", "The pod's service account.", Cell::Path(&["spec", "serviceAccountName"])),
-            text("NodeName", "The pod's node.", Cell::Path(&["spec", "nodeName"])),
-            text("SignerName", "The signer that is asked.", Cell::Path(&["spec", "signerName"])),
-            text(
-                "State",
-                "The signer's response.",
-                Cell::Read(|request, _| outcome(request).unwrap_or("Pending").into()),
-            ),
-            text("UnverifiedUserAnnotations", "What the pod passes to the signer.", annotations).wide(),
-        ])
-        .selectable_field("spec.signerName", |request| request.sub("spec").text("signerName").to_owned())
-        .selectable_field("spec.podName", |request| request.sub("spec").text("podName").to_owned())
-        .selectable_field("spec.nodeName", |request| request.sub("spec").text("nodeName").to_owned())
-        .subresource(Subresource::status())
-        .strategy(RequestStrategy)
+    let annotations = Cell::Read(|request, _| {
+        cells::labels(request.at(&["spec", "unverifiedUserAnnotations"])).into()
+    });
+    Kind::new(
+        GROUP,
+        "v1",
+        "PodCertificateRequest",
+        "podcertificaterequests",
+    )
+    .columns(vec![
+        text(
+            "PodName",
+            "The pod that mounts the certificate.",
+            Cell::Path(&["spec", "podName"]),
+        ),
+        text(
+            "ServiceAccountName",
+            "The pod's service account.",
+            Cell::Path(&["spec", "serviceAccountName"]),
+        ),
+        text(
+            "NodeName",
+            "The pod's node.",
+            Cell::Path(&["spec", "nodeName"]),
+        ),
+        text(
+            "SignerName",
+            "The signer that is asked.",
+            Cell::Path(&["spec", "signerName"]),
+        ),
+        text(
+            "State",
+            "The signer's response.",
+            Cell::Read(|request, _| outcome(request).unwrap_or("Pending").into()),
+        ),
+        text(
+            "UnverifiedUserAnnotations",
+            "What the pod passes to the signer.",
+            annotations,
+        )
+        .wide(),
+    ])
+    .selectable_field("spec.signerName", |request| {
+        request.sub("spec").text("signerName").to_owned()
+    })
+    .selectable_field("spec.podName", |request| {
+        request.sub("spec").text("podName").to_owned()
+    })
+    .selectable_field("spec.nodeName", |request| {
+        request.sub("spec").text("nodeName").to_owned()
+    })
+    .subresource(Subresource::status())
+    .strategy(RequestStrategy)
 }
 
 fn outcome(request: &Value) -> Option<&str> {
-    request.sub("status").items("conditions").first().map(|condition| condition.text("type"))
+    request
+        .sub("status")
+        .items("conditions")
+        .first()
+        .map(|condition| condition.text("type"))
 }
 
 fn stub(request: &Value) -> Vec<u8> {
-    STANDARD.decode(request.sub("spec").text("stubPKCS10Request")).unwrap_or_default()
+    STANDARD
+        .decode(request.sub("spec").text("stubPKCS10Request"))
+        .unwrap_or_default()
 }
 
 struct RequestStrategy;
@@ -58,18 +99,31 @@ struct RequestStrategy;
 impl Strategy for RequestStrategy {
     fn prepare_for_status_update(&self, _context: &Context<'_>, request: &mut Value, old: &Value) {
         for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
-            request.object("metadata").put(field, old.at(&["metadata", field]).clone());
+            request
+                .object("metadata")
+                .put(field, old.at(&["metadata", field]).clone());
         }
     }
 
     fn validate(&self, _context: &Context<'_>, request: &Value) -> Vec<FieldError> {
         let (spec, path, mut errors) = (request.sub("spec"), Path::root("spec"), Errors::new());
-        signers::validate_name(spec.text("signerName"), &path.child("signerName"), &mut errors);
+        signers::validate_name(
+            spec.text("signerName"),
+            &path.child("signerName"),
+            &mut errors,
+        );
         let field = "unverifiedUserAnnotations";
         signers::validate_annotations(spec.sub(field), &path.child(field), &mut errors);
-        for (name, uid) in [("podName", "podUID"), ("serviceAccountName", "serviceAccountUID"), ("nodeName", "nodeUID")]
-        {
-            errors.messages(&path.child(name), spec.text(name), names::dns1123_subdomain(spec.text(name)));
+        for (name, uid) in [
+            ("podName", "podUID"),
+            ("serviceAccountName", "serviceAccountUID"),
+            ("nodeName", "nodeUID"),
+        ] {
+            errors.messages(
+                &path.child(name),
+                spec.text(name),
+                names::dns1123_subdomain(spec.text(name)),
+            );
             match spec.text(uid).len() {
                 0 => errors.invalid(&path.child(uid), "", "must not be empty"),
                 1..=MAX_UID_LENGTH => {}
@@ -77,8 +131,15 @@ impl Strategy for RequestStrategy {
             }
         }
         let lifetimes = signers::lifetimes(spec.text("signerName"));
-        if let Some(seconds) = spec.int("maxExpirationSeconds").filter(|seconds| !lifetimes.contains(seconds)) {
-            let why = format!("must be in the range [{}, {}]", lifetimes.start(), lifetimes.end());
+        if let Some(seconds) = spec
+            .int("maxExpirationSeconds")
+            .filter(|seconds| !lifetimes.contains(seconds))
+        {
+            let why = format!(
+                "must be in the range [{}, {}]",
+                lifetimes.start(),
+                lifetimes.end()
+            );
             errors.invalid(&path.child("maxExpirationSeconds"), seconds, why);
         }
         let (stub, path) = (stub(request), path.child("stubPKCS10Request"));
@@ -90,30 +151,48 @@ impl Strategy for RequestStrategy {
         errors.into_vec()
     }
 
-    fn validate_whole_update(&self, _context: &Context<'_>, request: &Value, old: &Value) -> Vec<FieldError> {
-        Errors::of(|errors| errors.immutable(&Path::root("spec"), request.sub("spec"), old.sub("spec")))
+    fn validate_whole_update(
+        &self,
+        _context: &Context<'_>,
+        request: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        Errors::of(|errors| {
+            errors.immutable(&Path::root("spec"), request.sub("spec"), old.sub("spec"))
+        })
     }
 
-    fn validate_status_update(&self, context: &Context<'_>, request: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        context: &Context<'_>,
+        request: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         let (status, mut errors) = (request.sub("status"), Errors::new());
         validate_conditions(status.items("conditions"), &mut errors);
         if !errors.is_empty() || same(status, old.sub("status")) {
             return errors.into_vec();
         }
-        let has_certificate = status.present("certificateChain") || TIMES.iter().any(|time| status.present(time));
+        let has_certificate =
+            status.present("certificateChain") || TIMES.iter().any(|time| status.present(time));
         let checked = match (outcome(old), outcome(request)) {
-            (Some(_), _) => Err(("status", "immutable after PodCertificateRequest is issued, denied, or failed")),
-            (None, Some("Issued")) => {
-                check_certificate(request, epoch_seconds(&context.now.into()).unwrap_or_default())
-            }
+            (Some(_), _) => Err((
+                "status",
+                "immutable after PodCertificateRequest is issued, denied, or failed",
+            )),
+            (None, Some("Issued")) => check_certificate(
+                request,
+                epoch_seconds(&context.now.into()).unwrap_or_default(),
+            ),
             (None, _) if !has_certificate => Ok(()),
             (None, Some(_)) => Err((
                 "status",
                 "non-condition status fields must be empty when denying or failing the PodCertificateRequest",
             )),
-            (None, None) => {
-                Err(("status", r#"status is immutable unless transitioning to "Issued", "Denied", or "Failed""#))
-            }
+            (None, None) => Err((
+                "status",
+                r#"status is immutable unless transitioning to "Issued", "Denied", or "Failed""#,
+            )),
         };
         if let Err((field, why)) = checked {
             errors.invalid_whole(&Path::root(field), why);
@@ -134,34 +213,63 @@ fn validate_conditions(all: &[Value], errors: &mut Errors) {
         errors.one_of_in_order(&path.child("type"), name, &OUTCOMES);
         errors.one_of(&path.child("status"), condition.text("status"), &["True"]);
         if index > 0 {
-            let why = r#"There may be at most one condition with type "Issued", "Denied", or "Failed""#;
+            let why =
+                r#"There may be at most one condition with type "Issued", "Denied", or "Failed""#;
             errors.invalid(&path.child("type"), name, why);
         }
     }
 }
 
-/// Checks an issued certificate against its request. The error has the first field that is wrong, and the reason.
+/// Checks an issued certificate against its request. The error has the first field that is wrong,
+/// and the reason.
 fn check_certificate(request: &Value, now: i64) -> Result<(), (&'static str, &'static str)> {
     const CHAIN: &str = "status.certificateChain";
     let require = |holds: bool, field, why| if holds { Ok(()) } else { Err((field, why)) };
     let status = request.sub("status");
-    require(status.text("certificateChain").len() <= MAX_CHAIN_BYTES, CHAIN, "may not be more than 100 KiB")?;
+    require(
+        status.text("certificateChain").len() <= MAX_CHAIN_BYTES,
+        CHAIN,
+        "may not be more than 100 KiB",
+    )?;
     let leaf = x509::leaf(status.text("certificateChain")).map_err(|why| (CHAIN, why))?;
     let is_requested = x509::requested_key(&stub(request)) == Ok(leaf.public_key);
-    require(is_requested, CHAIN, "leaf certificate was not issued to the requested public key")?;
+    require(
+        is_requested,
+        CHAIN,
+        "leaf certificate was not issued to the requested public key",
+    )?;
 
     let [not_before, refresh, not_after] = TIMES.map(|time| epoch_seconds(status.sub(time)));
     let why = "must be set to the NotBefore time encoded in the leaf certificate";
     require(not_before == Some(leaf.not_before), "status.notBefore", why)?;
     let why = "must be set to within 5 minutes of kube-apiserver's current time";
-    require((leaf.not_before - now).abs() < 5 * MINUTE, "status.notBefore", why)?;
+    require(
+        (leaf.not_before - now).abs() < 5 * MINUTE,
+        "status.notBefore",
+        why,
+    )?;
     let why = "must be set to the NotAfter time encoded in the leaf certificate";
     require(not_after == Some(leaf.not_after), "status.notAfter", why)?;
 
-    let (lifetime, longest) = (leaf.not_after - leaf.not_before, request.sub("spec").int("maxExpirationSeconds"));
-    require(lifetime >= signers::HOUR, CHAIN, "leaf certificate lifetime must be >= 1 hour")?;
-    require(Some(lifetime) <= longest, CHAIN, "leaf certificate lifetime must be <= spec.maxExpirationSeconds")?;
+    let (lifetime, longest) = (
+        leaf.not_after - leaf.not_before,
+        request.sub("spec").int("maxExpirationSeconds"),
+    );
+    require(
+        lifetime >= signers::HOUR,
+        CHAIN,
+        "leaf certificate lifetime must be >= 1 hour",
+    )?;
+    require(
+        Some(lifetime) <= longest,
+        CHAIN,
+        "leaf certificate lifetime must be <= spec.maxExpirationSeconds",
+    )?;
     let window = leaf.not_before + 10 * MINUTE..=leaf.not_after - 10 * MINUTE;
     let why = "must be present and in the range [notbefore+10min, notafter-10min]";
-    require(refresh.is_some_and(|refresh| window.contains(&refresh)), "status.beginRefreshAt", why)
+    require(
+        refresh.is_some_and(|refresh| window.contains(&refresh)),
+        "status.beginRefreshAt",
+        why,
+    )
 }

@@ -1,8 +1,8 @@
 //! Claims on addresses and node ports.
 //!
-//! An address is claimed as upstream does it since 1.33: by an IPAddress object under its name, here created in the
-//! very transaction that writes the service, so nothing can leak. A node port is claimed in the same way under a key of
-//! its own.
+//! An address is claimed as upstream does it since 1.33: by an IPAddress object under its name,
+//! here created in the very transaction that writes the service, so nothing can leak. A node port
+//! is claimed in the same way under a key of its own.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -20,7 +20,8 @@ use super::holdings::{Held, gets_node_ports, has_cluster_ip, is_headless};
 use super::{addresses, families, lifecycle, node_ports};
 use crate::{ip_address, node};
 
-/// Allocates what the service lacks, claims what it did not hold before and gives up what it holds no more.
+/// Allocates what the service lacks, claims what it did not hold before and gives up what it holds
+/// no more.
 pub fn of_write(
     context: &Context<'_>,
     service: &mut Value,
@@ -29,10 +30,18 @@ pub fn of_write(
     let before = old.map(Held::of).unwrap_or_default();
     let mut errors = Errors::new();
     let chosen = Held::of(service);
-    let (name, of_others) =
-        (service.sub("metadata").text("name").to_owned(), LazyCell::new(|| ports_at_nodes(context)));
+    let (name, of_others) = (
+        service.sub("metadata").text("name").to_owned(),
+        LazyCell::new(|| ports_at_nodes(context)),
+    );
     let is_port_taken = |port: i64| of_others.contains(&port) || is_node_port(context, &name, port);
-    check_chosen(context, service, (&chosen, &before), is_port_taken, &mut errors);
+    check_chosen(
+        context,
+        service,
+        (&chosen, &before),
+        is_port_taken,
+        &mut errors,
+    );
     if errors.is_empty() {
         allocate(context, service, is_port_taken, &mut errors);
     }
@@ -42,14 +51,32 @@ pub fn of_write(
 
     let after = Held::of(service);
     let mut extra_operations = Vec::new();
-    for address in after.addresses.iter().filter(|address| !before.addresses.contains(address)) {
+    for address in after
+        .addresses
+        .iter()
+        .filter(|address| !before.addresses.contains(address))
+    {
         let name = service.sub("metadata").text("name");
-        let value = ip_address::of_service(address, context.namespace, name, context.now).to_string().into();
-        extra_operations.push(ExtraOperation::Create { key: format!("{}{address}", ip_address::PREFIX), value });
+        let value = ip_address::of_service(address, context.namespace, name, context.now)
+            .to_string()
+            .into();
+        extra_operations.push(ExtraOperation::Create {
+            key: format!("{}{address}", ip_address::PREFIX),
+            value,
+        });
     }
-    for port in after.ports.iter().filter(|port| !before.ports.contains(port)) {
-        let value = node_ports::claim(context.namespace, service.sub("metadata").text("name")).to_string().into();
-        extra_operations.push(ExtraOperation::Create { key: format!("{}{port}", node_ports::PREFIX), value });
+    for port in after
+        .ports
+        .iter()
+        .filter(|port| !before.ports.contains(port))
+    {
+        let value = node_ports::claim(context.namespace, service.sub("metadata").text("name"))
+            .to_string()
+            .into();
+        extra_operations.push(ExtraOperation::Create {
+            key: format!("{}{port}", node_ports::PREFIX),
+            value,
+        });
     }
     extra_operations.extend(releases(&before, &after));
     Ok(extra_operations)
@@ -60,8 +87,14 @@ pub fn of_delete(service: &Value) -> Vec<ExtraOperation> {
 }
 
 fn releases(before: &Held, after: &Held) -> Vec<ExtraOperation> {
-    let addresses = before.addresses.iter().filter(|address| !after.addresses.contains(address));
-    let ports = before.ports.iter().filter(|port| !after.ports.contains(port));
+    let addresses = before
+        .addresses
+        .iter()
+        .filter(|address| !after.addresses.contains(address));
+    let ports = before
+        .ports
+        .iter()
+        .filter(|port| !after.ports.contains(port));
     addresses
         .map(|address| format!("{}{address}", ip_address::PREFIX))
         .chain(ports.map(|port| format!("{}{port}", node_ports::PREFIX)))
@@ -78,26 +111,43 @@ fn check_chosen(
     errors: &mut Errors,
 ) {
     let spec = Path::root("spec");
-    for address in chosen.addresses.iter().filter(|address| !before.addresses.contains(address)) {
-        let Ok(ip) = address.parse::<IpAddr>() else { continue };
+    for address in chosen
+        .addresses
+        .iter()
+        .filter(|address| !before.addresses.contains(address))
+    {
+        let Ok(ip) = address.parse::<IpAddr>() else {
+            continue;
+        };
         let path = spec.child("clusterIPs");
         let shown = service.sub("spec").sub("clusterIPs").clone();
-        if !addresses::ranges(context.cluster, addresses::is_ready).any(|range| addresses::belongs(range, ip)) {
+        if !addresses::ranges(context.cluster, addresses::is_ready)
+            .any(|range| addresses::belongs(range, ip))
+        {
             errors.invalid(
                 &path,
                 shown,
                 format!("failed to allocate IP {address}: the provided network does not match the current range"),
             );
         } else if is_taken(context, ip) {
-            errors.invalid(&path, shown, format!("failed to allocate IP {address}: provided IP is already allocated"));
+            errors.invalid(
+                &path,
+                shown,
+                format!("failed to allocate IP {address}: provided IP is already allocated"),
+            );
         }
     }
     let range = context.cluster.node_port_range();
     // A Service keeps a port that it had before the range was changed.
     let mut check = |number: Option<i64>, path: Path| {
-        let Some(number) = number.filter(|number| *number > 0 && !before.ports.contains(number)) else { return };
+        let Some(number) = number.filter(|number| *number > 0 && !before.ports.contains(number))
+        else {
+            return;
+        };
         if !range.contains(number) {
-            let detail = format!("provided port is not in the valid range. The range of valid ports is {range}");
+            let detail = format!(
+                "provided port is not in the valid range. The range of valid ports is {range}"
+            );
             errors.invalid(&path, number, detail);
         } else if is_port_taken(number) {
             errors.invalid(&path, number, "provided port is already allocated");
@@ -105,12 +155,23 @@ fn check_chosen(
     };
     let ports_path = spec.child("ports");
     for (index, port) in service.sub("spec").items("ports").iter().enumerate() {
-        check(port.int("nodePort"), ports_path.index(index).child("nodePort"));
+        check(
+            port.int("nodePort"),
+            ports_path.index(index).child("nodePort"),
+        );
     }
-    check(service.sub("spec").int("healthCheckNodePort"), spec.child("healthCheckNodePort"));
+    check(
+        service.sub("spec").int("healthCheckNodePort"),
+        spec.child("healthCheckNodePort"),
+    );
 }
 
-fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i64) -> bool, errors: &mut Errors) {
+fn allocate(
+    context: &Context<'_>,
+    service: &mut Value,
+    is_port_taken: impl Fn(i64) -> bool,
+    errors: &mut Errors,
+) {
     let spec_path = Path::root("spec");
     let mut random = rand::rng();
     let spec = service.object("spec");
@@ -119,7 +180,9 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
         for family in spec.strings("ipFamilies").skip(ips.len()) {
             let mut ranges = addresses::ranges(context.cluster, addresses::is_ready)
                 .filter(|range| families::of(range.addr()) == family);
-            match ranges.find_map(|range| addresses::draw(range, &mut random, |ip| is_taken(context, ip))) {
+            match ranges
+                .find_map(|range| addresses::draw(range, &mut random, |ip| is_taken(context, ip)))
+            {
                 Some(address) => ips.push(json!(address)),
                 None => errors.invalid(
                     &spec_path.child("clusterIPs"),
@@ -135,15 +198,27 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
     }
     let port_range = context.cluster.node_port_range();
     let mut drawn = Held::of(service).ports;
-    let ports = if gets_node_ports(service.sub("spec")) { service.sub("spec").items("ports").len() } else { 0 };
+    let ports = if gets_node_ports(service.sub("spec")) {
+        service.sub("spec").items("ports").len()
+    } else {
+        0
+    };
     for index in 0..ports {
-        if service.sub("spec").items("ports")[index].int("nodePort").unwrap_or(0) > 0 {
+        if service.sub("spec").items("ports")[index]
+            .int("nodePort")
+            .unwrap_or(0)
+            > 0
+        {
             continue;
         }
-        let number = service.sub("spec").items("ports")[index].sub("port").clone();
+        let number = service.sub("spec").items("ports")[index]
+            .sub("port")
+            .clone();
         // another protocol on the same port shares the node port
         let sibling = service.sub("spec").items("ports").iter().find_map(|port| {
-            (*port.sub("port") == number).then(|| port.int("nodePort").unwrap_or(0)).filter(|node| *node > 0)
+            (*port.sub("port") == number)
+                .then(|| port.int("nodePort").unwrap_or(0))
+                .filter(|node| *node > 0)
         });
         let taken = |port: i64| drawn.contains(&port) || is_port_taken(port);
         match sibling.or_else(|| port_range.draw(&mut random, taken)) {
@@ -171,13 +246,18 @@ fn allocate(context: &Context<'_>, service: &mut Value, is_port_taken: impl Fn(i
     }
 }
 
-/// Whether somebody has the address, as far as the cache knows: the claim in the store has the last word.
+/// Whether somebody has the address, as far as the cache knows: the claim in the store has the last
+/// word.
 fn is_taken(context: &Context<'_>, ip: IpAddr) -> bool {
-    context.cluster.get("networking.k8s.io", "ipaddresses", "", &ip.to_string()).is_some()
+    context
+        .cluster
+        .get("networking.k8s.io", "ipaddresses", "", &ip.to_string())
+        .is_some()
 }
 
-/// Whether a cached service other than this one has the port in its bytes. Cheaper than parsing every service,
-/// and only a hint: it may err towards taken, and the claim in the store has the last word.
+/// Whether a cached service other than this one has the port in its bytes. Cheaper than parsing
+/// every service, and only a hint: it may err towards taken, and the claim in the store has the
+/// last word.
 fn is_node_port(context: &Context<'_>, name: &str, port: i64) -> bool {
     // The end of both `nodePort` and `healthCheckNodePort`.
     let needle = format!("odePort\":{port}");
@@ -187,25 +267,45 @@ fn is_node_port(context: &Context<'_>, name: &str, port: i64) -> bool {
     })
 }
 
-/// The ports in the range of node ports that Services of other namespaces have at an address of a node, as load balancers or by
-/// `externalIPs`. The proxies put a node port first, so one with such a number would take their traffic.
+/// The ports in the range of node ports that Services of other namespaces have at an address of a
+/// node, as load balancers or by `externalIPs`. The proxies put a node port first, so one with such
+/// a number would take their traffic.
 fn ports_at_nodes(context: &Context<'_>) -> HashSet<i64> {
     let services = context.cluster.list("", "services");
     let of_nodes = LazyCell::new(|| {
-        let all = context.cluster.list("", "nodes").into_iter().filter_map(|entry| entry.value().ok());
-        all.flat_map(|it| node::ip_addresses(&it)).collect::<HashSet<_>>()
+        let all = context
+            .cluster
+            .list("", "nodes")
+            .into_iter()
+            .filter_map(|entry| entry.value().ok());
+        all.flat_map(|it| node::ip_addresses(&it))
+            .collect::<HashSet<_>>()
     });
     let (range, mut ports) = (context.cluster.node_port_range(), HashSet::new());
-    let has_addresses = |json: &[u8]| mentions(json, b"\"externalIPs\"") || mentions(json, b"\"ingress\"");
-    let others =
-        services.iter().filter(|entry| entry.namespace() != context.namespace && has_addresses(&entry.to_json()));
+    let has_addresses =
+        |json: &[u8]| mentions(json, b"\"externalIPs\"") || mentions(json, b"\"ingress\"");
+    let others = services
+        .iter()
+        .filter(|entry| entry.namespace() != context.namespace && has_addresses(&entry.to_json()));
     for service in others.filter_map(|entry| entry.value().ok()) {
-        let (spec, assigned) = (service.sub("spec"), service.at(&["status", "loadBalancer"]).items("ingress"));
-        let own =
-            Vec::from_iter(spec.items("ports").iter().filter_map(|it| it.int("port")).filter(|it| range.contains(*it)));
-        let mut addresses = spec.strings("externalIPs").chain(assigned.iter().map(|it| it.text("ip")));
+        let (spec, assigned) = (
+            service.sub("spec"),
+            service.at(&["status", "loadBalancer"]).items("ingress"),
+        );
+        let own = Vec::from_iter(
+            spec.items("ports")
+                .iter()
+                .filter_map(|it| it.int("port"))
+                .filter(|it| range.contains(*it)),
+        );
+        let mut addresses = spec
+            .strings("externalIPs")
+            .chain(assigned.iter().map(|it| it.text("ip")));
         if !own.is_empty()
-            && addresses.any(|text| text.parse().is_ok_and(|address: IpAddr| of_nodes.contains(&address)))
+            && addresses.any(|text| {
+                text.parse()
+                    .is_ok_and(|address: IpAddr| of_nodes.contains(&address))
+            })
         {
             ports.extend(own);
         }
@@ -223,7 +323,12 @@ fn mentions(bytes: &[u8], needle: &[u8]) -> bool {
 }
 
 fn invalid(context: &Context<'_>, service: &Value, errors: Vec<FieldError>) -> StatusError {
-    StatusError::invalid(&context.kind.group, &context.kind.kind, service.sub("metadata").text("name"), &errors)
+    StatusError::invalid(
+        &context.kind.group,
+        &context.kind.kind,
+        service.sub("metadata").text("name"),
+        &errors,
+    )
 }
 
 #[cfg(test)]
@@ -235,7 +340,10 @@ mod tests {
         assert!(mentions(br#"{"nodePort":30080}"#, br#""nodePort":30080"#));
         assert!(!mentions(br#"{"nodePort":300801}"#, br#""nodePort":30080"#));
         assert!(!mentions(br#"{"port":30080}"#, br#""nodePort":30080"#));
-        assert!(mentions(br#"{"clusterIP":"10.0.0.1","x":1}"#, br#""clusterIP":"10.0.0.1""#));
+        assert!(mentions(
+            br#"{"clusterIP":"10.0.0.1","x":1}"#,
+            br#""clusterIP":"10.0.0.1""#
+        ));
     }
 
     #[test]
@@ -257,6 +365,8 @@ mod tests {
                 "/registry/ranges/servicenodeports/30002",
             ]
         );
-        assert!(of_delete(&json!({"spec": {"type": "ClusterIP", "clusterIPs": ["None"]}})).is_empty());
+        assert!(
+            of_delete(&json!({"spec": {"type": "ClusterIP", "clusterIPs": ["None"]}})).is_empty()
+        );
     }
 }

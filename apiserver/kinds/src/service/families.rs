@@ -22,13 +22,15 @@ fn is_configured(family: &str, ranges: &[IpNet]) -> bool {
     ranges.iter().any(|range| of(range.addr()) == family)
 }
 
-/// Whether an update takes the secondary entry from this list. A writer who leaves the list out does not.
+/// Whether an update takes the secondary entry from this list. A writer who leaves the list out
+/// does not.
 pub fn is_reduced(spec: &Value, before: &Value, list: &str) -> bool {
     (1..before.items(list).len()).contains(&spec.items(list).len())
 }
 
-/// Completes `ipFamilyPolicy` and `ipFamilies` as upstream's `initIPFamilyFields` does. `before` is null on creation.
-/// What contradicts itself or the cluster is left as it was written, for validation to reject.
+/// Completes `ipFamilyPolicy` and `ipFamilies` as upstream's `initIPFamilyFields` does. `before` is
+/// null on creation. What contradicts itself or the cluster is left as it was written, for
+/// validation to reject.
 pub fn default(spec: &mut Value, before: &Value, ranges: &[IpNet]) {
     const LISTS: [&str; 2] = ["clusterIPs", "ipFamilies"];
     if !has_cluster_ip(spec) {
@@ -37,11 +39,15 @@ pub fn default(spec: &mut Value, before: &Value, ranges: &[IpNet]) {
     // Such a Service does not gain an address just because the cluster has gained a family.
     let is_unchanged = |field: &&str| spec.sub(field) == before.sub(field);
     if spec.text("ipFamilyPolicy") == "PreferDualStack"
-        && ["type", "ipFamilyPolicy"].iter().chain(&LISTS).all(is_unchanged)
+        && ["type", "ipFamilyPolicy"]
+            .iter()
+            .chain(&LISTS)
+            .all(is_unchanged)
     {
         return;
     }
-    // With neither addresses nor endpoints of the cluster's making, it may be of both families in any cluster.
+    // With neither addresses nor endpoints of the cluster's making, it may be of both families in
+    // any cluster.
     let is_free = is_headless_without_selector(spec);
     let policy = match before.text("ipFamilyPolicy") {
         "" if is_free => "RequireDualStack",
@@ -52,14 +58,20 @@ pub fn default(spec: &mut Value, before: &Value, ranges: &[IpNet]) {
     let is_single = spec.text("ipFamilyPolicy") == "SingleStack";
     for list in LISTS {
         match spec.items(list) {
-            [primary, _] if is_single && spec.sub(list) == before.sub(list) => spec.put(list, json!([primary])),
+            [primary, _] if is_single && spec.sub(list) == before.sub(list) => {
+                spec.put(list, json!([primary]))
+            }
             [_, _] if is_single => return,
             _ if !is_single && is_reduced(spec, before, list) => return,
             _ => {}
         }
     }
     let mut families = spec.items("ipFamilies").to_vec();
-    for address in spec.strings("clusterIPs").skip(families.len()).map_while(|address| address.parse().ok()) {
+    for address in spec
+        .strings("clusterIPs")
+        .skip(families.len())
+        .map_while(|address| address.parse().ok())
+    {
         if !is_configured(of(address), ranges) {
             return;
         }
@@ -69,7 +81,14 @@ pub fn default(spec: &mut Value, before: &Value, ranges: &[IpNet]) {
         families.extend(ranges.first().map(|primary| of(primary.addr()).into()));
     }
     if !is_single && families.len() == 1 && (is_free || ranges.len() == 2) {
-        families.push(if families[0] == "IPv4" { "IPv6" } else { "IPv4" }.into());
+        families.push(
+            if families[0] == "IPv4" {
+                "IPv6"
+            } else {
+                "IPv4"
+            }
+            .into(),
+        );
     }
     spec.put("ipFamilies", families);
 }
@@ -85,24 +104,47 @@ pub fn validate_for_cluster(spec: &Value, ranges: &[IpNet], errors: &mut Errors)
     let before = errors.len();
     for (list, what) in [("clusterIPs", "cluster IPs"), ("ipFamilies", "IP families")] {
         if policy == "SingleStack" && spec.items(list).len() == 2 {
-            let detail = format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
+            let detail = format!(
+                "must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified"
+            );
             errors.invalid(&policy_path, policy, detail);
         }
     }
     for (index, address) in spec.strings("clusterIPs").enumerate().skip(families.len()) {
-        if let Some(family) = address.parse().ok().map(of).filter(|family| !is_configured(family, ranges)) {
+        if let Some(family) = address
+            .parse()
+            .ok()
+            .map(of)
+            .filter(|family| !is_configured(family, ranges))
+        {
             let detail = format!("{family} is not configured on this cluster");
-            errors.invalid(&path.child("clusterIPs").index(index), spec.sub("clusterIPs").clone(), detail);
+            errors.invalid(
+                &path.child("clusterIPs").index(index),
+                spec.sub("clusterIPs").clone(),
+                detail,
+            );
         }
     }
     if errors.len() > before || is_headless_without_selector(spec) {
         return;
     }
     if policy == "RequireDualStack" && ranges.len() < 2 {
-        errors.invalid(&policy_path, policy, "this cluster is not configured for dual-stack services");
+        errors.invalid(
+            &policy_path,
+            policy,
+            "this cluster is not configured for dual-stack services",
+        );
     }
-    for (index, family) in families.iter().enumerate().filter(|(_, family)| !is_configured(family, ranges)) {
-        errors.invalid(&path.child("ipFamilies").index(index), *family, "not configured on this cluster");
+    for (index, family) in families
+        .iter()
+        .enumerate()
+        .filter(|(_, family)| !is_configured(family, ranges))
+    {
+        errors.invalid(
+            &path.child("ipFamilies").index(index),
+            *family,
+            "not configured on this cluster",
+        );
     }
 }
 
@@ -112,7 +154,11 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     let ips_path = path.child("clusterIPs");
     let shown = || spec.sub("clusterIPs").clone();
     match (spec.text("clusterIP"), ips.first()) {
-        ("", Some(_)) => errors.invalid(&ips_path, shown(), "must be empty when `clusterIP` is not specified"),
+        ("", Some(_)) => errors.invalid(
+            &ips_path,
+            shown(),
+            "must be empty when `clusterIP` is not specified",
+        ),
         ("", None) => {}
         (_, None) => errors.required(&ips_path, ""),
         (single, Some(first)) if single != *first => {
@@ -131,14 +177,22 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
         }
     }
     if spec.present("ipFamilyPolicy") && !POLICIES.contains(&spec.text("ipFamilyPolicy")) {
-        errors.not_supported(&path.child("ipFamilyPolicy"), spec.text("ipFamilyPolicy"), POLICIES);
+        errors.not_supported(
+            &path.child("ipFamilyPolicy"),
+            spec.text("ipFamilyPolicy"),
+            POLICIES,
+        );
     }
 
     let before = errors.len();
     for (index, address) in ips.iter().enumerate() {
         if index == 0 && *address == "None" {
             if ips.len() > 1 {
-                errors.invalid(&ips_path, shown(), "'None' must be the first and only value");
+                errors.invalid(
+                    &ips_path,
+                    shown(),
+                    "'None' must be the first and only value",
+                );
             }
             continue;
         }
@@ -152,11 +206,16 @@ pub fn validate(spec: &Value, path: &Path, errors: &mut Errors) {
     }
     let family_of = |address: &str| address.parse().map_or("IPv4", of);
     if ips.len() > 1 && family_of(ips[0]) == family_of(ips[1]) {
-        errors.invalid(&ips_path, shown(), "may specify no more than one IP for each IP family");
+        errors.invalid(
+            &ips_path,
+            shown(),
+            "may specify no more than one IP for each IP family",
+        );
     }
     for (index, (address, family)) in ips.iter().zip(&families).enumerate() {
         if family_of(address) != *family {
-            let detail = format!("expected an {family} value as indicated by `ipFamilies[{index}]`");
+            let detail =
+                format!("expected an {family} value as indicated by `ipFamilies[{index}]`");
             errors.invalid(&ips_path.index(index), *address, detail);
         }
     }

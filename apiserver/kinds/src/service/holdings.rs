@@ -39,17 +39,27 @@ impl Held {
         let mut held = Held::default();
         if has_cluster_ip(spec) && !is_headless(spec) {
             // An IPv6 address has many spellings, and one claim.
-            let canonical = |text: &str| text.parse().map_or_else(|_| text.to_owned(), |ip: IpAddr| ip.to_string());
-            held.addresses.extend(spec.strings("clusterIPs").map(canonical));
+            let canonical = |text: &str| {
+                text.parse()
+                    .map_or_else(|_| text.to_owned(), |ip: IpAddr| ip.to_string())
+            };
+            held.addresses
+                .extend(spec.strings("clusterIPs").map(canonical));
         }
         if has_node_ports(spec) {
             // one port number may serve two protocols of one service
-            for port in spec.items("ports").iter().filter_map(|port| port.int("nodePort")).filter(|port| *port > 0) {
+            for port in spec
+                .items("ports")
+                .iter()
+                .filter_map(|port| port.int("nodePort"))
+                .filter(|port| *port > 0)
+            {
                 if !held.ports.contains(&port) {
                     held.ports.push(port);
                 }
             }
-            held.ports.extend(spec.int("healthCheckNodePort").filter(|port| *port > 0));
+            held.ports
+                .extend(spec.int("healthCheckNodePort").filter(|port| *port > 0));
         }
         held
     }

@@ -1,7 +1,8 @@
 //! How a service's allocated fields carry over from one write to the next.
 //!
-//! `clusterIP` and the first of `clusterIPs` are one fact in two fields, and clients write either. What the server has
-//! allocated stays when a writer leaves it out, and goes when the service's type has no use for it any more.
+//! `clusterIP` and the first of `clusterIPs` are one fact in two fields, and clients write either.
+//! What the server has allocated stays when a writer leaves it out, and goes when the service's
+//! type has no use for it any more.
 
 use apiserver_validation::fields::{Fields, FieldsMut};
 use serde_json::{Value, json};
@@ -9,7 +10,9 @@ use serde_json::{Value, json};
 use super::holdings::{gets_node_ports, has_cluster_ip, has_node_ports};
 
 pub fn normalize_cluster_ips(service: &mut Value, old: Option<&Value>) {
-    let before = old.map(|old| old.sub("spec").clone()).unwrap_or(Value::Null);
+    let before = old
+        .map(|old| old.sub("spec").clone())
+        .unwrap_or(Value::Null);
     let spec = service.object("spec");
     let single = spec.text("clusterIP").to_owned();
     if before.is_null() {
@@ -40,16 +43,26 @@ pub fn keep_allocated(service: &mut Value, old: &Value) {
         if spec.text("clusterIP").is_empty() {
             spec.put("clusterIP", before.sub("clusterIP").clone());
         }
-        if spec.items("clusterIPs").is_empty() && spec.text("clusterIP") == before.text("clusterIP") {
+        if spec.items("clusterIPs").is_empty() && spec.text("clusterIP") == before.text("clusterIP")
+        {
             spec.put("clusterIPs", before.sub("clusterIPs").clone());
         }
     }
     if gets_node_ports(before) && gets_node_ports(spec) {
         let key = |port: &Value| (port.text("protocol").to_owned(), port.int("port"));
-        let asked: Vec<i64> = spec.items("ports").iter().filter_map(|port| port.int("nodePort")).collect();
+        let asked: Vec<i64> = spec
+            .items("ports")
+            .iter()
+            .filter_map(|port| port.int("nodePort"))
+            .collect();
         for port in spec.items_mut("ports") {
-            let known = before.items("ports").iter().find(|known| key(known) == key(port));
-            let kept = known.and_then(|known| known.int("nodePort")).filter(|node| *node > 0 && !asked.contains(node));
+            let known = before
+                .items("ports")
+                .iter()
+                .find(|known| key(known) == key(port));
+            let kept = known
+                .and_then(|known| known.int("nodePort"))
+                .filter(|node| *node > 0 && !asked.contains(node));
             if port.int("nodePort").unwrap_or(0) == 0
                 && let Some(kept) = kept
             {
@@ -57,8 +70,14 @@ pub fn keep_allocated(service: &mut Value, old: &Value) {
             }
         }
     }
-    if needs_health_check(before) && needs_health_check(spec) && spec.int("healthCheckNodePort").unwrap_or(0) == 0 {
-        spec.put("healthCheckNodePort", before.sub("healthCheckNodePort").clone());
+    if needs_health_check(before)
+        && needs_health_check(spec)
+        && spec.int("healthCheckNodePort").unwrap_or(0) == 0
+    {
+        spec.put(
+            "healthCheckNodePort",
+            before.sub("healthCheckNodePort").clone(),
+        );
     }
 }
 
@@ -78,9 +97,16 @@ pub fn drop_what_the_type_lost(service: &mut Value, old: &Value) {
         }
     }
     if has_node_ports(before) && !has_node_ports(spec) {
-        let allocated: Vec<i64> = before.items("ports").iter().filter_map(|port| port.int("nodePort")).collect();
+        let allocated: Vec<i64> = before
+            .items("ports")
+            .iter()
+            .filter_map(|port| port.int("nodePort"))
+            .collect();
         for port in spec.items_mut("ports") {
-            if port.int("nodePort").is_some_and(|node| allocated.contains(&node)) {
+            if port
+                .int("nodePort")
+                .is_some_and(|node| allocated.contains(&node))
+            {
                 port.remove_field("nodePort");
             }
         }
@@ -137,8 +163,11 @@ mod tests {
         normalize_cluster_ips(&mut new, None);
         assert_eq!(new.sub("spec").sub("clusterIPs"), &json!(["10.0.0.1"]));
 
-        let old = service(json!({"type": "ClusterIP", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"]}));
-        let mut cleared = service(json!({"type": "ClusterIP", "clusterIP": "", "clusterIPs": ["10.0.0.1"]}));
+        let old = service(
+            json!({"type": "ClusterIP", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"]}),
+        );
+        let mut cleared =
+            service(json!({"type": "ClusterIP", "clusterIP": "", "clusterIPs": ["10.0.0.1"]}));
         normalize_cluster_ips(&mut cleared, Some(&old));
         assert!(cleared.sub("spec").items("clusterIPs").is_empty());
         keep_allocated(&mut cleared, &old);
@@ -153,13 +182,19 @@ mod tests {
         let mut new = service(json!({"type": "NodePort", "ports": [
             {"protocol": "TCP", "port": 81}, {"protocol": "TCP", "port": 82}, {"protocol": "TCP", "port": 83, "nodePort": 30080}]}));
         keep_allocated(&mut new, &old);
-        let nodes: Vec<Option<i64>> = new.sub("spec").items("ports").iter().map(|port| port.int("nodePort")).collect();
+        let nodes: Vec<Option<i64>> = new
+            .sub("spec")
+            .items("ports")
+            .iter()
+            .map(|port| port.int("nodePort"))
+            .collect();
         assert_eq!(nodes, [Some(30081), None, Some(30080)]);
     }
 
     #[test]
     fn a_balancer_that_wants_no_more_node_ports_holds_those_that_it_names() {
-        let old = service(json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]}));
+        let old =
+            service(json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]}));
         let mut new = old.clone();
         new["spec"]["allocateLoadBalancerNodePorts"] = false.into();
         drop_what_the_type_lost(&mut new, &old);
@@ -168,8 +203,10 @@ mod tests {
 
     #[test]
     fn a_change_of_type_drops_what_was_allocated() {
-        let old = service(json!({"type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"],
-            "externalTrafficPolicy": "Cluster", "ports": [{"port": 80, "nodePort": 30080}]}));
+        let old = service(
+            json!({"type": "NodePort", "clusterIP": "10.0.0.1", "clusterIPs": ["10.0.0.1"],
+            "externalTrafficPolicy": "Cluster", "ports": [{"port": 80, "nodePort": 30080}]}),
+        );
         let mut new = old.clone();
         new["spec"]["type"] = "ClusterIP".into();
         drop_what_the_type_lost(&mut new, &old);

@@ -1,5 +1,6 @@
-//! Service (core/v1). What takes more than rules is the claim on addresses and ports that no two services may share:
-//! each is a key of its own in the store, written in the transaction that writes the service.
+//! Service (core/v1). What takes more than rules is the claim on addresses and ports that no two
+//! services may share: each is a key of its own in the store, written in the transaction that
+//! writes the service.
 
 pub mod addresses;
 mod claims;
@@ -27,9 +28,17 @@ pub fn kind() -> Kind {
         .storage_prefix("/registry/services/specs/")
         .traced()
         .columns(columns::columns())
-        .selectable_field("spec.clusterIP", |service| service.sub("spec").text("clusterIP").to_owned())
-        .selectable_field("spec.type", |service| service.sub("spec").text("type").to_owned())
-        .subresource(Subresource::connect("proxy", Some(("", "v1", "ServiceProxyOptions")), Verb::PROXY))
+        .selectable_field("spec.clusterIP", |service| {
+            service.sub("spec").text("clusterIP").to_owned()
+        })
+        .selectable_field("spec.type", |service| {
+            service.sub("spec").text("type").to_owned()
+        })
+        .subresource(Subresource::connect(
+            "proxy",
+            Some(("", "v1", "ServiceProxyOptions")),
+            Verb::PROXY,
+        ))
         .subresource(Subresource::status())
         .strategy(ServiceStrategy)
 }
@@ -67,7 +76,9 @@ impl Strategy for ServiceStrategy {
         }
         let kind = spec.text("type").to_owned();
         let external = matches!(kind.as_str(), "NodePort" | "LoadBalancer");
-        if lifecycle::is_externally_accessible(spec) && spec.text("externalTrafficPolicy").is_empty() {
+        if lifecycle::is_externally_accessible(spec)
+            && spec.text("externalTrafficPolicy").is_empty()
+        {
             spec.put("externalTrafficPolicy", "Cluster");
         }
         if (external || kind == "ClusterIP") && !spec.present("internalTrafficPolicy") {
@@ -75,7 +86,11 @@ impl Strategy for ServiceStrategy {
         }
         if kind == "LoadBalancer" {
             spec.put_if_absent("allocateLoadBalancerNodePorts", true);
-            for ingress in service.object("status").object("loadBalancer").items_mut("ingress") {
+            for ingress in service
+                .object("status")
+                .object("loadBalancer")
+                .items_mut("ingress")
+            {
                 if !ingress.text("ip").is_empty() {
                     ingress.put_if_absent("ipMode", "VIP");
                 }
@@ -86,7 +101,11 @@ impl Strategy for ServiceStrategy {
     fn prepare_for_create(&self, context: &Context<'_>, service: &mut Value) {
         service.put("status", json!({ "loadBalancer": {} }));
         lifecycle::normalize_cluster_ips(service, None);
-        families::default(service.object("spec"), &Value::Null, &context.cluster.service_cidrs());
+        families::default(
+            service.object("spec"),
+            &Value::Null,
+            &context.cluster.service_cidrs(),
+        );
     }
 
     fn prepare_for_update(&self, context: &Context<'_>, service: &mut Value, old: &Value) {
@@ -94,7 +113,11 @@ impl Strategy for ServiceStrategy {
         lifecycle::normalize_cluster_ips(service, Some(old));
         lifecycle::keep_allocated(service, old);
         lifecycle::drop_what_the_type_lost(service, old);
-        families::default(service.object("spec"), old.sub("spec"), &context.cluster.service_cidrs());
+        families::default(
+            service.object("spec"),
+            old.sub("spec"),
+            &context.cluster.service_cidrs(),
+        );
     }
 
     fn allow_create_on_update(&self) -> bool {
@@ -104,19 +127,38 @@ impl Strategy for ServiceStrategy {
     fn validate(&self, context: &Context<'_>, service: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         rules::validate(service, &mut errors);
-        families::validate_for_cluster(service.sub("spec"), &context.cluster.service_cidrs(), &mut errors);
+        families::validate_for_cluster(
+            service.sub("spec"),
+            &context.cluster.service_cidrs(),
+            &mut errors,
+        );
         errors.into_vec()
     }
 
-    fn validate_update(&self, _context: &Context<'_>, service: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_update(
+        &self,
+        _context: &Context<'_>,
+        service: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| update::validate(service.sub("spec"), old.sub("spec"), errors))
     }
 
-    fn validate_status_update(&self, _context: &Context<'_>, service: &Value, _old: &Value) -> Vec<FieldError> {
+    fn validate_status_update(
+        &self,
+        _context: &Context<'_>,
+        service: &Value,
+        _old: &Value,
+    ) -> Vec<FieldError> {
         Errors::of(|errors| update::validate_load_balancer(service, errors))
     }
 
-    fn warnings(&self, _context: &Context<'_>, service: &Value, _old: Option<&Value>) -> Vec<String> {
+    fn warnings(
+        &self,
+        _context: &Context<'_>,
+        service: &Value,
+        _old: Option<&Value>,
+    ) -> Vec<String> {
         warnings::of(service)
     }
 
@@ -149,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_service_is_completed() {
-        let mut service = json!({"spec": {"ports": [{"port": 80}, {"port": 443, "targetPort": "https"}]}});
+        let mut service =
+            json!({"spec": {"ports": [{"port": 80}, {"port": 443, "targetPort": "https"}]}});
         ServiceStrategy.default(&mut service);
         let once = service.clone();
         ServiceStrategy.default(&mut service);
@@ -158,7 +201,10 @@ mod tests {
         assert_eq!(spec.text("type"), "ClusterIP");
         assert_eq!(spec.text("sessionAffinity"), "None");
         assert_eq!(spec.text("internalTrafficPolicy"), "Cluster");
-        assert_eq!(spec.items("ports")[0], json!({"port": 80, "protocol": "TCP", "targetPort": 80}));
+        assert_eq!(
+            spec.items("ports")[0],
+            json!({"port": 80, "protocol": "TCP", "targetPort": 80})
+        );
         assert_eq!(spec.items("ports")[1].text("targetPort"), "https");
 
         let mut balanced = json!({"spec": {"type": "LoadBalancer", "sessionAffinity": "ClientIP"}});
@@ -166,6 +212,9 @@ mod tests {
         let spec = balanced.sub("spec");
         assert_eq!(spec.text("externalTrafficPolicy"), "Cluster");
         assert_eq!(spec.flag("allocateLoadBalancerNodePorts"), Some(true));
-        assert_eq!(spec.at(&["sessionAffinityConfig", "clientIP", "timeoutSeconds"]), &json!(10800));
+        assert_eq!(
+            spec.at(&["sessionAffinityConfig", "clientIP", "timeoutSeconds"]),
+            &json!(10800)
+        );
     }
 }

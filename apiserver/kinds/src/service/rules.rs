@@ -23,7 +23,11 @@ pub fn validate(service: &Value, errors: &mut Errors) {
     match kind {
         "LoadBalancer" | "NodePort" if is_headless(spec) => {
             let ips = path.child("clusterIPs");
-            errors.invalid(&ips.index(0), "None", format!("may not be set to 'None' for {kind} services"));
+            errors.invalid(
+                &ips.index(0),
+                "None",
+                format!("may not be set to 'None' for {kind} services"),
+            );
         }
         "ExternalName" => validate_external_name(spec, &path, errors),
         _ => {}
@@ -51,7 +55,11 @@ pub fn validate(service: &Value, errors: &mut Errors) {
             let detail = "may only be used when `type` is 'LoadBalancer'";
             errors.forbidden(&path.child("loadBalancerClass"), detail);
         }
-        errors.messages(&path.child("loadBalancerClass"), class, names::qualified_name(class));
+        errors.messages(
+            &path.child("loadBalancerClass"),
+            class,
+            names::qualified_name(class),
+        );
     }
     validate_traffic(spec, kind, &path, errors);
 }
@@ -60,10 +68,16 @@ fn validate_annotations(service: &Value, errors: &mut Errors) {
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-    let (annotations, spec, metadata) =
-        (service.at(&["metadata", "annotations"]), service.sub("spec"), Path::root("metadata"));
+    let (annotations, spec, metadata) = (
+        service.at(&["metadata", "annotations"]),
+        service.sub("spec"),
+        Path::root("metadata"),
+    );
     let path = metadata.child("annotations");
-    if annotations.present(MODE) && annotations.present(HINTS) && annotations.text(MODE) != annotations.text(HINTS) {
+    if annotations.present(MODE)
+        && annotations.present(HINTS)
+        && annotations.text(MODE) != annotations.text(HINTS)
+    {
         errors.invalid(
             &path.key(MODE),
             annotations.text(MODE),
@@ -72,7 +86,10 @@ fn validate_annotations(service: &Value, errors: &mut Errors) {
     }
     if annotations.present(RANGES) && spec.items("loadBalancerSourceRanges").is_empty() {
         if spec.text("type") != "LoadBalancer" {
-            errors.forbidden(&path.key(RANGES), "may only be used when `type` is 'LoadBalancer'");
+            errors.forbidden(
+                &path.key(RANGES),
+                "may only be used when `type` is 'LoadBalancer'",
+            );
         }
         let ranges = annotations.text(RANGES).trim();
         for range in ranges.split(',').filter(|_| !ranges.is_empty()) {
@@ -84,25 +101,36 @@ fn validate_annotations(service: &Value, errors: &mut Errors) {
 fn validate_external_name(spec: &Value, path: &Path, errors: &mut Errors) {
     for field in ["clusterIPs", "ipFamilies"] {
         if !spec.items(field).is_empty() {
-            errors.forbidden(&path.child(field), "may not be set for ExternalName services");
+            errors.forbidden(
+                &path.child(field),
+                "may not be set for ExternalName services",
+            );
         }
     }
     if spec.present("ipFamilyPolicy") {
-        errors.forbidden(&path.child("ipFamilyPolicy"), "may not be set for ExternalName services");
+        errors.forbidden(
+            &path.child("ipFamilyPolicy"),
+            "may not be set for ExternalName services",
+        );
     }
     let name = spec.text("externalName");
     let name = name.strip_suffix('.').unwrap_or(name);
     if name.is_empty() {
         errors.required(&path.child("externalName"), "");
     } else {
-        errors.messages(&path.child("externalName"), name, names::dns1123_subdomain(name));
+        errors.messages(
+            &path.child("externalName"),
+            name,
+            names::dns1123_subdomain(name),
+        );
     }
 }
 
 fn validate_ports(spec: &Value, path: &Path, errors: &mut Errors) {
     let all = spec.items("ports");
     let list = path.child("ports");
-    let (mut known_names, mut pairs, mut node_pairs) = (HashSet::new(), HashSet::new(), HashSet::new());
+    let (mut known_names, mut pairs, mut node_pairs) =
+        (HashSet::new(), HashSet::new(), HashSet::new());
     for (index, port) in all.iter().enumerate() {
         let path = list.index(index);
         let (name, number) = (port.text("name"), port.int("port").unwrap_or(0));
@@ -122,30 +150,47 @@ fn validate_ports(spec: &Value, path: &Path, errors: &mut Errors) {
         ports::number_or_name(port.sub("targetPort"), &path.child("targetPort"), errors);
         if port.present("appProtocol") {
             let application = port.text("appProtocol");
-            errors.messages(&path.child("appProtocol"), application, names::qualified_name(application));
+            errors.messages(
+                &path.child("appProtocol"),
+                application,
+                names::qualified_name(application),
+            );
         }
         let node_port = port.int("nodePort").unwrap_or(0);
         if node_port != 0 {
             if spec.text("type") == "ClusterIP" {
-                errors.forbidden(&path.child("nodePort"), "may not be used when `type` is 'ClusterIP'");
+                errors.forbidden(
+                    &path.child("nodePort"),
+                    "may not be used when `type` is 'ClusterIP'",
+                );
             }
             if !node_pairs.insert((protocol, node_port)) {
                 errors.duplicate(&path.child("nodePort"), node_port);
             }
         }
         if !pairs.insert((protocol, number)) {
-            errors.duplicate(&path, serde_json::json!({ "protocol": protocol, "port": number }));
+            errors.duplicate(
+                &path,
+                serde_json::json!({ "protocol": protocol, "port": number }),
+            );
         }
     }
 }
 
 fn validate_affinity(spec: &Value, path: &Path, errors: &mut Errors) {
     let affinity = spec.text("sessionAffinity");
-    errors.one_of(&path.child("sessionAffinity"), affinity, &["ClientIP", "None"]);
+    errors.one_of(
+        &path.child("sessionAffinity"),
+        affinity,
+        &["ClientIP", "None"],
+    );
     let config = spec.sub("sessionAffinityConfig");
     let config_path = path.child("sessionAffinityConfig");
     if affinity == "None" && !config.is_null() {
-        errors.forbidden(&config_path, "must not be set when session affinity is None");
+        errors.forbidden(
+            &config_path,
+            "must not be set when session affinity is None",
+        );
     }
     if affinity != "ClientIP" {
         return;
@@ -197,7 +242,8 @@ fn validate_traffic(spec: &Value, kind: &str, path: &Path, errors: &mut Errors) 
     }
     let health = spec.int("healthCheckNodePort").unwrap_or(0);
     if health != 0 && !needs_health_check(spec) {
-        let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
+        let detail =
+            "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
         errors.invalid(&path.child("healthCheckNodePort"), health, detail);
     } else if health != 0 {
         ports::port_number(health, &path.child("healthCheckNodePort"), errors);
@@ -209,8 +255,14 @@ fn validate_traffic(spec: &Value, kind: &str, path: &Path, errors: &mut Errors) 
         }
     }
     const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameNode", "PreferSameZone"];
-    if spec.present("trafficDistribution") && !DISTRIBUTIONS.contains(&spec.text("trafficDistribution")) {
-        errors.not_supported(&path.child("trafficDistribution"), spec.text("trafficDistribution"), DISTRIBUTIONS);
+    if spec.present("trafficDistribution")
+        && !DISTRIBUTIONS.contains(&spec.text("trafficDistribution"))
+    {
+        errors.not_supported(
+            &path.child("trafficDistribution"),
+            spec.text("trafficDistribution"),
+            DISTRIBUTIONS,
+        );
     }
 }
 
@@ -238,10 +290,15 @@ mod tests {
         type Change = fn(&mut Value);
         let table: Vec<(Change, &[&str])> = vec![
             (|_| {}, &[]),
-            (|spec| spec["ports"] = json!([]), &["spec.ports: Required value"]),
+            (
+                |spec| spec["ports"] = json!([]),
+                &["spec.ports: Required value"],
+            ),
             (
                 |spec| spec["ports"][0]["port"] = json!(70000),
-                &["spec.ports[0].port: Invalid value: 70000: must be between 1 and 65535, inclusive"],
+                &[
+                    "spec.ports[0].port: Invalid value: 70000: must be between 1 and 65535, inclusive",
+                ],
             ),
             (
                 |spec| spec["type"] = json!("Nope"),

@@ -35,7 +35,11 @@ pub fn validate(new: &Value, old: &Value, errors: &mut Errors) {
     for (list, what) in [("clusterIPs", "cluster IP"), ("ipFamilies", "IP family")] {
         if new.text("ipFamilyPolicy") != "SingleStack" && is_reduced(new, old, list) {
             let detail = format!("must be 'SingleStack' to release the secondary {what}");
-            errors.invalid(&path.child("ipFamilyPolicy"), new.text("ipFamilyPolicy"), detail);
+            errors.invalid(
+                &path.child("ipFamilyPolicy"),
+                new.text("ipFamilyPolicy"),
+                detail,
+            );
         }
     }
     if is_headless(new) && is_headless(old) {
@@ -47,7 +51,12 @@ pub fn validate(new: &Value, old: &Value, errors: &mut Errors) {
     if now.is_empty() && !before.is_empty() {
         errors.invalid(&ips.index(0), shown(), "primary clusterIP can not be unset");
     }
-    for (index, _) in now.iter().zip(before).enumerate().filter(|(_, (now, before))| now != before) {
+    for (index, _) in now
+        .iter()
+        .zip(before)
+        .enumerate()
+        .filter(|(_, (now, before))| now != before)
+    {
         errors.invalid(&ips.index(index), shown(), "may not change once set");
     }
     if is_headless(new) != is_headless(old) {
@@ -58,7 +67,11 @@ pub fn validate(new: &Value, old: &Value, errors: &mut Errors) {
         && first != known
     {
         let families = path.child("ipFamilies");
-        errors.invalid(&families.index(0), new.sub("ipFamilies").clone(), "may not change once set");
+        errors.invalid(
+            &families.index(0),
+            new.sub("ipFamilies").clone(),
+            "may not change once set",
+        );
     }
 }
 
@@ -73,22 +86,39 @@ pub fn validate_load_balancer(service: &Value, errors: &mut Errors) {
     }
     for (index, ingress) in ingresses.iter().enumerate() {
         let path = path.index(index);
-        let (address, mode, hostname) = (ingress.text("ip"), ingress.text("ipMode"), ingress.text("hostname"));
+        let (address, mode, hostname) = (
+            ingress.text("ip"),
+            ingress.text("ipMode"),
+            ingress.text("hostname"),
+        );
         if !address.is_empty() {
             ips::ip(address, &path.child("ip"), errors);
         }
         match (ingress.present("ipMode"), address.is_empty()) {
-            (false, false) => errors.required(&path.child("ipMode"), "must be specified when `ip` is set"),
-            (true, true) => errors.forbidden(&path.child("ipMode"), "may not be specified when `ip` is not set"),
+            (false, false) => {
+                errors.required(&path.child("ipMode"), "must be specified when `ip` is set")
+            }
+            (true, true) => errors.forbidden(
+                &path.child("ipMode"),
+                "may not be specified when `ip` is not set",
+            ),
             (true, false) if !["Proxy", "VIP"].contains(&mode) => {
                 errors.not_supported(&path.child("ipMode"), mode, &["Proxy", "VIP"]);
             }
             _ => {}
         }
         if !hostname.is_empty() {
-            errors.messages(&path.child("hostname"), hostname, names::dns1123_subdomain(hostname));
+            errors.messages(
+                &path.child("hostname"),
+                hostname,
+                names::dns1123_subdomain(hostname),
+            );
             if hostname.parse::<IpAddr>().is_ok() {
-                errors.invalid(&path.child("hostname"), hostname, "must be a DNS name, not an IP address");
+                errors.invalid(
+                    &path.child("hostname"),
+                    hostname,
+                    "must be a DNS name, not an IP address",
+                );
             }
         }
     }
@@ -105,7 +135,11 @@ mod tests {
         let check = |new: Value, old: Value| {
             let mut errors = Errors::new();
             validate(&new, &old, &mut errors);
-            errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>()
+            errors
+                .into_vec()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
         let with = |ip: &str| json!({"type": "ClusterIP", "clusterIP": ip, "clusterIPs": [ip]});
         assert!(check(with("10.0.0.1"), with("10.0.0.1")).is_empty());

@@ -15,7 +15,10 @@ const OF_SPEC: [(Applies, &str); 7] = [
         |spec| is_headless(spec) && !spec.text("loadBalancerIP").is_empty(),
         "spec.loadBalancerIP is ignored for headless services",
     ),
-    (|spec| is_headless(spec) && has_external_ips(spec), "spec.externalIPs is ignored for headless services"),
+    (
+        |spec| is_headless(spec) && has_external_ips(spec),
+        "spec.externalIPs is ignored for headless services",
+    ),
     (
         |spec| is_headless(spec) && spec.text("sessionAffinity") == "ClientIP",
         "spec.SessionAffinity is ignored for headless services",
@@ -56,13 +59,25 @@ pub fn of(service: &Value) -> Vec<String> {
     }
     let mut each = |field: &str, validate: fn(&str, &Path) -> Option<String>| {
         let path = path.child(field);
-        warnings.extend(spec.strings(field).enumerate().filter_map(|(index, text)| validate(text, &path.index(index))));
+        warnings.extend(
+            spec.strings(field)
+                .enumerate()
+                .filter_map(|(index, text)| validate(text, &path.index(index))),
+        );
     };
     each("clusterIPs", ips::ip_warning);
     each("externalIPs", ips::ip_warning);
     each("loadBalancerSourceRanges", ips::cidr_warning);
-    warnings.extend(ips::ip_warning(spec.text("loadBalancerIP"), &path.child("loadBalancerIP")));
-    warnings.extend(OF_SPEC.iter().filter(|(applies, _)| applies(spec)).map(|(_, text)| (*text).to_owned()));
+    warnings.extend(ips::ip_warning(
+        spec.text("loadBalancerIP"),
+        &path.child("loadBalancerIP"),
+    ));
+    warnings.extend(
+        OF_SPEC
+            .iter()
+            .filter(|(applies, _)| applies(spec))
+            .map(|(_, text)| (*text).to_owned()),
+    );
     warnings
 }
 

@@ -1,4 +1,5 @@
-//! ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that must hold for what is to be stored.
+//! ValidatingAdmissionPolicy (admissionregistration.k8s.io/v1): expressions that must hold for what
+//! is to be stored.
 
 mod type_checking;
 
@@ -22,10 +23,19 @@ const NOTHING: &str = "validations or auditAnnotations must contain at least one
 
 pub fn kind() -> Kind {
     let count = Cell::Read(|policy, _| policy.sub("spec").items("validations").len().into());
-    let validations = Column::new("Validations", "integer", "How many expressions must hold.", count);
-    admission_policy::of("ValidatingAdmissionPolicy", "validatingadmissionpolicies", validations)
-        .subresource(Subresource::status())
-        .strategy(PolicyStrategy)
+    let validations = Column::new(
+        "Validations",
+        "integer",
+        "How many expressions must hold.",
+        count,
+    );
+    admission_policy::of(
+        "ValidatingAdmissionPolicy",
+        "validatingadmissionpolicies",
+        validations,
+    )
+    .subresource(Subresource::status())
+    .strategy(PolicyStrategy)
 }
 
 struct PolicyStrategy;
@@ -44,7 +54,8 @@ impl Strategy for PolicyStrategy {
     fn prepare_for_update(&self, context: &Context<'_>, policy: &mut Value, old: &Value) {
         if !same(policy.sub("spec"), old.sub("spec")) {
             let generation = meta::generation(old) + 1;
-            let status = type_checking::status(context.cluster.registry(), policy.sub("spec"), generation);
+            let status =
+                type_checking::status(context.cluster.registry(), policy.sub("spec"), generation);
             for (field, value) in status.as_object().into_iter().flatten() {
                 policy.object("status").put(field, value.clone());
             }
@@ -61,7 +72,10 @@ fn validate(policy: &Value, errors: &mut Errors) {
     let known = policy_checks::names_of(spec);
     let variables = policy_checks::policy(spec, known, &path, errors);
     let compiler = variables.known_to(Compiler::new(known));
-    let of_messages = variables.known_to(Compiler::new(Names { authorizer: false, ..known }));
+    let of_messages = variables.known_to(Compiler::new(Names {
+        authorizer: false,
+        ..known
+    }));
 
     let (validations, annotations) = (path.child("validations"), path.child("auditAnnotations"));
     if spec.items("validations").is_empty() && spec.items("auditAnnotations").is_empty() {
@@ -69,7 +83,13 @@ fn validate(policy: &Value, errors: &mut Errors) {
         errors.required(&annotations, NOTHING);
     }
     for (index, validation) in spec.items("validations").iter().enumerate() {
-        validate_validation(validation, &compiler, &of_messages, &validations.index(index), errors);
+        validate_validation(
+            validation,
+            &compiler,
+            &of_messages,
+            &validations.index(index),
+            errors,
+        );
     }
     let items = spec.items("auditAnnotations");
     if items.len() > MAX_ANNOTATIONS {
@@ -97,24 +117,57 @@ fn validate_validation(
     if expression.trim().is_empty() {
         errors.required(&expression_path, "expression is not specified");
     } else {
-        admission_checks::expression_of(compiler, expression, &[Type::Bool], &expression_path, errors);
+        admission_checks::expression_of(
+            compiler,
+            expression,
+            &[Type::Bool],
+            &expression_path,
+            errors,
+        );
     }
-    let (expression, expression_path) = (validation.text("messageExpression"), path.child("messageExpression"));
+    let (expression, expression_path) = (
+        validation.text("messageExpression"),
+        path.child("messageExpression"),
+    );
     if !expression.trim().is_empty() {
-        admission_checks::expression_of(of_messages, expression, &[Type::String], &expression_path, errors);
+        admission_checks::expression_of(
+            of_messages,
+            expression,
+            &[Type::String],
+            &expression_path,
+            errors,
+        );
     } else if !expression.is_empty() {
-        errors.invalid(&expression_path, expression, "must be non-empty if specified");
+        errors.invalid(
+            &expression_path,
+            expression,
+            "must be non-empty if specified",
+        );
     }
     let message = validation.text("message");
     if !message.is_empty() && message.trim().is_empty() {
-        errors.invalid(&path.child("message"), message, "message must be non-empty if specified");
+        errors.invalid(
+            &path.child("message"),
+            message,
+            "message must be non-empty if specified",
+        );
     } else if message.trim().contains(['\n', '\r']) {
-        errors.invalid(&path.child("message"), message, "message must not contain line breaks");
+        errors.invalid(
+            &path.child("message"),
+            message,
+            "message must not contain line breaks",
+        );
     }
     admission_checks::one_of_if_present(validation, "reason", REASONS, path, errors);
 }
 
-fn validate_annotation(annotation: &Value, policy: &str, compiler: &Compiler, path: &Path, errors: &mut Errors) {
+fn validate_annotation(
+    annotation: &Value,
+    policy: &str,
+    compiler: &Compiler,
+    path: &Path,
+    errors: &mut Errors,
+) {
     let (key, key_path) = (annotation.text("key"), path.child("key"));
     if policy.is_empty() {
         errors.invalid(&key_path, key, "requires metadata.name be non-empty");
@@ -122,7 +175,10 @@ fn validate_annotation(annotation: &Value, policy: &str, compiler: &Compiler, pa
         let whole = format!("{policy}/{key}");
         errors.messages(&key_path, &whole, names::qualified_name(&whole));
     }
-    let (expression, expression_path) = (annotation.text("valueExpression"), path.child("valueExpression"));
+    let (expression, expression_path) = (
+        annotation.text("valueExpression"),
+        path.child("valueExpression"),
+    );
     match expression.trim().len() {
         0 => errors.required(&expression_path, "valueExpression is not specified"),
         1..=MAX_ANNOTATION_LENGTH => {
@@ -134,7 +190,10 @@ fn validate_annotation(annotation: &Value, policy: &str, compiler: &Compiler, pa
                 errors,
             );
         }
-        _ => errors.required(&expression_path, format!("must not exceed {MAX_ANNOTATION_LENGTH} bytes in length")),
+        _ => errors.required(
+            &expression_path,
+            format!("must not exceed {MAX_ANNOTATION_LENGTH} bytes in length"),
+        ),
     }
 }
 
@@ -160,15 +219,26 @@ mod tests {
             spec[field] = value.clone();
         }
         let mut errors = Errors::new();
-        validate(&json!({"metadata": {"name": "limits"}, "spec": spec}), &mut errors);
-        errors.into_vec().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        validate(
+            &json!({"metadata": {"name": "limits"}, "spec": spec}),
+            &mut errors,
+        );
+        errors
+            .into_vec()
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join("; ")
     }
 
     #[test]
     fn policies_are_validated_in_upstreams_words() {
         let table = [
             (json!({}), ""),
-            (json!({"matchConstraints": null}), "spec.matchConstraints: Required value"),
+            (
+                json!({"matchConstraints": null}),
+                "spec.matchConstraints: Required value",
+            ),
             (
                 json!({"validations": []}),
                 "spec.validations: Required value: validations or auditAnnotations must contain at least one item; \

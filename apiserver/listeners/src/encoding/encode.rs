@@ -9,7 +9,11 @@ use super::accept::Encoding;
 use super::yaml;
 
 /// One document from encoded JSON. As upstream's, a JSON document ends with a line break.
-pub(crate) fn document(json: &Bytes, encoding: Encoding, pretty: bool) -> Result<Bytes, StatusError> {
+pub(crate) fn document(
+    json: &Bytes,
+    encoding: Encoding,
+    pretty: bool,
+) -> Result<Bytes, StatusError> {
     if encoding == Encoding::Json && !pretty {
         return Ok([json, &b"\n"[..]].concat().into());
     }
@@ -17,10 +21,18 @@ pub(crate) fn document(json: &Bytes, encoding: Encoding, pretty: bool) -> Result
     value_document(&value, encoding, pretty)
 }
 
-pub(crate) fn value_document(value: &Value, encoding: Encoding, pretty: bool) -> Result<Bytes, StatusError> {
+pub(crate) fn value_document(
+    value: &Value,
+    encoding: Encoding,
+    pretty: bool,
+) -> Result<Bytes, StatusError> {
     match encoding {
         Encoding::Json => {
-            let text = if pretty { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
+            let text = if pretty {
+                serde_json::to_vec_pretty(value)
+            } else {
+                serde_json::to_vec(value)
+            };
             let mut text = text.map_err(StatusError::internal)?;
             text.push(b'\n');
             Ok(text.into())
@@ -37,13 +49,20 @@ pub(super) fn not_acceptable(error: protobuf::Error) -> StatusError {
 }
 
 /// One event of a watch stream.
-pub(crate) fn watch_frame(kind: &str, object: &Value, encoding: Encoding) -> Result<Bytes, StatusError> {
+pub(crate) fn watch_frame(
+    kind: &str,
+    object: &Value,
+    encoding: Encoding,
+) -> Result<Bytes, StatusError> {
     match encoding {
         Encoding::Json | Encoding::Yaml => {
             let object = serde_json::to_vec(object).map_err(StatusError::internal)?;
             Ok(apiserver_cache::frame(kind, &object))
         }
-        Encoding::Protobuf => Ok(protobuf_frame(kind, &value_document(object, encoding, false)?)),
+        Encoding::Protobuf => Ok(protobuf_frame(
+            kind,
+            &value_document(object, encoding, false)?,
+        )),
     }
 }
 
@@ -78,7 +97,10 @@ mod tests {
     #[test]
     fn protobuf_frames_carry_their_length() {
         let frame = protobuf_frame("ADDED", &[7; 200]);
-        assert_eq!(u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize, frame.len() - 4);
+        assert_eq!(
+            u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize,
+            frame.len() - 4
+        );
         assert_eq!(&frame[4..11], b"\x0a\x05ADDED");
         // RawExtension of 203 bytes, in it the object of 200.
         assert_eq!(&frame[11..17], &[0x12, 0xcb, 0x01, 0x0a, 0xc8, 0x01]);

@@ -21,14 +21,18 @@ pub(crate) struct Form {
     pub include: IncludeObject,
     pub pretty: bool,
     pub gzip: bool,
-    /// The time from which the table of a list measures ages, in seconds since the epoch, if that is not the present.
+    /// The time from which the table of a list measures ages, in seconds since the epoch, if that
+    /// is not the present.
     pub now: Option<i64>,
 }
 
 impl Form {
     /// JSON as it is.
     pub const PLAIN: Form = Form {
-        accepted: Accepted { encoding: Encoding::Json, view: View::Plain },
+        accepted: Accepted {
+            encoding: Encoding::Json,
+            view: View::Plain,
+        },
         include: IncludeObject::Metadata,
         pretty: false,
         gzip: false,
@@ -38,12 +42,15 @@ impl Form {
 
 pub(super) fn send(builder: Builder, bytes: Bytes, form: Form) -> Response {
     if !form.gzip || bytes.len() < GZIP_FROM {
-        return builder.content_type(form.accepted.encoding.media_type()).bytes(bytes);
+        return builder
+            .content_type(form.accepted.encoding.media_type())
+            .bytes(bytes);
     }
     send_chunks(builder, stream::iter([Ok(bytes)]), None, form)
 }
 
-/// Sends a body as it is made. An error breaks the response off, so that no client takes a part for the whole.
+/// Sends a body as it is made. An error breaks the response off, so that no client takes a part for
+/// the whole.
 pub(super) fn send_chunks(
     builder: Builder,
     chunks: impl Stream<Item = Result<Bytes, StatusError>> + 'static,
@@ -52,8 +59,13 @@ pub(super) fn send_chunks(
 ) -> Response {
     let builder = builder.content_type(form.accepted.encoding.media_type());
     if form.gzip && length.is_none_or(|length| length >= GZIP_FROM) {
-        let builder = builder.header(header::CONTENT_ENCODING, "gzip").header(header::VARY, "Accept-Encoding");
+        let builder = builder
+            .header(header::CONTENT_ENCODING, "gzip")
+            .header(header::VARY, "Accept-Encoding");
         return builder.streaming(body::gzip(chunks));
     }
-    builder.finish(Body::Chunks(chunks.err_into().boxed_local(), length.map(|length| length as u64)))
+    builder.finish(Body::Chunks(
+        chunks.err_into().boxed_local(),
+        length.map(|length| length as u64),
+    ))
 }

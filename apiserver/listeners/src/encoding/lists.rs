@@ -1,7 +1,8 @@
 //! Lists in another form than the cached JSON: tables, metadata, protobuf, YAML and indented JSON.
 //!
-//! Objects are converted one at a time, and sent as the client takes them, so a list of any size holds a few megabytes. A large list is
-//! converted in steps, off the thread that serves other requests, and tenants take turns for the steps.
+//! Objects are converted one at a time, and sent as the client takes them, so a list of any size
+//! holds a few megabytes. A large list is converted in steps, off the thread that serves other
+//! requests, and tenants take turns for the steps.
 
 use std::sync::Arc;
 
@@ -61,12 +62,24 @@ pub(super) async fn respond(
     let is_small = listing.json_length() <= IN_PLACE_BYTES;
     let start = Cursor::new(listing, form, user.clone());
     let mut cursor = start.clone();
-    let mut first = if is_small { cursor.convert()? } else { Vec::new() };
-    while !cursor.is_done() && first.len() < if is_protobuf { MAX_WHOLE_PROTOBUF_BYTES } else { FIRST_CHUNK_BYTES } {
+    let mut first = if is_small {
+        cursor.convert()?
+    } else {
+        Vec::new()
+    };
+    while !cursor.is_done()
+        && first.len()
+            < if is_protobuf {
+                MAX_WHOLE_PROTOBUF_BYTES
+            } else {
+                FIRST_CHUNK_BYTES
+            }
+    {
         first.append(&mut cursor.step().await?);
     }
     if is_protobuf && !cursor.is_done() {
-        // The measuring is a part of the body, since the request's timeout must not end a list that makes progress.
+        // The measuring is a part of the body, since the request's timeout must not end a list that
+        // makes progress.
         let mut items_length = first.len();
         let measured = async move {
             while !cursor.is_done() {
@@ -75,12 +88,22 @@ pub(super) async fn respond(
             let (head, tail) = start.list.envelope(items_length)?;
             Ok::<_, StatusError>(start.into_chunks(head, tail))
         };
-        return Ok(send_chunks(builder, stream::once(measured).try_flatten(), None, form));
+        return Ok(send_chunks(
+            builder,
+            stream::once(measured).try_flatten(),
+            None,
+            form,
+        ));
     }
     let (mut head, tail) = cursor.list.envelope(first.len())?;
     head.append(&mut first);
     if !cursor.is_done() {
-        return Ok(send_chunks(builder, cursor.into_chunks(head, tail), None, form));
+        return Ok(send_chunks(
+            builder,
+            cursor.into_chunks(head, tail),
+            None,
+            form,
+        ));
     }
     head.extend_from_slice(&tail);
     Ok(send(builder, head.into(), form))
@@ -90,20 +113,36 @@ impl Cursor {
     fn new(listing: Listing, form: Form, user: Arc<User>) -> Cursor {
         let projection = views::projection(&listing.kind, form.accepted.view, form.include);
         let now = form.now.unwrap_or_else(|| time::now().as_second());
-        Cursor { list: Arc::new(List { listing, form, projection, now, user }), next: 0 }
+        Cursor {
+            list: Arc::new(List {
+                listing,
+                form,
+                projection,
+                now,
+                user,
+            }),
+            next: 0,
+        }
     }
 
     fn is_done(&self) -> bool {
         self.next == self.list.listing.entries.len()
     }
 
-    /// Returns the remaining items between `head` and `tail`. Each step begins when the client has taken the last.
-    fn into_chunks(self, head: Vec<u8>, tail: Bytes) -> impl Stream<Item = Result<Bytes, StatusError>> {
+    /// Returns the remaining items between `head` and `tail`. Each step begins when the client has
+    /// taken the last.
+    fn into_chunks(
+        self,
+        head: Vec<u8>,
+        tail: Bytes,
+    ) -> impl Stream<Item = Result<Bytes, StatusError>> {
         let items = stream::try_unfold(self, async |mut cursor| match cursor.is_done() {
             true => Ok(None),
             false => Ok(Some((Bytes::from(cursor.step().await?), cursor))),
         });
-        stream::iter([Ok(head.into())]).chain(items).chain(stream::iter([Ok(tail)]))
+        stream::iter([Ok(head.into())])
+            .chain(items)
+            .chain(stream::iter([Ok(tail)]))
     }
 
     /// Waits for the tenant's turn, and converts the next objects on another thread.
@@ -120,12 +159,18 @@ impl Cursor {
     }
 
     fn convert(&mut self) -> Result<Vec<u8>, StatusError> {
-        let List { listing, projection, .. } = &*self.list;
+        let List {
+            listing,
+            projection,
+            ..
+        } = &*self.list;
         let (table, mut out, mut read) = (self.list.table(), Vec::new(), 0);
         while read < STEP_BYTES
             && let Some(entry) = listing.entries.get(self.next)
         {
-            let object = projection.parse(&entry.to_json()).map_err(StatusError::internal)?;
+            let object = projection
+                .parse(&entry.to_json())
+                .map_err(StatusError::internal)?;
             let item = match &table {
                 Some(table) => table.row(object),
                 None => self.list.item(object),
@@ -140,8 +185,15 @@ impl Cursor {
 
 impl List {
     fn table(&self) -> Option<Table<'_>> {
-        let View::Table(version) = self.form.accepted.view else { return None };
-        Some(Table::new(&self.listing.kind, self.form.include, version, self.now))
+        let View::Table(version) = self.form.accepted.view else {
+            return None;
+        };
+        Some(Table::new(
+            &self.listing.kind,
+            self.form.include,
+            version,
+            self.now,
+        ))
     }
 
     /// Returns an object as an item of a list that is no table.
@@ -149,7 +201,8 @@ impl List {
         if self.form.accepted.view == View::Metadata {
             return views::metadata_of(object);
         }
-        // Built-in items leave out their type, as upstream's do. The protobuf encoder needs it, and does not write it.
+        // Built-in items leave out their type, as upstream's do. The protobuf encoder needs it, and
+        // does not write it.
         if let Some(members) = object.as_object_mut()
             && self.listing.kind.form.is_none()
             && self.form.accepted.encoding != Encoding::Protobuf
@@ -168,32 +221,46 @@ impl List {
         match self.form.accepted.encoding {
             // A JSON string has no raw line break, so each line is one of the layout.
             Encoding::Json if self.form.pretty => {
-                for line in serde_json::to_string_pretty(&item).map_err(StatusError::internal)?.lines() {
+                for line in serde_json::to_string_pretty(&item)
+                    .map_err(StatusError::internal)?
+                    .lines()
+                {
                     out.extend_from_slice(b"\n    ");
                     out.extend_from_slice(line.as_bytes());
                 }
             }
             Encoding::Json => serde_json::to_writer(out, &item).map_err(StatusError::internal)?,
-            Encoding::Yaml => out.extend_from_slice(yaml::document(&Value::Array(vec![item])).as_bytes()),
-            Encoding::Protobuf => out.append(&mut protobuf::encode_item(&item).map_err(encode::not_acceptable)?),
+            Encoding::Yaml => {
+                out.extend_from_slice(yaml::document(&Value::Array(vec![item])).as_bytes())
+            }
+            Encoding::Protobuf => {
+                out.append(&mut protobuf::encode_item(&item).map_err(encode::not_acceptable)?)
+            }
         }
         Ok(())
     }
 
     /// Returns what stands before and after the items. Only protobuf needs their length.
     fn envelope(&self, items_length: usize) -> Result<(Vec<u8>, Bytes), StatusError> {
-        let Form { accepted, pretty, .. } = self.form;
+        let Form {
+            accepted, pretty, ..
+        } = self.form;
         let empty = views::empty_list(&self.listing, accepted.view, self.table().as_ref());
         // The items are the last member, so the encoding of the empty list ends in `removed`.
         let (removed, opening, tail) = match accepted.encoding {
-            Encoding::Protobuf => return protobuf::list_envelope(&empty, items_length).map_err(encode::not_acceptable),
+            Encoding::Protobuf => {
+                return protobuf::list_envelope(&empty, items_length)
+                    .map_err(encode::not_acceptable);
+            }
             _ if self.listing.entries.is_empty() => ("", "", ""),
             Encoding::Json if pretty => ("]\n}\n", "", "\n  ]\n}\n"),
             Encoding::Json => ("]}\n", "", "]}\n"),
             Encoding::Yaml => (" []\n", "\n", ""),
         };
         let encoded = encode::value_document(&empty, accepted.encoding, pretty)?;
-        let head = encoded.strip_suffix(removed.as_bytes()).expect("the items are the last member");
+        let head = encoded
+            .strip_suffix(removed.as_bytes())
+            .expect("the items are the last member");
         Ok(([head, opening.as_bytes()].concat(), tail.into()))
     }
 }
@@ -211,33 +278,73 @@ mod tests {
     fn listing(count: usize, length: usize) -> Listing {
         let kind = Arc::new(Kind::new("", "v1", "ConfigMap", "configmaps"));
         let entry = |number| {
-            let object =
-                json!({"metadata": {"name": format!("c{number}")}, "data": {"a": "x".repeat(length), "b": "1\n2"}});
-            Arc::new(decode(&kind, &format!("a/c{number}"), object.to_string().as_bytes(), 7).unwrap())
+            let object = json!({"metadata": {"name": format!("c{number}")}, "data": {"a": "x".repeat(length), "b": "1\n2"}});
+            Arc::new(
+                decode(
+                    &kind,
+                    &format!("a/c{number}"),
+                    object.to_string().as_bytes(),
+                    7,
+                )
+                .unwrap(),
+            )
         };
         let entries = (0..count).map(entry).collect();
-        Listing { kind, entries, revision: 7, continue_token: "next".to_owned(), remaining: Some(3) }
+        Listing {
+            kind,
+            entries,
+            revision: 7,
+            continue_token: "next".to_owned(),
+            remaining: Some(3),
+        }
     }
 
     async fn body(listing: Listing, (encoding, pretty): (Encoding, bool), view: View) -> Body {
-        let form = Form { accepted: Accepted { encoding, view }, pretty, now: Some(0), ..Form::PLAIN };
-        respond(message::ok(), listing, form, &Arc::default()).await.unwrap().into_body()
+        let form = Form {
+            accepted: Accepted { encoding, view },
+            pretty,
+            now: Some(0),
+            ..Form::PLAIN
+        };
+        respond(message::ok(), listing, form, &Arc::default())
+            .await
+            .unwrap()
+            .into_body()
     }
 
     #[tokio::test]
     async fn the_pieces_of_a_list_are_the_encoding_of_the_whole() {
-        let encodings = [(Encoding::Json, true), (Encoding::Yaml, false), (Encoding::Protobuf, false)];
+        let encodings = [
+            (Encoding::Json, true),
+            (Encoding::Yaml, false),
+            (Encoding::Protobuf, false),
+        ];
         for (count, length) in [(0, 0), (2, 10), (45, 100_000)] {
             for view in [View::Plain, View::Metadata, View::Table("v1")] {
                 let compact: Vec<Bytes> =
-                    body(listing(count, length), (Encoding::Json, false), view).await.try_collect().await.unwrap();
+                    body(listing(count, length), (Encoding::Json, false), view)
+                        .await
+                        .try_collect()
+                        .await
+                        .unwrap();
                 let whole: Value = serde_json::from_slice(&compact.concat()).unwrap();
                 let items = whole.get("items").unwrap_or(&whole["rows"]);
-                assert_eq!((items.as_array().unwrap().len(), &whole["metadata"]["continue"]), (count, &json!("next")));
+                assert_eq!(
+                    (
+                        items.as_array().unwrap().len(),
+                        &whole["metadata"]["continue"]
+                    ),
+                    (count, &json!("next"))
+                );
                 for (encoding, pretty) in encodings {
-                    let Ok(expected) = encode::value_document(&whole, encoding, pretty) else { continue };
+                    let Ok(expected) = encode::value_document(&whole, encoding, pretty) else {
+                        continue;
+                    };
                     let body = body(listing(count, length), (encoding, pretty), view).await;
-                    assert!(body.length().is_none_or(|length| length == expected.len() as u64));
+                    assert!(
+                        body.length()
+                            .is_none_or(|length| length == expected.len() as u64)
+                    );
                     let chunks: Vec<Bytes> = body.try_collect().await.unwrap();
                     assert!(chunks.concat() == expected, "{count} {view:?} {encoding:?}");
                 }
@@ -248,8 +355,11 @@ mod tests {
     #[tokio::test]
     async fn a_large_list_is_made_in_bounded_chunks() {
         for encoding in [(Encoding::Json, true), (Encoding::Protobuf, false)] {
-            let chunks: Vec<Bytes> =
-                body(listing(40, 300_000), encoding, View::Plain).await.try_collect().await.unwrap();
+            let chunks: Vec<Bytes> = body(listing(40, 300_000), encoding, View::Plain)
+                .await
+                .try_collect()
+                .await
+                .unwrap();
             assert!(chunks.iter().all(|chunk| chunk.len() < 1 << 20));
         }
     }

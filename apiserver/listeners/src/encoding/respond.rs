@@ -34,15 +34,25 @@ pub(crate) async fn respond(
     body: &mut Option<Incoming>,
 ) -> Response {
     // Custom objects have no protobuf form, and clients that prefer it read JSON too.
-    if kind.form.is_some() && form.accepted.encoding == Encoding::Protobuf && form.accepted.view == View::Plain {
+    if kind.form.is_some()
+        && form.accepted.encoding == Encoding::Protobuf
+        && form.accepted.view == View::Plain
+    {
         form.accepted.encoding = Encoding::Json;
     }
     let code = StatusCode::from_u16(respond.code).unwrap_or(StatusCode::OK);
     let builder = begin(code, &respond.warnings);
     let result = match respond.content {
-        Content::Object(json) if json.len() >= SHARED_FROM && form.accepted.view == View::Plain && is_json(form) => {
+        Content::Object(json)
+            if json.len() >= SHARED_FROM && form.accepted.view == View::Plain && is_json(form) =>
+        {
             let length = json.len() + 1;
-            Ok(send_chunks(builder, stream::iter([json, "\n".into()]).map(Ok), Some(length), form))
+            Ok(send_chunks(
+                builder,
+                stream::iter([json, "\n".into()]).map(Ok),
+                Some(length),
+                form,
+            ))
         }
         Content::Object(json) => object(kind, &json, form).map(|bytes| send(builder, bytes, form)),
         Content::List(listing) if form.accepted.view == View::Plain && is_json(form) => {
@@ -51,24 +61,38 @@ pub(crate) async fn respond(
         Content::List(listing) => Box::pin(lists::respond(builder, listing, form, user)).await,
         Content::Watch(watch) => {
             if let Some(body) = body.take_if(|_| request.wants_websocket()) {
-                let upgraded =
-                    Box::pin(watching::over_websocket(watch, form.accepted, form.include, request, body)).await;
+                let upgraded = Box::pin(watching::over_websocket(
+                    watch,
+                    form.accepted,
+                    form.include,
+                    request,
+                    body,
+                ))
+                .await;
                 return upgraded.unwrap_or_else(|failure| error(&failure, form));
             }
             let media_type = match form.accepted.encoding {
                 Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
                 _ => "application/json",
             };
-            Ok(builder.content_type(media_type).chunks(watching::frames(watch, form.accepted, form.include), None))
+            Ok(builder
+                .content_type(media_type)
+                .chunks(watching::frames(watch, form.accepted, form.include), None))
         }
     };
     result.unwrap_or_else(|failure| error(&failure, form))
 }
 
 fn begin(code: StatusCode, warnings: &[String]) -> Builder {
-    let builder =
-        message::with_status(code).header(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
-    warnings::headers(warnings).into_iter().fold(builder, |builder, warning| builder.header(header::WARNING, warning))
+    let builder = message::with_status(code).header(
+        header::CACHE_CONTROL,
+        HeaderValue::from_static("no-cache, private"),
+    );
+    warnings::headers(warnings)
+        .into_iter()
+        .fold(builder, |builder, warning| {
+            builder.header(header::WARNING, warning)
+        })
 }
 
 pub(crate) fn error(failure: &StatusError, form: Form) -> Response {
@@ -107,5 +131,10 @@ fn plain_list(builder: Builder, listing: Listing, form: Form) -> Response {
         return send(builder, listing.json(), form);
     }
     // The length is known, so clients can make room at once.
-    send_chunks(builder, body::list_chunks(listing).map(Ok), Some(length), form)
+    send_chunks(
+        builder,
+        body::list_chunks(listing).map(Ok),
+        Some(length),
+        form,
+    )
 }

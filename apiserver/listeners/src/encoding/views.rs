@@ -14,8 +14,18 @@ use super::accept::View;
 /// For its columns, which are the same whatever is scaled.
 static SCALE: LazyLock<Kind> = LazyLock::new(|| {
     Kind::new("autoscaling", "v1", "Scale", "scales").columns(vec![
-        Column::new("Desired", "integer", "The replicas that are wanted.", Cell::Path(&["spec", "replicas"])),
-        Column::new("Available", "integer", "The replicas that there are.", Cell::Path(&["status", "replicas"])),
+        Column::new(
+            "Desired",
+            "integer",
+            "The replicas that are wanted.",
+            Cell::Path(&["spec", "replicas"]),
+        ),
+        Column::new(
+            "Available",
+            "integer",
+            "The replicas that there are.",
+            Cell::Path(&["status", "replicas"]),
+        ),
         cells::age_column(),
     ])
 });
@@ -25,7 +35,9 @@ pub(crate) fn include_object(text: &str) -> Result<IncludeObject, StatusError> {
         "" | "Metadata" => Ok(IncludeObject::Metadata),
         "None" => Ok(IncludeObject::None),
         "Object" => Ok(IncludeObject::Object),
-        other => Err(StatusError::bad_request(format!("unrecognized includeObject value: {other:?}"))),
+        other => Err(StatusError::bad_request(format!(
+            "unrecognized includeObject value: {other:?}"
+        ))),
     }
 }
 
@@ -48,7 +60,11 @@ pub(crate) fn of_object(
 ) -> Result<Value, StatusError> {
     // A response may also be a Status, or the object of a subresource.
     let is_of_kind = json.starts_with(kind.opening.as_bytes());
-    let projection = if is_of_kind { projection(kind, view, include) } else { Projection::Whole };
+    let projection = if is_of_kind {
+        projection(kind, view, include)
+    } else {
+        Projection::Whole
+    };
     let object = projection.parse(json).map_err(StatusError::internal)?;
     if object["kind"] == "Status" && object["apiVersion"] == "v1" {
         return Ok(object);
@@ -62,20 +78,28 @@ pub(crate) fn of_object(
                 ..tables::Meta::default()
             };
             let is_scale = object["kind"] == "Scale" && object["apiVersion"] == "autoscaling/v1";
-            let table = Table::new(if is_scale { &SCALE } else { kind }, include, version, time::now().as_second());
+            let table = Table::new(
+                if is_scale { &SCALE } else { kind },
+                include,
+                version,
+                time::now().as_second(),
+            );
             table.with_rows(&meta, with_columns, vec![table.row(object)])
         }
     })
 }
 
-/// Returns a list in this view without its items, which are its last member. `table` is there if the view is one.
+/// Returns a list in this view without its items, which are its last member. `table` is there if
+/// the view is one.
 pub(super) fn empty_list(listing: &Listing, view: View, table: Option<&Table<'_>>) -> Value {
     let revision = listing.revision.to_string();
     if let Some(table) = table {
         let meta = tables::Meta {
             resource_version: revision,
             continue_token: listing.continue_token.clone(),
-            remaining_item_count: listing.remaining.and_then(|remaining| i64::try_from(remaining).ok()),
+            remaining_item_count: listing
+                .remaining
+                .and_then(|remaining| i64::try_from(remaining).ok()),
         };
         return table.with_rows(&meta, true, Vec::new());
     }

@@ -1,7 +1,8 @@
 //! JSON documents as YAML for people and for the tools they have.
 //!
-//! Many readers, kubectl among them, still know YAML 1.1, in which a bare `yes` is a boolean, `1_000` a number and `=` a type of
-//! its own. So only what no version takes for something else goes without quotes.
+//! Many readers, kubectl among them, still know YAML 1.1, in which a bare `yes` is a boolean,
+//! `1_000` a number and `=` a type of its own. So only what no version takes for something else
+//! goes without quotes.
 
 use std::fmt::Write;
 
@@ -86,13 +87,16 @@ fn write_scalar(value: &Value, indent: usize, out: &mut String) {
     out.push('\n');
 }
 
-/// Whether a text of several lines can stand as it is: it has no space that would be lost and nothing that has to be escaped.
+/// Whether a text of several lines can stand as it is: it has no space that would be lost and
+/// nothing that has to be escaped.
 fn is_block(text: &str) -> bool {
     let body = text.strip_suffix('\n').unwrap_or(text);
     body.contains('\n')
         && !body.starts_with([' ', '\n', '\t'])
         && !body.ends_with('\n')
-        && !text.chars().any(|letter| letter != '\n' && letter != '\t' && has_to_be_escaped(letter))
+        && !text
+            .chars()
+            .any(|letter| letter != '\n' && letter != '\t' && has_to_be_escaped(letter))
         && !body.lines().any(|line| line.ends_with([' ', '\t']))
 }
 
@@ -109,7 +113,9 @@ fn write_text(text: &str, out: &mut String) {
             '\n' => out.push_str("\\n"),
             '\t' => out.push_str("\\t"),
             '\r' => out.push_str("\\r"),
-            letter if has_to_be_escaped(letter) => drop(write!(out, "\\u{:04x}", u32::from(letter))),
+            letter if has_to_be_escaped(letter) => {
+                drop(write!(out, "\\u{:04x}", u32::from(letter)))
+            }
             letter => out.push(letter),
         }
     }
@@ -118,7 +124,11 @@ fn write_text(text: &str, out: &mut String) {
 
 /// Control characters, and what some reader takes for the end of a line or refuses.
 fn has_to_be_escaped(letter: char) -> bool {
-    letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    letter.is_control()
+        || matches!(
+            letter,
+            '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        )
 }
 
 fn is_plain(text: &str) -> bool {
@@ -139,7 +149,16 @@ mod tests {
 
     #[test]
     fn what_some_version_takes_for_something_else_is_quoted() {
-        let bare = ["web", "nginx:1.27", "/var/log", "apps/v1", "two words", "a=b", "e5", "NodePort"];
+        let bare = [
+            "web",
+            "nginx:1.27",
+            "/var/log",
+            "apps/v1",
+            "two words",
+            "a=b",
+            "e5",
+            "NodePort",
+        ];
         for text in bare {
             assert_eq!(document(&json!(text)), format!("{text}\n"));
         }
@@ -183,7 +202,10 @@ mod tests {
         for text in quoted {
             assert_eq!(document(&json!(text)), format!("\"{text}\"\n"));
         }
-        assert_eq!(document(&json!("a\u{7f}\u{85}\"\\")), "\"a\\u007f\\u0085\\\"\\\\\"\n");
+        assert_eq!(
+            document(&json!("a\u{7f}\u{85}\"\\")),
+            "\"a\\u007f\\u0085\\\"\\\\\"\n"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A priority level at work: requests wait here for the seats that [`Queues`] grants, and give them back when they are dropped.
+//! A priority level at work: requests wait here for the seats that [`Queues`] grants, and give them
+//! back when they are dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,11 @@ impl Seats {
     }
 
     fn new(held: Option<(Arc<Level>, Grant)>, series: Arc<Series>, since: Instant) -> Seats {
-        let seats = Seats { held, series, since };
+        let seats = Seats {
+            held,
+            series,
+            since,
+        };
         seats.series.dispatched.inc();
         seats.series.executing.inc();
         seats.series.executing_seats.inc_by(seats.count());
@@ -36,12 +41,16 @@ impl Seats {
     }
 
     fn count(&self) -> i64 {
-        self.held.as_ref().map_or(1, |(_, grant)| grant.seats.into())
+        self.held
+            .as_ref()
+            .map_or(1, |(_, grant)| grant.seats.into())
     }
 
     /// The bucket of the tenant that holds the seats, if it is busy.
     pub fn busy_tenant(&self) -> Option<usize> {
-        self.held.as_ref().and_then(|(_, grant)| grant.is_busy.then_some(grant.bucket))
+        self.held
+            .as_ref()
+            .and_then(|(_, grant)| grant.is_busy.then_some(grant.bucket))
     }
 }
 
@@ -50,7 +59,9 @@ impl Drop for Seats {
         self.series.executing.dec();
         self.series.executing_seats.dec_by(self.count());
         if let Some((level, grant)) = self.held.take() {
-            level.change(|queues, now| queues.release(grant, now.saturating_duration_since(self.since), now));
+            level.change(|queues, now| {
+                queues.release(grant, now.saturating_duration_since(self.since), now)
+            });
         }
     }
 }
@@ -85,7 +96,12 @@ impl Level {
     }
 
     /// None: the request is rejected, at once or after `wait_limit`.
-    pub async fn enter(self: &Arc<Level>, demand: Demand, series: &Arc<Series>, wait_limit: Duration) -> Option<Seats> {
+    pub async fn enter(
+        self: &Arc<Level>,
+        demand: Demand,
+        series: &Arc<Series>,
+        wait_limit: Duration,
+    ) -> Option<Seats> {
         let (now, mut granted) = (Instant::now(), None);
         let waiter = || {
             let (sender, receiver) = oneshot::channel();
@@ -105,8 +121,17 @@ impl Level {
             Arrival::Queued(ticket) => ticket,
         };
         series.in_queue.inc();
-        let mut queued = Queued { level: self, series, ticket, since: now, rejection: Some("cancelled") };
-        let seats = tokio::time::timeout(wait_limit, granted.as_mut()?).await.ok().and_then(Result::ok);
+        let mut queued = Queued {
+            level: self,
+            series,
+            ticket,
+            since: now,
+            rejection: Some("cancelled"),
+        };
+        let seats = tokio::time::timeout(wait_limit, granted.as_mut()?)
+            .await
+            .ok()
+            .and_then(Result::ok);
         queued.rejection = seats.is_none().then_some("time-out");
         seats
     }
@@ -131,7 +156,8 @@ impl Level {
             change(&mut queues, now);
             std::iter::from_fn(|| queues.next(now)).collect()
         };
-        // Outside the lock: seats whose request has just gone are dropped here, which comes back to this function.
+        // Outside the lock: seats whose request has just gone are dropped here, which comes back to
+        // this function.
         for (grant, (series, sender)) in ready {
             drop(sender.send(Seats::new(Some((self.clone(), grant)), series, now)));
         }

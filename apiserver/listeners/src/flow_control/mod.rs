@@ -1,8 +1,9 @@
-//! API Priority and Fairness (KEP-1040): FlowSchemas sort requests into priority levels, each level has its own seats, and the
-//! flows within a level take turns.
+//! API Priority and Fairness (KEP-1040): FlowSchemas sort requests into priority levels, each level
+//! has its own seats, and the flows within a level take turns.
 //!
-//! `matching`, `queues` and `shares` decide without I/O. `level` makes requests wait, `pacing` shares a thread's CPU time, and
-//! `objects` keeps the API objects. `tenants` bounds what outlasts a request's seats.
+//! `matching`, `queues` and `shares` decide without I/O. `level` makes requests wait, `pacing`
+//! shares a thread's CPU time, and `objects` keeps the API objects. `tenants` bounds what outlasts
+//! a request's seats.
 
 mod configuration;
 mod level;
@@ -56,7 +57,9 @@ impl FlowControl {
     pub fn new(cluster: Cluster, seats: u32, registry: &mut Registry) -> Option<FlowControl> {
         let flow_control = FlowControl {
             schemas: cluster.registry().served_resource(GROUP, "flowschemas")?,
-            levels: cluster.registry().served_resource(GROUP, "prioritylevelconfigurations")?,
+            levels: cluster
+                .registry()
+                .served_resource(GROUP, "prioritylevelconfigurations")?,
             cluster,
             seats,
             configuration: ArcSwap::default(),
@@ -79,20 +82,29 @@ impl FlowControl {
         seats: impl FnOnce() -> u32,
         wait_limit: Duration,
     ) -> Result<Seats, StatusError> {
-        let Some(level) = &schema.level else { return Ok(Seats::exempt(&schema.series)) };
+        let Some(level) = &schema.level else {
+            return Ok(Seats::exempt(&schema.series));
+        };
         let (flow, tenant) = match schema.spec.distinguisher_method {
             Some(Method::ByUser) => (user.name.as_str(), tenants::tenant_of(user)),
             Some(Method::ByNamespace) => (info.namespace, info.namespace),
             None => ("", ""),
         };
         let hash = |distinguisher: &str| self.hasher.hash_one((&schema.name, distinguisher));
-        let demand = Demand { flow: hash(flow), tenant: hash(tenant), seats: seats() };
+        let demand = Demand {
+            flow: hash(flow),
+            tenant: hash(tenant),
+            seats: seats(),
+        };
         let seats = level.enter(demand, &schema.series, wait_limit).await;
-        seats.ok_or_else(|| StatusError::too_many_requests("Too many requests, please try again later.", 1))
+        seats.ok_or_else(|| {
+            StatusError::too_many_requests("Too many requests, please try again later.", 1)
+        })
     }
 
-    /// Follows the API objects and keeps them, until the future is dropped. `tried` is called after each attempt to keep them:
-    /// requests are served by the built-in defaults meanwhile, so a webhook that refuses the objects must not keep the server unready.
+    /// Follows the API objects and keeps them, until the future is dropped. `tried` is called after
+    /// each attempt to keep them: requests are served by the built-in defaults meanwhile, so a
+    /// webhook that refuses the objects must not keep the server unready.
     pub async fn run(&self, tried: impl Fn()) {
         tokio::join!(
             keelson_process::supervised!("flow-control", self.follow_objects()),
@@ -142,7 +154,10 @@ impl FlowControl {
     fn reconfigure(&self) {
         let cache = self.cluster.cache();
         let (schemas, levels) = (cache.snapshot(&self.schemas), cache.snapshot(&self.levels));
-        let next = self.configuration.load().followed_by(self.seats, &schemas, &levels, &self.metrics);
+        let next =
+            self.configuration
+                .load()
+                .followed_by(self.seats, &schemas, &levels, &self.metrics);
         self.configuration.store(Arc::new(next));
     }
 }

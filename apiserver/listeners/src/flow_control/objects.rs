@@ -1,4 +1,5 @@
-//! Keeps the default FlowSchemas and PriorityLevelConfigurations in the cluster, and each FlowSchema's `Dangling` condition true.
+//! Keeps the default FlowSchemas and PriorityLevelConfigurations in the cluster, and each
+//! FlowSchema's `Dangling` condition true.
 
 use std::sync::Arc;
 
@@ -12,16 +13,32 @@ use serde_json::{Value, json};
 
 use super::defaults::{self, AUTO_UPDATE};
 
-/// Creates the defaults that are missing, and undoes changes that their annotation does not protect.
-pub(super) async fn ensure(cluster: &Cluster, kind: &Arc<Kind>, defaults: &[Value]) -> Result<(), StatusError> {
+/// Creates the defaults that are missing, and undoes changes that their annotation does not
+/// protect.
+pub(super) async fn ensure(
+    cluster: &Cluster,
+    kind: &Arc<Kind>,
+    defaults: &[Value],
+) -> Result<(), StatusError> {
     for default in defaults {
         let name = meta::name(default);
-        let request = match cluster.cache().get(kind, "", name).map(|entry| entry.value()).transpose()? {
+        let request = match cluster
+            .cache()
+            .get(kind, "", name)
+            .map(|entry| entry.value())
+            .transpose()?
+        {
             None => Request::to_create(kind, "", name, default),
             Some(mut present) if is_outdated(&present, defaults, default) => {
                 present["spec"] = default["spec"].clone();
-                let body = Body { bytes: present.to_string().into(), content_type: String::new() };
-                Request { body, ..Request::own(Verb::Update, kind, "", name) }
+                let body = Body {
+                    bytes: present.to_string().into(),
+                    content_type: String::new(),
+                };
+                Request {
+                    body,
+                    ..Request::own(Verb::Update, kind, "", name)
+                }
             }
             Some(_) => continue,
         };
@@ -39,8 +56,8 @@ fn is_outdated(present: &Value, defaults: &[Value], default: &Value) -> bool {
         _ if defaults::fixed_spec(defaults, meta::name(default)).is_some() => true,
         _ if default["spec"]["type"] == "Exempt" => false,
         Some(value) => value == "true",
-        // Upstream takes such an object for its own if nobody has changed its spec. Here it is a user's, from before the
-        // server had defaults.
+        // Upstream takes such an object for its own if nobody has changed its spec. Here it is a
+        // user's, from before the server had defaults.
         None => false,
     };
     is_ours && !same(&present["spec"], &default["spec"])
@@ -55,8 +72,15 @@ pub(super) async fn report_dangling(
     let entries: Vec<_> = snapshot.iter().cloned().collect();
     for entry in entries {
         let mark = |schema: &mut Value| {
-            let level = schema.at(&["spec", "priorityLevelConfiguration"]).text("name").to_owned();
-            set_dangling(schema, &level, cluster.cache().get(levels, "", &level).is_some())
+            let level = schema
+                .at(&["spec", "priorityLevelConfiguration"])
+                .text("name")
+                .to_owned();
+            set_dangling(
+                schema,
+                &level,
+                cluster.cache().get(levels, "", &level).is_some(),
+            )
         };
         if !mark(&mut entry.value()?) {
             continue;
@@ -66,7 +90,10 @@ pub(super) async fn report_dangling(
             mark(schema);
             Ok(())
         };
-        match cluster.modify(&request, schemas, "", entry.name(), change).await {
+        match cluster
+            .modify(&request, schemas, "", entry.name(), change)
+            .await
+        {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
         }
@@ -81,10 +108,15 @@ fn set_dangling(schema: &mut Value, level: &str, level_exists: bool) -> bool {
     } else {
         ("True", "NotFound", "but there is no such object")
     };
-    let message = format!("This FlowSchema references the PriorityLevelConfiguration object named {level:?} {ending}");
+    let message = format!(
+        "This FlowSchema references the PriorityLevelConfiguration object named {level:?} {ending}"
+    );
     let mut conditions = schema.sub("status").items("conditions").to_vec();
     let is_dangling = |condition: &Value| condition.text("type") == "Dangling";
-    if conditions.iter().any(|found| is_dangling(found) && found["status"] == status && found["message"] == message) {
+    if conditions
+        .iter()
+        .any(|found| is_dangling(found) && found["status"] == status && found["message"] == message)
+    {
         return false;
     }
     conditions.retain(|condition| !is_dangling(condition));

@@ -1,9 +1,10 @@
 //! Keeps a busy tenant's requests from standing in front of everybody else's on a worker thread.
 //!
-//! Seats bound how many requests execute, but a thread runs its ready tasks in turn, so a request that arrives behind two hundred
-//! of a flood waits for all their CPU time, at each of its steps. Therefore the steps of a busy tenant's requests run one after the other,
-//! and after each slice of time the thread first looks for other work. Each tenant has its own queue, because one that sends a
-//! request at a time can count as busy too. Nothing waits while the thread is idle.
+//! Seats bound how many requests execute, but a thread runs its ready tasks in turn, so a request
+//! that arrives behind two hundred of a flood waits for all their CPU time, at each of its steps.
+//! Therefore the steps of a busy tenant's requests run one after the other, and after each slice of
+//! time the thread first looks for other work. Each tenant has its own queue, because one that
+//! sends a request at a time can count as busy too. Nothing waits while the thread is idle.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -22,10 +23,15 @@ thread_local! {
     static TURNS: RefCell<HashMap<usize, Arc<Mutex<Instant>>>> = RefCell::default();
 }
 
-/// Runs a request, each step in its turn if it is of the busy tenant in `bucket`. Pacing only the start would not do: requests that
-/// waited for one response of the store all go on at once.
-pub(crate) async fn paced<Output>(bucket: Option<usize>, mut work: Pin<&mut impl Future<Output = Output>>) -> Output {
-    let Some(bucket) = bucket else { return work.await };
+/// Runs a request, each step in its turn if it is of the busy tenant in `bucket`. Pacing only the
+/// start would not do: requests that waited for one response of the store all go on at once.
+pub(crate) async fn paced<Output>(
+    bucket: Option<usize>,
+    mut work: Pin<&mut impl Future<Output = Output>>,
+) -> Output {
+    let Some(bucket) = bucket else {
+        return work.await;
+    };
     loop {
         take_turn(bucket).await;
         if let Poll::Ready(output) = futures::poll!(work.as_mut()) {
@@ -55,10 +61,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_tenant_does_not_wait_for_the_flood_of_another() {
-        let (order, mut requests) = (Arc::new(parking_lot::Mutex::new(Vec::new())), tokio::task::JoinSet::new());
+        let (order, mut requests) = (
+            Arc::new(parking_lot::Mutex::new(Vec::new())),
+            tokio::task::JoinSet::new(),
+        );
         let mut store = Vec::new();
         for bucket in [0; 40].into_iter().chain([1]) {
-            let (order, (ask, asked), (respond, response)) = (order.clone(), oneshot::channel(), oneshot::channel());
+            let (order, (ask, asked), (respond, response)) =
+                (order.clone(), oneshot::channel(), oneshot::channel());
             let request = async move {
                 ask.send(()).unwrap();
                 response.await.unwrap();
@@ -70,7 +80,9 @@ mod tests {
             asked.await.unwrap();
             store.push(respond);
         }
-        store.into_iter().for_each(|respond| respond.send(()).unwrap());
+        store
+            .into_iter()
+            .for_each(|respond| respond.send(()).unwrap());
         requests.join_all().await;
         let order = order.lock();
         assert!(order[..5].contains(&1), "{order:?}");

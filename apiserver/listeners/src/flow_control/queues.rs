@@ -1,8 +1,9 @@
 //! The seats and queues of one priority level. It decides who runs next and does no waiting itself.
 //!
-//! As upstream, a flow is dealt a hand of queues (shuffle sharding) and joins the shortest, and queues are served in the order of
-//! the seat time that they have had (start-time fair queuing). Unlike upstream, a full level keeps a reserve for tenants that hold
-//! few seats: fair queuing alone leaves them waiting for as long as a flood's requests wait for a webhook.
+//! As upstream, a flow is dealt a hand of queues (shuffle sharding) and joins the shortest, and
+//! queues are served in the order of the seat time that they have had (start-time fair queuing).
+//! Unlike upstream, a full level keeps a reserve for tenants that hold few seats: fair queuing
+//! alone leaves them waiting for as long as a flood's requests wait for a webhook.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -142,30 +143,62 @@ impl<Waiter> Queues<Waiter> {
     }
 
     /// `waiter` is called if the request has to wait.
-    pub fn arrive(&mut self, mut demand: Demand, now: Instant, waiter: impl FnOnce() -> Waiter) -> Arrival {
+    pub fn arrive(
+        &mut self,
+        mut demand: Demand,
+        now: Instant,
+        waiter: impl FnOnce() -> Waiter,
+    ) -> Arrival {
         // As upstream, one request takes at most 15 % of a level.
-        demand.seats = demand.seats.clamp(1, (self.shape.nominal * 15).div_ceil(100).max(1));
-        self.peak = self.peak.max(self.in_use + self.waiting_seats + demand.seats);
-        if (self.waiting_seats == 0 && self.has_room(demand.seats)) || self.may_use_reserve(demand) {
+        demand.seats = demand
+            .seats
+            .clamp(1, (self.shape.nominal * 15).div_ceil(100).max(1));
+        self.peak = self
+            .peak
+            .max(self.in_use + self.waiting_seats + demand.seats);
+        if (self.waiting_seats == 0 && self.has_room(demand.seats)) || self.may_use_reserve(demand)
+        {
             return Arrival::Granted(self.grant(demand, None, now));
         }
-        let Some(queuing) = self.shape.queuing else { return Arrival::Rejected("concurrency-limit") };
-        let length = |queue: &usize| self.queues.get(queue).map_or(0, |queue| queue.waiting.len());
+        let Some(queuing) = self.shape.queuing else {
+            return Arrival::Rejected("concurrency-limit");
+        };
+        let length = |queue: &usize| {
+            self.queues
+                .get(queue)
+                .map_or(0, |queue| queue.waiting.len())
+        };
         let queue = hand(demand.flow, queuing).min_by_key(length).unwrap_or(0);
         if length(&queue) >= queuing.length_limit {
             return Arrival::Rejected("queue-full");
         }
         self.tickets += 1;
         self.waiting_seats += demand.seats;
-        let idle = Queue { waiting: VecDeque::new(), running: 0, seat_time: self.virtual_time };
-        self.queues.entry(queue).or_insert(idle).waiting.push_back((self.tickets, demand, waiter()));
-        Arrival::Queued(Ticket { queue, number: self.tickets })
+        let idle = Queue {
+            waiting: VecDeque::new(),
+            running: 0,
+            seat_time: self.virtual_time,
+        };
+        self.queues.entry(queue).or_insert(idle).waiting.push_back((
+            self.tickets,
+            demand,
+            waiter(),
+        ));
+        Arrival::Queued(Ticket {
+            queue,
+            number: self.tickets,
+        })
     }
 
     /// Takes a request out of its queue. Nothing happens if it has been granted meanwhile.
     pub fn cancel(&mut self, ticket: Ticket) {
-        let Some(queue) = self.queues.get_mut(&ticket.queue) else { return };
-        let position = queue.waiting.iter().position(|(number, ..)| *number == ticket.number);
+        let Some(queue) = self.queues.get_mut(&ticket.queue) else {
+            return;
+        };
+        let position = queue
+            .waiting
+            .iter()
+            .position(|(number, ..)| *number == ticket.number);
         if let Some((_, demand, _)) = position.and_then(|position| queue.waiting.remove(position)) {
             self.waiting_seats -= demand.seats;
             self.forget_if_idle(ticket.queue);
@@ -188,8 +221,12 @@ impl<Waiter> Queues<Waiter> {
 
     /// The request whose turn it is, if there are seats for it.
     pub fn next(&mut self, now: Instant) -> Option<(Grant, Waiter)> {
-        let waiting = self.queues.iter().filter(|(_, queue)| !queue.waiting.is_empty());
-        let (&index, queue) = waiting.min_by(|(_, one), (_, other)| one.seat_time.total_cmp(&other.seat_time))?;
+        let waiting = self
+            .queues
+            .iter()
+            .filter(|(_, queue)| !queue.waiting.is_empty());
+        let (&index, queue) =
+            waiting.min_by(|(_, one), (_, other)| one.seat_time.total_cmp(&other.seat_time))?;
         if !self.has_room(queue.waiting.front()?.1.seats) {
             return None;
         }
@@ -207,9 +244,14 @@ impl<Waiter> Queues<Waiter> {
         self.in_use == 0 || self.in_use + seats <= self.shape.nominal + self.borrowed
     }
 
-    /// The reserve is a quarter of the nominal seats, for tenants that hold less than a quarter of that.
+    /// The reserve is a quarter of the nominal seats, for tenants that hold less than a quarter of
+    /// that.
     fn may_use_reserve(&self, demand: Demand) -> bool {
-        let reserve = if self.shape.queuing.is_some() { self.shape.nominal / 4 } else { 0 };
+        let reserve = if self.shape.queuing.is_some() {
+            self.shape.nominal / 4
+        } else {
+            0
+        };
         self.tenants[bucket(demand.tenant)].seats < reserve / 4
             && self.in_use + demand.seats <= self.shape.nominal + self.borrowed + reserve
     }
@@ -220,7 +262,12 @@ impl<Waiter> Queues<Waiter> {
         let tenant = self.tenant(bucket, now);
         let is_busy = tenant.seats >= BUSY_SEATS || tenant.time[0] + tenant.time[1] >= BUSY_TIME;
         tenant.seats += demand.seats;
-        Grant { seats: demand.seats, is_busy, bucket, queue }
+        Grant {
+            seats: demand.seats,
+            is_busy,
+            bucket,
+            queue,
+        }
     }
 
     fn tenant(&mut self, bucket: usize, now: Instant) -> &mut Tenant {
@@ -230,7 +277,11 @@ impl<Waiter> Queues<Waiter> {
     }
 
     fn forget_if_idle(&mut self, index: usize) {
-        if self.queues.get(&index).is_some_and(|queue| queue.waiting.is_empty() && queue.running == 0) {
+        if self
+            .queues
+            .get(&index)
+            .is_some_and(|queue| queue.waiting.is_empty() && queue.running == 0)
+        {
             self.queues.remove(&index);
         }
     }
@@ -252,28 +303,45 @@ mod tests {
 
     use super::*;
 
-    const QUEUING: Queuing = Queuing { queues: 64, hand_size: 2, length_limit: 5 };
+    const QUEUING: Queuing = Queuing {
+        queues: 64,
+        hand_size: 2,
+        length_limit: 5,
+    };
 
     fn level(nominal: u32, queuing: Option<Queuing>) -> Queues<u64> {
         Queues::new(Shape { nominal, queuing }, Instant::now())
     }
 
     fn arrive(queues: &mut Queues<u64>, flow: u64, tenant: u64) -> Arrival {
-        queues.arrive(Demand { flow, tenant, seats: 1 }, Instant::now(), || flow)
+        queues.arrive(
+            Demand {
+                flow,
+                tenant,
+                seats: 1,
+            },
+            Instant::now(),
+            || flow,
+        )
     }
 
     #[test]
     fn a_level_without_queues_rejects() {
         let mut queues = level(20, None);
         assert!((0..20).all(|_| matches!(arrive(&mut queues, 1, 1), Arrival::Granted(_))));
-        assert_eq!(arrive(&mut queues, 2, 2), Arrival::Rejected("concurrency-limit"));
+        assert_eq!(
+            arrive(&mut queues, 2, 2),
+            Arrival::Rejected("concurrency-limit")
+        );
         assert_eq!(queues.take_peak(), 21);
     }
 
     #[test]
     fn a_flood_fills_only_its_own_hand_and_another_flow_is_served_before_its_backlog() {
         let mut queues = level(1, Some(QUEUING));
-        let Arrival::Granted(mut running) = arrive(&mut queues, 1, 1) else { panic!("a free seat") };
+        let Arrival::Granted(mut running) = arrive(&mut queues, 1, 1) else {
+            panic!("a free seat")
+        };
         assert!((0..10).all(|_| matches!(arrive(&mut queues, 1, 1), Arrival::Queued(_))));
         assert_eq!(arrive(&mut queues, 1, 1), Arrival::Rejected("queue-full"));
         assert!(matches!(arrive(&mut queues, 2, 2), Arrival::Queued(_)));
@@ -290,10 +358,16 @@ mod tests {
     #[test]
     fn a_tenant_with_many_flows_leaves_the_reserve_to_others() {
         let mut queues = level(32, Some(QUEUING));
-        let granted = (0..200).filter(|flow| matches!(arrive(&mut queues, *flow, 1), Arrival::Granted(_))).count();
+        let granted = (0..200)
+            .filter(|flow| matches!(arrive(&mut queues, *flow, 1), Arrival::Granted(_)))
+            .count();
         assert_eq!(granted, 32);
-        assert!(matches!(arrive(&mut queues, 1000, 2), Arrival::Granted(Grant { is_busy: false, .. })));
-        let granted = (3..100).filter(|tenant| matches!(arrive(&mut queues, *tenant, *tenant), Arrival::Granted(_)));
+        assert!(matches!(
+            arrive(&mut queues, 1000, 2),
+            Arrival::Granted(Grant { is_busy: false, .. })
+        ));
+        let granted = (3..100)
+            .filter(|tenant| matches!(arrive(&mut queues, *tenant, *tenant), Arrival::Granted(_)));
         assert_eq!(granted.count(), 7);
     }
 
@@ -302,13 +376,28 @@ mod tests {
         let (mut queues, now) = (level(32, None), Instant::now());
         let mut run = |at: u64, duration| {
             let now = now + Duration::from_secs(at);
-            let Arrival::Granted(grant) = queues.arrive(Demand { flow: 1, tenant: 1, seats: 1 }, now, || 0) else {
+            let Arrival::Granted(grant) = queues.arrive(
+                Demand {
+                    flow: 1,
+                    tenant: 1,
+                    seats: 1,
+                },
+                now,
+                || 0,
+            ) else {
                 panic!("a free seat")
             };
             queues.release(grant, duration, now);
             grant.is_busy
         };
-        assert_eq!([run(0, BUSY_TIME), run(1, Duration::ZERO), run(3, Duration::ZERO)], [false, true, false]);
+        assert_eq!(
+            [
+                run(0, BUSY_TIME),
+                run(1, Duration::ZERO),
+                run(3, Duration::ZERO)
+            ],
+            [false, true, false]
+        );
     }
 
     proptest! {

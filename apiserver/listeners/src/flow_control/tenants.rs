@@ -1,8 +1,9 @@
-//! What one tenant may have in this server beside its seats: watches and other streams, responses that it has not read yet, gRPC
-//! messages that it has sent, threads for its large writes, and turns for its searches.
+//! What one tenant may have in this server beside its seats: watches and other streams, responses
+//! that it has not read yet, gRPC messages that it has sent, threads for its large writes, and
+//! turns for its searches.
 //!
-//! Fairness counts tenants as well as flows, because a namespace can have any number of service accounts, and seats alone share
-//! neither CPU nor memory.
+//! Fairness counts tenants as well as flows, because a namespace can have any number of service
+//! accounts, and seats alone share neither CPU nor memory.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -78,28 +79,53 @@ impl Default for Tenants {
 
 impl Tenants {
     pub fn open_stream(&self, user: &User) -> Result<Held, StatusError> {
-        let why = || format!("{} has {STREAM_LIMIT} watches and other streams open: close some", tenant_of(user));
-        self.hold(&self.streams, user, 1, STREAM_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 5))
+        let why = || {
+            format!(
+                "{} has {STREAM_LIMIT} watches and other streams open: close some",
+                tenant_of(user)
+            )
+        };
+        self.hold(&self.streams, user, 1, STREAM_LIMIT)
+            .ok_or_else(|| StatusError::too_many_requests(why(), 5))
     }
 
     /// One response may be of any size.
     pub fn buffer_response(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
-        let why = || format!("{} has not read {} MiB of earlier responses yet", tenant_of(user), UNSENT_LIMIT >> 20);
-        self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+        let why = || {
+            format!(
+                "{} has not read {} MiB of earlier responses yet",
+                tenant_of(user),
+                UNSENT_LIMIT >> 20
+            )
+        };
+        self.hold(&self.unsent_bytes, user, bytes, UNSENT_LIMIT)
+            .ok_or_else(|| StatusError::too_many_requests(why(), 1))
     }
 
-    /// Objects of the past, which no cache shares, until they are sent. One list may be of any size.
+    /// Objects of the past, which no cache shares, until they are sent. One list may be of any
+    /// size.
     pub fn buffer_past(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
-        let why =
-            || format!("{} has not read {} MiB of earlier lists of the past yet", tenant_of(user), PAST_LIMIT >> 20);
-        self.hold(&self.past_bytes, user, bytes, PAST_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+        let why = || {
+            format!(
+                "{} has not read {} MiB of earlier lists of the past yet",
+                tenant_of(user),
+                PAST_LIMIT >> 20
+            )
+        };
+        self.hold(&self.past_bytes, user, bytes, PAST_LIMIT)
+            .ok_or_else(|| StatusError::too_many_requests(why(), 1))
     }
 
     pub fn large_head(&self, user: &User, bytes: usize) -> Result<Held, StatusError> {
         let why = || {
-            format!("the open requests of {} have {} MiB of headers: close some", tenant_of(user), HEADS_LIMIT >> 20)
+            format!(
+                "the open requests of {} have {} MiB of headers: close some",
+                tenant_of(user),
+                HEADS_LIMIT >> 20
+            )
         };
-        self.hold(&self.head_bytes, user, bytes, HEADS_LIMIT).ok_or_else(|| StatusError::too_many_requests(why(), 1))
+        self.hold(&self.head_bytes, user, bytes, HEADS_LIMIT)
+            .ok_or_else(|| StatusError::too_many_requests(why(), 1))
     }
 
     /// A part of a message that must be read before it can be authorized.
@@ -107,22 +133,36 @@ impl Tenants {
         self.hold(&self.received_bytes, user, bytes, RECEIVED_LIMIT)
     }
 
-    /// Waits until the tenant has few large writes under way. Each holds its object parsed, so administrators wait too, in a queue
-    /// that they share with no tenant.
+    /// Waits until the tenant has few large writes under way. Each holds its object parsed, so
+    /// administrators wait too, in a queue that they share with no tenant.
     pub async fn large_write(&self, user: &User) -> Option<OwnedSemaphorePermit> {
         match user.in_group(User::MASTERS) {
-            true => self.large_writes_of_administrators.clone().acquire_owned().await.ok(),
+            true => self
+                .large_writes_of_administrators
+                .clone()
+                .acquire_owned()
+                .await
+                .ok(),
             false => self.turn(&self.large_writes, user, LARGE_WRITES).await,
         }
     }
 
-    /// The same for requests that search the cluster or its history. They wait here, so that they hold no seats meanwhile.
-    /// Administrators do not wait.
+    /// The same for requests that search the cluster or its history. They wait here, so that they
+    /// hold no seats meanwhile. Administrators do not wait.
     pub async fn search(&self, user: &User) -> Option<OwnedSemaphorePermit> {
-        if user.in_group(User::MASTERS) { None } else { self.turn(&self.searches, user, SEARCHES).await }
+        if user.in_group(User::MASTERS) {
+            None
+        } else {
+            self.turn(&self.searches, user, SEARCHES).await
+        }
     }
 
-    async fn turn(&self, turns: &Turns, user: &User, at_once: usize) -> Option<OwnedSemaphorePermit> {
+    async fn turn(
+        &self,
+        turns: &Turns,
+        user: &User,
+        at_once: usize,
+    ) -> Option<OwnedSemaphorePermit> {
         let turns = turns[self.bucket(user)].get_or_init(|| Arc::new(Semaphore::new(at_once)));
         turns.clone().acquire_owned().await.ok()
     }
@@ -131,10 +171,20 @@ impl Tenants {
         (self.hasher.hash_one(tenant_of(user)) % BUCKETS as u64) as usize
     }
 
-    fn hold(&self, counts: &Arc<[AtomicUsize]>, user: &User, amount: usize, limit: usize) -> Option<Held> {
+    fn hold(
+        &self,
+        counts: &Arc<[AtomicUsize]>,
+        user: &User,
+        amount: usize,
+        limit: usize,
+    ) -> Option<Held> {
         let bucket = self.bucket(user);
         let before = counts[bucket].fetch_add(amount, Ordering::Relaxed);
-        let held = Held { counts: counts.clone(), bucket, amount };
+        let held = Held {
+            counts: counts.clone(),
+            bucket,
+            amount,
+        };
         (before < limit || user.in_group(User::MASTERS)).then_some(held)
     }
 }
@@ -148,7 +198,9 @@ mod tests {
         use futures::FutureExt;
         let (tenants, ada) = (Tenants::default(), User::new("ada", &[]));
         let others = (0..).map(|number| User::new(format!("user-{number}"), &[]));
-        let other = { others }.find(|other| tenants.bucket(other) != tenants.bucket(&ada)).expect("another bucket");
+        let other = { others }
+            .find(|other| tenants.bucket(other) != tenants.bucket(&ada))
+            .expect("another bucket");
         let mut turns = vec![tenants.search(&ada).await, tenants.search(&ada).await];
         assert!(tenants.search(&ada).now_or_never().is_none());
         assert!(tenants.search(&other).now_or_never().is_some());
@@ -159,10 +211,15 @@ mod tests {
     #[test]
     fn the_accounts_of_a_namespace_share_their_streams() {
         let tenants = Tenants::default();
-        let [one, other] = ["web:a", "web:b"].map(|name| User::new(format!("{}{name}", User::SERVICE_ACCOUNT), &[]));
-        let mut held: Vec<Held> =
-            (0..STREAM_LIMIT).map(|_| tenants.open_stream(&one).expect("within the limit")).collect();
-        assert_eq!(tenants.open_stream(&other).err().map(|error| error.code()), Some(429));
+        let [one, other] = ["web:a", "web:b"]
+            .map(|name| User::new(format!("{}{name}", User::SERVICE_ACCOUNT), &[]));
+        let mut held: Vec<Held> = (0..STREAM_LIMIT)
+            .map(|_| tenants.open_stream(&one).expect("within the limit"))
+            .collect();
+        assert_eq!(
+            tenants.open_stream(&other).err().map(|error| error.code()),
+            Some(429)
+        );
         held.pop();
         assert!(tenants.open_stream(&other).is_ok());
         assert_eq!(tenant_of(&User::new("oidc:ada", &[])), "oidc:ada");

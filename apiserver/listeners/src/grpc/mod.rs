@@ -1,4 +1,5 @@
-//! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside the messages.
+//! The gRPC listener: mutual TLS, for Keelson's own components. The same pipeline, and JSON inside
+//! the messages.
 
 mod accepted;
 pub mod calls;
@@ -43,8 +44,8 @@ pub enum Error {
     Tls(#[from] identity::Error),
 }
 
-/// Binds and serves in the background until the shutdown.
-/// Boxed, or the whole gRPC server would be compiled in the crate that awaits it, after every change to a kind.
+/// Binds and serves in the background until the shutdown. Boxed, or the whole gRPC server would be
+/// compiled in the crate that awaits it, after every change to a kind.
 pub fn serve(
     address: SocketAddr,
     tls: &TlsFiles,
@@ -62,8 +63,12 @@ async fn bind_and_spawn(
 ) -> Result<SocketAddr, Error> {
     let mut config = tls.server_config(ClientAuth::Required)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    let listener = TcpListener::bind(address).await.map_err(|error| Error::Bind(address, error))?;
-    let bound = listener.local_addr().map_err(|error| Error::Bind(address, error))?;
+    let listener = TcpListener::bind(address)
+        .await
+        .map_err(|error| Error::Bind(address, error))?;
+    let bound = listener
+        .local_addr()
+        .map_err(|error| Error::Bind(address, error))?;
     let (listener, config) = (Arc::new(listener), Arc::new(config));
     let endpoints = endpoints::Service::server(gate.pipeline.clone(), shutdown.clone());
     keelson_process::spawn(async move {
@@ -91,22 +96,28 @@ async fn serve_connections(
         .initial_connection_window_size(8 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(15)))
         .layer(tower::util::MapRequestLayer::new(accepted::with_addresses))
-        .layer(tower::util::MapRequestLayer::new(move |request| received::counted(&gate, request)))
+        .layer(tower::util::MapRequestLayer::new(move |request| {
+            received::counted(&gate, request)
+        }))
         .add_service(endpoints)
         .add_service(service)
         .serve_with_incoming_shutdown(incoming, shutdown.begun_owned())
         .await
 }
 
-/// Their events and responses go out at once. What the server's builder says of that does not hold for a listener of our own.
+/// Their events and responses go out at once. What the server's builder says of that does not hold
+/// for a listener of our own.
 fn connections(listener: Arc<TcpListener>) -> impl Stream<Item = std::io::Result<TcpStream>> {
     futures::stream::poll_fn(move |context| {
         let accepted = std::task::ready!(listener.poll_accept(context));
-        Poll::Ready(Some(accepted.and_then(|(connection, _)| connection.set_nodelay(true).map(|()| connection))))
+        Poll::Ready(Some(accepted.and_then(|(connection, _)| {
+            connection.set_nodelay(true).map(|()| connection)
+        })))
     })
 }
 
-/// Yields the accepted connections whose TLS handshake succeeds. tonic's own TLS would not pick up a renewed certificate.
+/// Yields the accepted connections whose TLS handshake succeeds. tonic's own TLS would not pick up
+/// a renewed certificate.
 fn secured(
     listener: Arc<TcpListener>,
     config: Arc<rustls::ServerConfig>,
@@ -115,7 +126,8 @@ fn secured(
     let acceptor = TlsAcceptor::from(config);
     let handshakes = connections(listener).map(move |connection| {
         let (acceptor, pipeline) = (acceptor.clone(), pipeline.clone());
-        let accepted = async move { Accepted::new(acceptor.accept(connection?).await?, pipeline).await };
+        let accepted =
+            async move { Accepted::new(acceptor.accept(connection?).await?, pipeline).await };
         async move { tokio::time::timeout(HANDSHAKE, accepted).await? }
     });
     handshakes.buffer_unordered(HANDSHAKES).filter(|shaken| {
@@ -133,8 +145,14 @@ mod tests {
     #[tokio::test]
     async fn connections_do_not_wait_for_more_to_send() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-        let accepted = connections(listener.into()).next().await.expect("a connection").expect("accepted");
+        let client = TcpStream::connect(listener.local_addr().expect("an address"))
+            .await
+            .expect("connected");
+        let accepted = connections(listener.into())
+            .next()
+            .await
+            .expect("a connection")
+            .expect("accepted");
         assert!(accepted.nodelay().expect("an option"));
         drop(client);
     }

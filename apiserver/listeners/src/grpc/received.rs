@@ -1,5 +1,5 @@
-//! Bounds the memory of a tenant's gRPC messages. Their target is in the same message as their body, so unlike a REST request they
-//! are read before they can be authorized or given seats.
+//! Bounds the memory of a tenant's gRPC messages. Their target is in the same message as their
+//! body, so unlike a REST request they are read before they can be authorized or given seats.
 
 use std::sync::Arc;
 
@@ -17,17 +17,31 @@ use crate::{credentials::Peer, gate::Gate};
 pub(crate) struct Received(Arc<Mutex<Option<Held>>>);
 
 pub(super) fn counted(gate: &Gate, mut request: Request<Body>) -> Request<Body> {
-    let certificate = request.extensions().get::<Peer>().and_then(|peer| peer.certificate.as_deref());
-    let user = certificate.and_then(|certificate| gate.pipeline.authenticator.revocations.user_of(certificate).ok());
+    let certificate = request
+        .extensions()
+        .get::<Peer>()
+        .and_then(|peer| peer.certificate.as_deref());
+    let user = certificate.and_then(|certificate| {
+        gate.pipeline
+            .authenticator
+            .revocations
+            .user_of(certificate)
+            .ok()
+    });
     // All clients that will fail authentication count as one tenant.
-    let (user, tenants, received) = (user.unwrap_or_default(), gate.tenants.clone(), Received::default());
+    let (user, tenants, received) = (
+        user.unwrap_or_default(),
+        gate.tenants.clone(),
+        Received::default(),
+    );
     request.extensions_mut().insert(received.clone());
     request.map(|body| {
         Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
             let frame = frame?;
             let more = tenants.receive(&user, frame.data_ref().map_or(0, |data| data.len()));
-            let more =
-                more.ok_or_else(|| Status::resource_exhausted("too many large requests of this user at once"))?;
+            let more = more.ok_or_else(|| {
+                Status::resource_exhausted("too many large requests of this user at once")
+            })?;
             match &mut *received.0.lock() {
                 Some(held) => held.absorb(more),
                 none => *none = Some(more),

@@ -1,4 +1,5 @@
-//! Calls of the gRPC port that an extension API server serves: they go on as HTTP, in the caller's name.
+//! Calls of the gRPC port that an extension API server serves: they go on as HTTP, in the caller's
+//! name.
 //!
 //! A leader's guard does not reach there, since it is a condition on this cluster's store.
 //!
@@ -36,13 +37,35 @@ pub(crate) struct Relay<'a> {
     pub options: &'a Options,
 }
 
-/// The target that the other server will read from the path, and that is therefore the one to authorize. A caller may put several
-/// segments into one field, as those of custom metrics do.
-pub(crate) fn target_over_http(remote: &Remote, target: &WireTarget) -> Result<WireTarget, StatusError> {
-    let WireTarget { group, version, resource, subresource, namespace, name } = target;
-    let question = question(remote, Target { group, version, resource, subresource, namespace, name });
+/// The target that the other server will read from the path, and that is therefore the one to
+/// authorize. A caller may put several segments into one field, as those of custom metrics do.
+pub(crate) fn target_over_http(
+    remote: &Remote,
+    target: &WireTarget,
+) -> Result<WireTarget, StatusError> {
+    let WireTarget {
+        group,
+        version,
+        resource,
+        subresource,
+        namespace,
+        name,
+    } = target;
+    let question = question(
+        remote,
+        Target {
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name,
+        },
+    );
     let read = path::parse(question.path()).filter(|read| !read.watch && read.rest.is_empty());
-    let read = read.filter(|_| path::is_unambiguous(question.path())).ok_or_else(StatusError::no_such_resource)?;
+    let read = read
+        .filter(|_| path::is_unambiguous(question.path()))
+        .ok_or_else(StatusError::no_such_resource)?;
     Ok(WireTarget {
         group: read.group.into_owned(),
         version: read.version.into_owned(),
@@ -53,9 +76,32 @@ pub(crate) fn target_over_http(remote: &Remote, target: &WireTarget) -> Result<W
     })
 }
 
-fn question(remote: &Remote, Target { namespace, resource, name, subresource, .. }: Target<'_>) -> Question {
-    let within = if namespace.is_empty() { "" } else { "namespaces" };
-    Question::new(&[&*remote.root(), within, namespace, resource, name, subresource].join("/"))
+fn question(
+    remote: &Remote,
+    Target {
+        namespace,
+        resource,
+        name,
+        subresource,
+        ..
+    }: Target<'_>,
+) -> Question {
+    let within = if namespace.is_empty() {
+        ""
+    } else {
+        "namespaces"
+    };
+    Question::new(
+        &[
+            &*remote.root(),
+            within,
+            namespace,
+            resource,
+            name,
+            subresource,
+        ]
+        .join("/"),
+    )
 }
 
 /// The same for the verb, which it reads from method and path.
@@ -76,7 +122,14 @@ impl Relay<'_> {
             .question()?
             .with("resourceVersion", &options.resource_version)
             .with("resourceVersionMatch", &options.resource_version_match)
-            .with("limit", &if options.limit > 0 { options.limit.to_string() } else { String::new() })
+            .with(
+                "limit",
+                &if options.limit > 0 {
+                    options.limit.to_string()
+                } else {
+                    String::new()
+                },
+            )
             .with("continue", &options.continue_token)
             .with("dryRun", if options.dry_run { "All" } else { "" })
             .with("force", if options.force { "true" } else { "" })
@@ -95,13 +148,23 @@ impl Relay<'_> {
     }
 
     pub async fn watch(self) -> Result<BoxStream<'static, WatchResponse>, StatusError> {
-        let after = self.options.send_initial_events.is_none().then(|| self.options.resource_version.clone());
-        let events = aggregation::watch(&self.cluster, self.remote, self.question()?, after).await?;
+        let after = self
+            .options
+            .send_initial_events
+            .is_none()
+            .then(|| self.options.resource_version.clone());
+        let events =
+            aggregation::watch(&self.cluster, self.remote, self.question()?, after).await?;
         let responses = events.map(|event| {
-            let event = event.unwrap_or_else(|error| json!({ "type": "ERROR", "object": error.status().to_value() }));
+            let event = event.unwrap_or_else(
+                |error| json!({ "type": "ERROR", "object": error.status().to_value() }),
+            );
             let kind = Type::from_str_name(event.text("type")).unwrap_or(Type::Error);
             WatchResponse {
-                events: vec![WatchEvent { r#type: kind.into(), object: event["object"].to_string().into() }],
+                events: vec![WatchEvent {
+                    r#type: kind.into(),
+                    object: event["object"].to_string().into(),
+                }],
             }
         });
         Ok(responses.boxed())
@@ -109,12 +172,18 @@ impl Relay<'_> {
 
     fn question(&self) -> Result<Question, StatusError> {
         // Custom metrics have no fields, but a second selector of their own.
-        let second = if self.target.group == "custom.metrics.k8s.io" { "metricLabelSelector" } else { "fieldSelector" };
+        let second = if self.target.group == "custom.metrics.k8s.io" {
+            "metricLabelSelector"
+        } else {
+            "fieldSelector"
+        };
         let mut question = question(self.remote, self.target)
             .with("labelSelector", &self.options.label_selector)
             .with(second, &self.options.field_selector);
         if !self.remote.is_available {
-            return Err(StatusError::service_unavailable("the server is currently unable to handle the request"));
+            return Err(StatusError::service_unavailable(
+                "the server is currently unable to handle the request",
+            ));
         }
         (question.user, question.timeout) = (self.user.clone(), TIMEOUT);
         Ok(question)

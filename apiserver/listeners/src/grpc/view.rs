@@ -1,7 +1,7 @@
 //! Views of a watch, which leave out what an informer does not read.
 //!
-//! A view only saves work, and a client must also accept whole events. It gets those from a server that does not know its view, and for
-//! the kinds of extension API servers.
+//! A view only saves work, and a client must also accept whole events. It gets those from a server
+//! that does not know its view, and for the kinds of extension API servers.
 
 use apiserver_cache::{Change, Entry, WatchItem};
 use apiserver_registry::Kind;
@@ -11,15 +11,17 @@ use bytes::Bytes;
 /// The key of the gRPC metadata in which a client names its view.
 pub(super) const HEADER: &str = "keelson-watch-view";
 
-/// Any change in these groups may change which kinds are served, so the garbage collector runs discovery again.
+/// Any change in these groups may change which kinds are served, so the garbage collector runs
+/// discovery again.
 const DEFINING_GROUPS: [&str; 2] = ["apiextensions.k8s.io", "apiregistration.k8s.io"];
 
 #[derive(Clone, Copy)]
 pub(super) enum View {
     Whole,
     NoManagedFields,
-    /// For the garbage collector: only metadata, and no updates of objects that have no owners and are not being deleted. The
-    /// collector never writes to those, so it does not need their resourceVersion.
+    /// For the garbage collector: only metadata, and no updates of objects that have no owners and
+    /// are not being deleted. The collector never writes to those, so it does not need their
+    /// resourceVersion.
     Ownership,
 }
 
@@ -35,7 +37,9 @@ impl View {
     /// Returns the event's object, or `None` if the view leaves the event out.
     pub(super) fn object(self, kind: &Kind, item: &WatchItem) -> Option<Bytes> {
         match (self, item) {
-            (View::Whole, _) | (_, WatchItem::Bookmark(_) | WatchItem::Error(_)) => Some(item.traced_object()),
+            (View::Whole, _) | (_, WatchItem::Bookmark(_) | WatchItem::Error(_)) => {
+                Some(item.traced_object())
+            }
             (View::NoManagedFields, _) => Some(item.without_managed_fields()),
             (View::Ownership, _) => ownership(kind, item),
         }
@@ -52,15 +56,25 @@ fn ownership(kind: &Kind, item: &WatchItem) -> Option<Bytes> {
     {
         return None;
     }
-    let Some(metadata) = member(&object, "metadata") else { return Some(object) };
-    Some([kind.opening.as_bytes(), br#""metadata":"#, metadata, b"}"].concat().into())
+    let Some(metadata) = member(&object, "metadata") else {
+        return Some(object);
+    };
+    Some(
+        [kind.opening.as_bytes(), br#""metadata":"#, metadata, b"}"]
+            .concat()
+            .into(),
+    )
 }
 
 /// Returns the UID of an object that has no owners and is not being deleted.
 fn uid_if_independent(object: &[u8]) -> Option<&[u8]> {
     let metadata = &object[locate::member(object, 0, "metadata")?..];
     let has = |name| locate::member(metadata, 0, name).is_some();
-    if has("ownerReferences") || has("deletionTimestamp") { None } else { member(metadata, "uid") }
+    if has("ownerReferences") || has("deletionTimestamp") {
+        None
+    } else {
+        member(metadata, "uid")
+    }
 }
 
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
@@ -83,9 +97,14 @@ mod tests {
             let kind = Kind::new(group, "v1", "Thing", "things");
             let entry = |metadata: &Value| {
                 let stored = json!({"metadata": metadata}).to_string();
-                Some(Arc::new(decode(&kind, "a", stored.as_bytes(), 1).expect("an entry")))
+                Some(Arc::new(
+                    decode(&kind, "a", stored.as_bytes(), 1).expect("an entry"),
+                ))
             };
-            let update = WatchItem::Change(Arc::new(Event::new(2, entry(after), entry(before))), Change::Modified);
+            let update = WatchItem::Change(
+                Arc::new(Event::new(2, entry(after), entry(before))),
+                Change::Modified,
+            );
             View::Ownership.object(&kind, &update).is_some()
         };
         let plain = json!({"uid": "u"});
@@ -101,7 +120,11 @@ mod tests {
             (&deleting, &deleting, true),
         ];
         for (before, after, expected) in table {
-            assert_eq!(is_sent("example.com", before, after), expected, "{before} to {after}");
+            assert_eq!(
+                is_sent("example.com", before, after),
+                expected,
+                "{before} to {after}"
+            );
         }
         assert!(is_sent("apiextensions.k8s.io", &plain, &plain));
     }

@@ -1,4 +1,5 @@
-//! `GET /keelson/v1/servers`: the API servers and the members of the store, for whoever may list ComponentStatuses.
+//! `GET /keelson/v1/servers`: the API servers and the members of the store, for whoever may list
+//! ComponentStatuses.
 
 use std::net::SocketAddr;
 
@@ -18,12 +19,18 @@ pub(crate) struct ControlPlane {
 }
 
 pub(crate) async fn describe(caller: &Caller) -> Result<ControlPlane, StatusError> {
-    caller.require(RequestInfo::list("", "componentstatuses", "")).await?;
+    caller
+        .require(RequestInfo::list("", "componentstatuses", ""))
+        .await?;
     let (cluster, settings) = (&caller.cluster, caller.cluster.settings());
     let responding = SocketAddr::new(settings.advertise_address, settings.secure_port);
     let mut servers = apiserver_cluster::reach::servers::published(cluster);
     if !servers.contains(&responding) {
         servers.push(responding);
     }
-    Ok(ControlPlane { servers, responding, members: cluster.store().members().await? })
+    Ok(ControlPlane {
+        servers,
+        responding,
+        members: cluster.store().members().await?,
+    })
 }

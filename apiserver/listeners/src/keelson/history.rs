@@ -13,7 +13,9 @@ use crate::table::{HISTORY_FILE, History as Route};
 
 pub(crate) fn of(gate: &Gate) -> Result<&Arc<History>, StatusError> {
     let advice = "it needs --history-dir, and a --history-max-age above 0";
-    gate.history.as_ref().ok_or_else(|| StatusError::bad_request(format!("this API server keeps no history: {advice}")))
+    gate.history.as_ref().ok_or_else(|| {
+        StatusError::bad_request(format!("this API server keeps no history: {advice}"))
+    })
 }
 
 pub(crate) async fn respond(
@@ -26,11 +28,17 @@ pub(crate) async fn respond(
     let (history, cluster) = (of(gate)?, &caller.cluster);
     match route {
         Route::Changes => json(&changes::list(history, caller, parameters).await?),
-        Route::Moment => json(&past::Past::at(history, cluster, parameters.get("at")).await?.describe()),
+        Route::Moment => json(
+            &past::Past::at(history, cluster, parameters.get("at"))
+                .await?
+                .describe(),
+        ),
         Route::Object => json(&deleted::revision(history, caller, parameters).await?),
         Route::Deleted => {
             let chunks = deleted::last(history, caller, parameters).await?;
-            Ok(message::ok().content_type("application/json").streaming(chunks))
+            Ok(message::ok()
+                .content_type("application/json")
+                .streaming(chunks))
         }
         Route::Forget => json(&forget::request(history, caller, parameters).await?),
         Route::Files => json(&peers::list(history, cluster, &caller.user).await?),

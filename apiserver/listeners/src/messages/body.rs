@@ -32,7 +32,9 @@ pub(crate) async fn read(head: &Head, body: &mut Incoming) -> Result<Bytes, Stat
     let mut first = Bytes::new();
     let mut whole = BytesMut::new();
     while let Some(chunk) = payload.next().await {
-        let chunk = chunk.map_err(|error| StatusError::bad_request(format!("error reading the body: {error}")))?;
+        let chunk = chunk.map_err(|error| {
+            StatusError::bad_request(format!("error reading the body: {error}"))
+        })?;
         if first.len() + whole.len() + chunk.len() > BODY_LIMIT {
             return Err(too_large());
         }
@@ -48,9 +50,15 @@ pub(crate) async fn read(head: &Head, body: &mut Incoming) -> Result<Bytes, Stat
         }
     }
     if was_reset(head.version, body) {
-        return Err(StatusError::bad_request("error reading the body: the stream was reset"));
+        return Err(StatusError::bad_request(
+            "error reading the body: the stream was reset",
+        ));
     }
-    Ok(if whole.is_empty() { first } else { whole.freeze() })
+    Ok(if whole.is_empty() {
+        first
+    } else {
+        whole.freeze()
+    })
 }
 
 /// For a body that has no more frames. To hyper, a stream that was reset with NO_ERROR has ended.
@@ -62,8 +70,8 @@ pub(crate) fn too_large() -> StatusError {
     StatusError::request_entity_too_large(format!("limit is {BODY_LIMIT}"))
 }
 
-/// Reads on for a while without keeping anything: a client that is still sending would take an early response with
-/// the end of the connection for a network failure, and never see the response.
+/// Reads on for a while without keeping anything: a client that is still sending would take an
+/// early response with the end of the connection for a network failure, and never see the response.
 pub(crate) async fn drain(payload: &mut Incoming, code: u16) {
     if payload.is_end_stream() {
         return;
@@ -118,17 +126,26 @@ pub(crate) fn gzip<Error>(
     chunks: impl Stream<Item = Result<Bytes, Error>>,
 ) -> impl Stream<Item = Result<Bytes, Error>> {
     let ended = stream::once(async { Ok(None) });
-    let mut encoder = Some(GzEncoder::new(Vec::with_capacity(CHUNK / 4), Compression::fast()));
-    chunks.map_ok(Some).chain(ended).try_filter_map(move |chunk| {
-        let compressed = match (chunk, &mut encoder) {
-            (Some(chunk), Some(open)) => {
-                // Writing to memory does not fail.
-                let _ = open.write_all(&chunk);
-                std::mem::take(open.get_mut())
-            }
-            (None, open) => open.take().and_then(|encoder| encoder.finish().ok()).unwrap_or_default(),
-            (Some(_), None) => Vec::new(),
-        };
-        std::future::ready(Ok((!compressed.is_empty()).then(|| Bytes::from(compressed))))
-    })
+    let mut encoder = Some(GzEncoder::new(
+        Vec::with_capacity(CHUNK / 4),
+        Compression::fast(),
+    ));
+    chunks
+        .map_ok(Some)
+        .chain(ended)
+        .try_filter_map(move |chunk| {
+            let compressed = match (chunk, &mut encoder) {
+                (Some(chunk), Some(open)) => {
+                    // Writing to memory does not fail.
+                    let _ = open.write_all(&chunk);
+                    std::mem::take(open.get_mut())
+                }
+                (None, open) => open
+                    .take()
+                    .and_then(|encoder| encoder.finish().ok())
+                    .unwrap_or_default(),
+                (Some(_), None) => Vec::new(),
+            };
+            std::future::ready(Ok((!compressed.is_empty()).then(|| Bytes::from(compressed))))
+        })
 }

@@ -1,4 +1,5 @@
-//! Calls a handler that takes over its request: logs, exec, attach, port-forward, proxies and WebSockets.
+//! Calls a handler that takes over its request: logs, exec, attach, port-forward, proxies and
+//! WebSockets.
 
 use std::task::{Poll, ready};
 
@@ -30,10 +31,14 @@ pub(crate) async fn call(
     let (under_way, version) = (head.under_way.clone(), head.version);
     let body = stream::poll_fn(move |context| {
         let _for_as_long_as_the_body = &under_way;
-        Poll::Ready(match ready!((&mut body).into_data_stream().poll_next_unpin(context)) {
-            None if was_reset(version, &body) => Some(Err("the client has reset its request".into())),
-            piece => piece.map(|piece| piece.map_err(Into::into)),
-        })
+        Poll::Ready(
+            match ready!((&mut body).into_data_stream().poll_next_unpin(context)) {
+                None if was_reset(version, &body) => {
+                    Some(Err("the client has reset its request".into()))
+                }
+                piece => piece.map(|piece| piece.map_err(Into::into)),
+            },
+        )
     });
     let (input, payload) = match may_upgrade && head.version == Version::HTTP_11 {
         true => {
@@ -52,7 +57,10 @@ pub(crate) async fn call(
         };
         response.extensions_mut().insert(input);
         let headers = response.headers_mut();
-        headers.insert(header::CONNECTION, header::HeaderValue::from_static("upgrade"));
+        headers.insert(
+            header::CONNECTION,
+            header::HeaderValue::from_static("upgrade"),
+        );
         headers.remove(header::CONTENT_LENGTH);
     }
     Ok(response)

@@ -1,8 +1,9 @@
 //! Large request heads, of which a listener holds few at once.
 //!
-//! A head is in memory before anybody knows who sent it, and may be a megabyte long. Small ones are bounded by the number of
-//! connections and streams. A large one needs a permit from the moment at which it is seen to be large, until its sender is known.
-//! Then it counts against that tenant, whose watches so keep nobody else out.
+//! A head is in memory before anybody knows who sent it, and may be a megabyte long. Small ones are
+//! bounded by the number of connections and streams. A large one needs a permit from the moment at
+//! which it is seen to be large, until its sender is known. Then it counts against that tenant,
+//! whose watches so keep nobody else out.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -32,7 +33,10 @@ const END_HEADERS: u8 = 4;
 
 /// Returns the size of a parsed request head, in bytes.
 pub(crate) fn size(headers: &HeaderMap) -> usize {
-    headers.iter().map(|(name, value)| name.as_str().len() + value.len() + OVERHEAD).sum()
+    headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + OVERHEAD)
+        .sum()
 }
 
 pub(crate) fn is_large(headers: &HeaderMap) -> bool {
@@ -45,7 +49,10 @@ pub(crate) struct Permit(Rc<Cell<(Option<OwnedSemaphorePermit>, Option<Held>)>>)
 
 impl Permit {
     pub fn take(permits: &Arc<Semaphore>) -> Option<Permit> {
-        Some(Permit(Rc::new(Cell::new((Some(permits.clone().try_acquire_owned().ok()?), None)))))
+        Some(Permit(Rc::new(Cell::new((
+            Some(permits.clone().try_acquire_owned().ok()?),
+            None,
+        )))))
     }
 
     pub fn charge_to(&self, tenant: Held) {
@@ -61,10 +68,16 @@ pub(crate) struct Meter {
 }
 
 enum Protocol {
-    /// What is read while no request is under way is the next one's head. The buffer keeps its size, so the permit is kept too.
+    /// What is read while no request is under way is the next one's head. The buffer keeps its
+    /// size, so the permit is kept too.
     Http1 { bytes: usize, request: UnderWay },
-    /// A header block that goes on after its first frame counts as large: each of its bytes may stand for a whole header.
-    Http2 { header: Vec<u8>, payload_left: usize, is_block_open: bool },
+    /// A header block that goes on after its first frame counts as large: each of its bytes may
+    /// stand for a whole header.
+    Http2 {
+        header: Vec<u8>,
+        payload_left: usize,
+        is_block_open: bool,
+    },
 }
 
 /// While a clone of this exists, what an HTTP/1.1 connection reads may be a request's body.
@@ -74,22 +87,37 @@ pub(crate) struct UnderWay(Rc<()>);
 impl Meter {
     pub fn new(permits: Arc<Semaphore>, is_http2: bool) -> Meter {
         let protocol = match is_http2 {
-            true => Protocol::Http2 { header: Vec::new(), payload_left: PREFACE, is_block_open: false },
-            false => Protocol::Http1 { bytes: 0, request: UnderWay::default() },
+            true => Protocol::Http2 {
+                header: Vec::new(),
+                payload_left: PREFACE,
+                is_block_open: false,
+            },
+            false => Protocol::Http1 {
+                bytes: 0,
+                request: UnderWay::default(),
+            },
         };
-        Meter { permits, permit: None, protocol }
+        Meter {
+            permits,
+            permit: None,
+            protocol,
+        }
     }
 
     /// A head is complete. None over HTTP/2.
     pub fn begin_request(&mut self) -> Option<UnderWay> {
-        let Protocol::Http1 { bytes, request } = &mut self.protocol else { return None };
+        let Protocol::Http1 { bytes, request } = &mut self.protocol else {
+            return None;
+        };
         *bytes = 0;
         Some(request.clone())
     }
 
     /// That of the head which is complete. None over HTTP/2, where it is for the next header block.
     pub fn permit(&self) -> Option<Permit> {
-        self.permit.clone().filter(|_| matches!(self.protocol, Protocol::Http1 { .. }))
+        self.permit
+            .clone()
+            .filter(|_| matches!(self.protocol, Protocol::Http1 { .. }))
     }
 
     pub fn has_permit(&self) -> bool {
@@ -109,13 +137,18 @@ impl Meter {
                 }
                 *bytes > LARGE || self.permit.is_some()
             }
-            Protocol::Http2 { header, payload_left, is_block_open } => {
+            Protocol::Http2 {
+                header,
+                payload_left,
+                is_block_open,
+            } => {
                 while !read.is_empty() {
                     if *payload_left > 0 {
                         let skipped = read.len().min(*payload_left);
                         (*payload_left, read) = (*payload_left - skipped, &read[skipped..]);
                     } else {
-                        let (part, rest) = read.split_at(read.len().min(FRAME_HEADER - header.len()));
+                        let (part, rest) =
+                            read.split_at(read.len().min(FRAME_HEADER - header.len()));
                         header.extend_from_slice(part);
                         if let [high, middle, low, _, _, _, _, _, _] = header[..] {
                             *payload_left = u32::from_be_bytes([0, high, middle, low]) as usize;
@@ -123,7 +156,8 @@ impl Meter {
                         read = rest;
                     }
                     if header.len() == FRAME_HEADER && *payload_left == 0 {
-                        *is_block_open = matches!(header[3], HEADERS | CONTINUATION) && header[4] & END_HEADERS == 0;
+                        *is_block_open = matches!(header[3], HEADERS | CONTINUATION)
+                            && header[4] & END_HEADERS == 0;
                         header.clear();
                     }
                 }
@@ -134,7 +168,9 @@ impl Meter {
             self.permit = None;
         } else if self.permit.is_none() {
             self.permit = Some(Permit::take(&self.permits).ok_or_else(|| {
-                tracing::debug!("a connection is closed: too many requests with large headers are being read");
+                tracing::debug!(
+                    "a connection is closed: too many requests with large headers are being read"
+                );
                 io::Error::from(io::ErrorKind::OutOfMemory)
             })?);
         }
@@ -149,8 +185,13 @@ pub(crate) struct Metered<Stream> {
 }
 
 impl<Stream: AsyncBufRead + Unpin> AsyncRead for Metered<Stream> {
-    /// One TLS record at a time. hyper doubles its buffer after each read that fills it, and keeps it while the connection idles.
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    /// One TLS record at a time. hyper doubles its buffer after each read that fills it, and keeps
+    /// it while the connection idles.
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let Metered { stream, meter } = self.get_mut();
         let record = ready!(Pin::new(&mut *stream).poll_fill_buf(context))?;
         let length = record.len().min(buffer.remaining());

@@ -1,6 +1,7 @@
 //! The `Impersonate-*` headers, with which a client asks to act as another user (`kubectl --as`).
 //!
-//! Whether it may is for [`authorization::impersonation`](apiserver_auth::authorization::impersonation).
+//! Whether it may is for
+//! [`authorization::impersonation`](apiserver_auth::authorization::impersonation).
 
 use std::sync::Arc;
 
@@ -19,21 +20,29 @@ const EXTRA: &str = "impersonate-extra-";
 
 pub(crate) struct Impersonated {
     pub user: Arc<User>,
-    /// The verb by which constrained impersonation allowed it, for the audit log. None: by the verb `impersonate`.
+    /// The verb by which constrained impersonation allowed it, for the audit log. None: by the verb
+    /// `impersonate`.
     pub constraint: Option<&'static str>,
 }
 
-/// Authorizes the impersonation, and returns the user that the sender acts as. Returns None if the headers name no user.
+/// Authorizes the impersonation, and returns the user that the sender acts as. Returns None if the
+/// headers name no user.
 pub(crate) async fn apply(
     pipeline: &Pipeline,
     sender: &User,
     headers: &HeaderMap,
     request: &RequestInfo<'_>,
 ) -> Result<Option<Impersonated>, StatusError> {
-    let Some(wanted) = wanted_user(headers)? else { return Ok(None) };
+    let Some(wanted) = wanted_user(headers)? else {
+        return Ok(None);
+    };
     // Boxed, because the future of every request would be as large as this one.
-    let Granted { user, constraint } = Box::pin(authorize(pipeline, sender, &wanted, request)).await?;
-    Ok(Some(Impersonated { user: Arc::new(user), constraint }))
+    let Granted { user, constraint } =
+        Box::pin(authorize(pipeline, sender, &wanted, request)).await?;
+    Ok(Some(Impersonated {
+        user: Arc::new(user),
+        constraint,
+    }))
 }
 
 /// Before it is refused, the cache catches up with the rights that were granted a moment ago.
@@ -58,21 +67,35 @@ fn wanted_user(headers: &HeaderMap) -> Result<Option<User>, StatusError> {
         return Ok(None);
     }
     let all = |name: &str| -> Vec<String> {
-        headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
+        headers
+            .get_all(name)
+            .iter()
+            .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+            .collect()
     };
     let first = |name: &str| all(name).into_iter().next().unwrap_or_default();
     let (name, uid) = (first("impersonate-user"), first("impersonate-uid"));
-    let mut user = User { name, uid, groups: all("impersonate-group"), ..User::default() };
+    let mut user = User {
+        name,
+        uid,
+        groups: all("impersonate-group"),
+        ..User::default()
+    };
     for header in headers.keys() {
         if let Some(key) = header.as_str().strip_prefix(EXTRA) {
             // Percent-encoded, since a header's name holds few characters.
-            user.extra.entry(decode(key).into_owned()).or_default().extend(all(header.as_str()));
+            user.extra
+                .entry(decode(key).into_owned())
+                .or_default()
+                .extend(all(header.as_str()));
         }
     }
     match user.name.is_empty() {
         false => Ok(Some(user)),
         true if user == User::default() => Ok(None),
-        true => Err(StatusError::bad_request("requested a uid, groups or extra without impersonating a user name")),
+        true => Err(StatusError::bad_request(
+            "requested a uid, groups or extra without impersonating a user name",
+        )),
     }
 }
 
@@ -93,7 +116,10 @@ mod tests {
 
     #[test]
     fn headers_describe_a_user() {
-        assert_eq!(read(&[("accept", "*/*"), ("impersonate-user", "")]), Ok(None));
+        assert_eq!(
+            read(&[("accept", "*/*"), ("impersonate-user", "")]),
+            Ok(None)
+        );
         assert_eq!(read(&[("impersonate-group", "system:masters")]), Err(400));
         let headers = [
             ("Impersonate-User", "bob"),
@@ -102,6 +128,12 @@ mod tests {
             ("Impersonate-Extra-acme.com%2fProject", "x"),
         ];
         let extra = [("acme.com/project".to_owned(), vec!["x".to_owned()])].into();
-        assert_eq!(read(&headers), Ok(Some(User { extra, ..User::new("bob", &["a", "b"]) })));
+        assert_eq!(
+            read(&headers),
+            Ok(Some(User {
+                extra,
+                ..User::new("bob", &["a", "b"])
+            }))
+        );
     }
 }

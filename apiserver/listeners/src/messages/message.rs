@@ -40,7 +40,10 @@ impl Head {
 
     /// Empty if there is no such header, or it is not ASCII.
     pub fn text(&self, name: impl AsHeaderName) -> &str {
-        self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+        self.headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
     }
 
     pub fn content_length(&self) -> Option<usize> {
@@ -48,7 +51,9 @@ impl Head {
     }
 
     pub fn wants_upgrade(&self, protocol: &str) -> bool {
-        self.text(header::UPGRADE).split(',').any(|name| name.trim().eq_ignore_ascii_case(protocol))
+        self.text(header::UPGRADE)
+            .split(',')
+            .any(|name| name.trim().eq_ignore_ascii_case(protocol))
     }
 
     pub fn wants_websocket(&self) -> bool {

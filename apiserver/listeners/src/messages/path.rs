@@ -21,20 +21,39 @@ pub(crate) struct ResourcePath<'a> {
 
 impl ResourcePath<'_> {
     pub fn target(&self) -> Target<'_> {
-        let ResourcePath { group, version, resource, subresource, namespace, name, .. } = self;
-        Target { group, version, resource, subresource, namespace, name }
+        let ResourcePath {
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name,
+            ..
+        } = self;
+        Target {
+            group,
+            version,
+            resource,
+            subresource,
+            namespace,
+            name,
+        }
     }
 }
 
-/// Whether another server reads the same segments in the path as this one. Go's decodes `%2F` before it splits a path, and removes
-/// empty and dot segments, so that a request would be authorized for one resource and executed on another.
+/// Whether another server reads the same segments in the path as this one. Go's decodes `%2F`
+/// before it splits a path, and removes empty and dot segments, so that a request would be
+/// authorized for one resource and executed on another.
 pub(crate) fn is_unambiguous(path: &str) -> bool {
     let is_plain = |segment: &str| !matches!(segment, "" | "." | "..") && !segment.contains('/');
     let path = path.strip_suffix('/').unwrap_or(path);
-    path.split('/').skip(1).all(|segment| is_plain(&decode(segment)))
+    path.split('/')
+        .skip(1)
+        .all(|segment| is_plain(&decode(segment)))
 }
 
-/// Subresources of a Namespace itself; everything else behind `namespaces/<name>/` is a resource in it.
+/// Subresources of a Namespace itself; everything else behind `namespaces/<name>/` is a resource in
+/// it.
 const OF_NAMESPACE: &[&str] = &["status", "finalize"];
 
 /// None: the path is no resource's (discovery, health, ...).
@@ -58,7 +77,12 @@ pub(crate) fn parse(path: &str) -> Option<ResourcePath<'_>> {
     if version.is_empty() || segment.is_empty() {
         return None;
     }
-    let mut found = ResourcePath { group: decode(group), version: decode(version), watch, ..ResourcePath::default() };
+    let mut found = ResourcePath {
+        group: decode(group),
+        version: decode(version),
+        watch,
+        ..ResourcePath::default()
+    };
     if segment == "namespaces" {
         let name = next();
         let behind = next();
@@ -96,8 +120,11 @@ fn percent_decoded(text: &[u8]) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut at = 0;
     while at < text.len() {
-        let escape = (text[at] == b'%').then(|| text.get(at + 1..at + 3)).flatten();
-        let byte = escape.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok());
+        let escape = (text[at] == b'%')
+            .then(|| text.get(at + 1..at + 3))
+            .flatten();
+        let byte = escape
+            .and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok());
         match byte {
             Some(byte) => {
                 bytes.push(byte);
@@ -118,12 +145,20 @@ mod tests {
 
     #[test]
     fn paths_that_another_server_would_read_differently_are_known() {
-        for path in ["/apis/g/v1", "/apis/g/v1/", "/apis/g/v1/namespaces/a/pods/*/x%7Cy", "/apis/g/v1/things/a..b"] {
+        for path in [
+            "/apis/g/v1",
+            "/apis/g/v1/",
+            "/apis/g/v1/namespaces/a/pods/*/x%7Cy",
+            "/apis/g/v1/things/a..b",
+        ] {
             assert!(is_unambiguous(path), "{path}");
         }
-        for path in
-            ["/apis/g/v1//things", "/apis/g/v1/things/a%2Fstatus", "/apis/g/v1/things/a/%2e%2e/b", "/apis/g/v1/./x"]
-        {
+        for path in [
+            "/apis/g/v1//things",
+            "/apis/g/v1/things/a%2Fstatus",
+            "/apis/g/v1/things/a/%2e%2e/b",
+            "/apis/g/v1/./x",
+        ] {
             assert!(!is_unambiguous(path), "{path}");
         }
     }
@@ -133,13 +168,34 @@ mod tests {
         // path, group, version, namespace, resource, name, subresource, rest
         let table = [
             ("/api/v1/pods", ["", "v1", "", "pods", "", "", ""]),
-            ("/api/v1/namespaces/a/pods/b/log", ["", "v1", "a", "pods", "b", "log", ""]),
-            ("/api/v1/namespaces", ["", "v1", "", "namespaces", "", "", ""]),
-            ("/api/v1/namespaces/a", ["", "v1", "", "namespaces", "a", "", ""]),
-            ("/api/v1/namespaces/a/finalize", ["", "v1", "", "namespaces", "a", "finalize", ""]),
-            ("/apis/apps/v1/namespaces/a/deployments/d/scale", ["apps", "v1", "a", "deployments", "d", "scale", ""]),
-            ("/api/v1/nodes/n/proxy/logs/x", ["", "v1", "", "nodes", "n", "proxy", "logs/x"]),
-            ("/api/v1/namespaces/a/configmaps/x%3Ay", ["", "v1", "a", "configmaps", "x:y", "", ""]),
+            (
+                "/api/v1/namespaces/a/pods/b/log",
+                ["", "v1", "a", "pods", "b", "log", ""],
+            ),
+            (
+                "/api/v1/namespaces",
+                ["", "v1", "", "namespaces", "", "", ""],
+            ),
+            (
+                "/api/v1/namespaces/a",
+                ["", "v1", "", "namespaces", "a", "", ""],
+            ),
+            (
+                "/api/v1/namespaces/a/finalize",
+                ["", "v1", "", "namespaces", "a", "finalize", ""],
+            ),
+            (
+                "/apis/apps/v1/namespaces/a/deployments/d/scale",
+                ["apps", "v1", "a", "deployments", "d", "scale", ""],
+            ),
+            (
+                "/api/v1/nodes/n/proxy/logs/x",
+                ["", "v1", "", "nodes", "n", "proxy", "logs/x"],
+            ),
+            (
+                "/api/v1/namespaces/a/configmaps/x%3Ay",
+                ["", "v1", "a", "configmaps", "x:y", "", ""],
+            ),
         ];
         for (path, expected) in table {
             let found = parse(path).unwrap();
@@ -155,7 +211,16 @@ mod tests {
             assert_eq!(fields.map(|field| field.as_ref()), expected, "{path}");
         }
         assert!(parse("/api/v1/watch/pods").unwrap().watch);
-        for path in ["/", "/api", "/api/v1", "/apis", "/apis/apps", "/apis/apps/v1", "/healthz", "/openapi/v2"] {
+        for path in [
+            "/",
+            "/api",
+            "/api/v1",
+            "/apis",
+            "/apis/apps",
+            "/apis/apps/v1",
+            "/healthz",
+            "/openapi/v2",
+        ] {
             assert_eq!(parse(path), None, "{path}");
         }
     }

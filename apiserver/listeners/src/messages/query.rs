@@ -31,10 +31,15 @@ pub(crate) fn pairs(query: &str) -> impl DoubleEndedIterator<Item = (Cow<'_, str
 }
 
 fn form_decode(text: &str) -> Cow<'_, str> {
-    if text.contains('+') { Cow::Owned(decode(&text.replace('+', " ")).into_owned()) } else { decode(text) }
+    if text.contains('+') {
+        Cow::Owned(decode(&text.replace('+', " ")).into_owned())
+    } else {
+        decode(text)
+    }
 }
 
-/// What cannot be read is the query's `problem`: a request is authorized before it is told what is wrong with it.
+/// What cannot be read is the query's `problem`: a request is authorized before it is told what is
+/// wrong with it.
 pub(crate) fn parse(text: &str) -> Query {
     let mut query = Query::default();
     // If a parameter is given twice, the first value wins, as upstream.
@@ -48,7 +53,9 @@ pub(crate) fn parse(text: &str) -> Query {
 
 /// The timeout is the one parameter that this server reads on every path.
 pub(crate) fn timeout_problem(text: &str) -> Option<StatusError> {
-    let (_, value) = pairs(text).find(|(name, _)| name == "timeout").filter(|(_, value)| !value.is_empty())?;
+    let (_, value) = pairs(text)
+        .find(|(name, _)| name == "timeout")
+        .filter(|(_, value)| !value.is_empty())?;
     timeout(&value).err()
 }
 
@@ -84,8 +91,11 @@ impl Query {
 
 /// None: zero or less, which asks for no timeout of the client's own.
 fn timeout(value: &str) -> Result<Option<Duration>, StatusError> {
-    let magnitude = durations::parse(value.strip_prefix('-').unwrap_or(value))
-        .map_err(|why| StatusError::bad_request(format!("invalid timeout specified in the request URL - {why}")))?;
+    let magnitude = durations::parse(value.strip_prefix('-').unwrap_or(value)).map_err(|why| {
+        StatusError::bad_request(format!(
+            "invalid timeout specified in the request URL - {why}"
+        ))
+    })?;
     Ok(Some(magnitude).filter(|magnitude| !magnitude.is_zero() && !value.starts_with('-')))
 }
 
@@ -95,7 +105,11 @@ pub(crate) fn flag(value: &str) -> bool {
 }
 
 fn integer(value: &str) -> Result<i64, StatusError> {
-    value.parse().map_err(|_| StatusError::bad_request(format!("strconv.ParseInt: parsing {value:?}: invalid syntax")))
+    value.parse().map_err(|_| {
+        StatusError::bad_request(format!(
+            "strconv.ParseInt: parsing {value:?}: invalid syntax"
+        ))
+    })
 }
 
 fn dry_run(value: &str) -> Result<bool, StatusError> {
@@ -103,7 +117,8 @@ fn dry_run(value: &str) -> Result<bool, StatusError> {
         "All" => Ok(true),
         "" => Ok(false),
         other => {
-            let mut status = StatusError::invalid("meta.k8s.io", "CreateOptions", "", &[]).into_status();
+            let mut status =
+                StatusError::invalid("meta.k8s.io", "CreateOptions", "", &[]).into_status();
             status.message = format!(
                 "CreateOptions.meta.k8s.io \"\" is invalid: dryRun: Unsupported value: {other:?}: supported values: \"All\""
             );
@@ -118,12 +133,25 @@ mod tests {
 
     #[test]
     fn options_are_read() {
-        let query = parse("labelSelector=a%3Db%2Cc+in+%28d%29&limit=500&watch=1&pretty=false&dryRun=All&x=y");
+        let query = parse(
+            "labelSelector=a%3Db%2Cc+in+%28d%29&limit=500&watch=1&pretty=false&dryRun=All&x=y",
+        );
         assert_eq!(query.options.label_selector, "a=b,c in (d)");
-        assert_eq!((query.options.limit, query.watch, query.pretty, query.options.dry_run), (500, true, false, true));
+        assert_eq!(
+            (
+                query.options.limit,
+                query.watch,
+                query.pretty,
+                query.options.dry_run
+            ),
+            (500, true, false, true)
+        );
         assert_eq!(parse("limit=x").problem.unwrap().code(), 400);
         assert_eq!(parse("dryRun=x").problem.unwrap().code(), 422);
         assert_eq!(parse("timeout=soon").problem.unwrap().code(), 400);
-        assert_eq!(parse("timeout=32s&timeout=1s").timeout, Some(Duration::from_secs(32)));
+        assert_eq!(
+            parse("timeout=32s&timeout=1s").timeout,
+            Some(Duration::from_secs(32))
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! A large or endless response on its way to a client that may be slow.
 //!
-//! The HTTP server queues the chunks that it is given without a copy, and would take up to a megabyte of them. So it gets no more
-//! until it has written what it has. What was made for this client alone counts against its tenant until then.
+//! The HTTP server queues the chunks that it is given without a copy, and would take up to a
+//! megabyte of them. So it gets no more until it has written what it has. What was made for this
+//! client alone counts against its tenant until then.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ struct Sending {
     /// Handed over since the last chunk that was waited for.
     queued: usize,
     written: Option<oneshot::Receiver<()>>,
-    /// The HTTP server drops what it has queued when a body fails, so it gets a turn to write first.
+    /// The HTTP server drops what it has queued when a body fails, so it gets a turn to write
+    /// first.
     failure: Option<BoxError>,
     tenants: Arc<Tenants>,
     user: Arc<User>,
@@ -48,14 +50,27 @@ impl AsRef<[u8]> for Awaited {
     }
 }
 
-pub(crate) fn paced(response: Response, passage: Passage, tenants: &Arc<Tenants>, user: Arc<User>) -> Response {
+pub(crate) fn paced(
+    response: Response,
+    passage: Passage,
+    tenants: &Arc<Tenants>,
+    user: Arc<User>,
+) -> Response {
     let length = response.body().length();
     if length.is_some_and(|length| length <= QUEUED as u64) {
         return response;
     }
     response.map(|body| {
         let tenants = tenants.clone();
-        let sending = Sending { body, queued: 0, written: None, failure: None, tenants, user, _passage: passage };
+        let sending = Sending {
+            body,
+            queued: 0,
+            written: None,
+            failure: None,
+            tenants,
+            user,
+            _passage: passage,
+        };
         Body::Chunks(sending.boxed_local(), length)
     })
 }
@@ -67,10 +82,16 @@ impl Sending {
             return Ok(chunk);
         }
         let is_counted = chunk.len() > COUNTED_FROM && chunk.is_unique();
-        let unsent = is_counted.then(|| self.tenants.buffer_response(&self.user, chunk.len())).transpose()?;
+        let unsent = is_counted
+            .then(|| self.tenants.buffer_response(&self.user, chunk.len()))
+            .transpose()?;
         let (sender, written) = oneshot::channel();
         (self.queued, self.written) = (0, Some(written));
-        Ok(Bytes::from_owner(Awaited { chunk, _unsent: unsent, _written: sender }))
+        Ok(Bytes::from_owner(Awaited {
+            chunk,
+            _unsent: unsent,
+            _written: sender,
+        }))
     }
 }
 
@@ -87,7 +108,9 @@ impl Stream for Sending {
             this.written = None;
         }
         loop {
-            let Some(chunk) = ready!(this.body.poll_next_unpin(context)) else { return Poll::Ready(None) };
+            let Some(chunk) = ready!(this.body.poll_next_unpin(context)) else {
+                return Poll::Ready(None);
+            };
             match chunk.and_then(|chunk| this.hand_over(chunk)) {
                 // HTTP/2 would make a frame of it.
                 Ok(chunk) if chunk.is_empty() => {}

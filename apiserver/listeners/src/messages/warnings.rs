@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-/// The limit for all warnings together, in characters, as upstream. Beyond it, each warning is truncated and the last ones are left out.
+/// The limit for all warnings together, in characters, as upstream. Beyond it, each warning is
+/// truncated and the last ones are left out.
 const MAX_TOTAL_CHARS: usize = 4096;
 const MAX_TRUNCATED_CHARS: usize = 256;
 
@@ -11,9 +12,16 @@ pub(crate) fn headers(warnings: &[String]) -> Vec<String> {
         return Vec::new();
     }
     let mut seen = HashSet::new();
-    let texts: Vec<&String> = warnings.iter().filter(|text| !text.is_empty() && seen.insert(*text)).collect();
+    let texts: Vec<&String> = warnings
+        .iter()
+        .filter(|text| !text.is_empty() && seen.insert(*text))
+        .collect();
     let fits = texts.iter().map(|text| text.chars().count()).sum::<usize>() <= MAX_TOTAL_CHARS;
-    let most = if fits { MAX_TOTAL_CHARS } else { MAX_TRUNCATED_CHARS };
+    let most = if fits {
+        MAX_TOTAL_CHARS
+    } else {
+        MAX_TRUNCATED_CHARS
+    };
     let (mut headers, mut written) = (Vec::new(), 0);
     for text in texts {
         if written >= MAX_TOTAL_CHARS {
@@ -43,14 +51,22 @@ mod tests {
 
     #[test]
     fn each_is_said_once() {
-        assert_eq!(headers(&["a \"b\"\n", "", "a \"b\"\n"].map(str::to_owned)), [r#"299 - "a \"b\"""#]);
+        assert_eq!(
+            headers(&["a \"b\"\n", "", "a \"b\"\n"].map(str::to_owned)),
+            [r#"299 - "a \"b\"""#]
+        );
     }
 
     #[test]
     fn too_much_is_cut() {
         let long: Vec<String> = (0..30).map(|index| format!("{index:ä<1000}")).collect();
-        let lengths =
-            |count: usize| Vec::from_iter(headers(&long[..count]).iter().map(|header| header.chars().count()));
+        let lengths = |count: usize| {
+            Vec::from_iter(
+                headers(&long[..count])
+                    .iter()
+                    .map(|header| header.chars().count()),
+            )
+        };
         assert_eq!(lengths(4), [1008; 4]);
         assert_eq!(lengths(30), [264; 16]);
     }

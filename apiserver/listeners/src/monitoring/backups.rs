@@ -39,10 +39,21 @@ pub fn measure(pipeline: &Pipeline) {
 fn measure_servers(pipeline: &Pipeline) {
     LAST_BACKUP.clear();
     FAILING_BACKUPS.clear();
-    let Some(leases) = pipeline.registry.served_resource(backups::LEASES.0, backups::LEASES.1) else { return };
+    let Some(leases) = pipeline
+        .registry
+        .served_resource(backups::LEASES.0, backups::LEASES.1)
+    else {
+        return;
+    };
     let (leases, mut worst) = (pipeline.cache.snapshot(&leases), BTreeMap::new());
-    for Backups { node, kind, last_good, problem } in
-        leases.in_namespace(backups::NAMESPACE).filter_map(|it| Backups::of(it))
+    for Backups {
+        node,
+        kind,
+        last_good,
+        problem,
+    } in leases
+        .in_namespace(backups::NAMESPACE)
+        .filter_map(|it| Backups::of(it))
     {
         let (oldest, is_failing) = worst.entry((node, kind)).or_insert((last_good, false));
         *oldest = last_good.min(*oldest);
@@ -57,7 +68,12 @@ fn measure_servers(pipeline: &Pipeline) {
 fn measure_claims(pipeline: &Pipeline) {
     CLAIM_STATE.clear();
     CLAIM_BACKUP.clear();
-    let snapshot = |resource| pipeline.registry.served_resource("", resource).map(|it| pipeline.cache.snapshot(&it));
+    let snapshot = |resource| {
+        pipeline
+            .registry
+            .served_resource("", resource)
+            .map(|it| pipeline.cache.snapshot(&it))
+    };
     let [Some(claims), Some(volumes), Some(namespaces)] =
         ["persistentvolumeclaims", "persistentvolumes", "namespaces"].map(snapshot)
     else {
@@ -65,18 +81,38 @@ fn measure_claims(pipeline: &Pipeline) {
     };
     for entry in claims.in_namespace("") {
         let Ok(claim) = entry.value() else { continue };
-        let volume = claim["spec"]["volumeName"].as_str().and_then(|name| volumes.get(name)?.value().ok());
-        let namespace = namespaces.get(entry.namespace()).and_then(|namespace| namespace.value().ok());
-        let report = Report::of(&claim, volume.as_ref(), namespace.as_ref(), Timestamp::now());
+        let volume = claim["spec"]["volumeName"]
+            .as_str()
+            .and_then(|name| volumes.get(name)?.value().ok());
+        let namespace = namespaces
+            .get(entry.namespace())
+            .and_then(|namespace| namespace.value().ok());
+        let report = Report::of(
+            &claim,
+            volume.as_ref(),
+            namespace.as_ref(),
+            Timestamp::now(),
+        );
         let severity = match report.severity {
             Severity::None => "none",
             Severity::Good => "good",
             Severity::Warning => "warning",
             Severity::Error => "error",
         };
-        CLAIM_STATE.set(&[entry.namespace(), entry.name(), &report.state.to_string(), severity], 1.0);
+        CLAIM_STATE.set(
+            &[
+                entry.namespace(),
+                entry.name(),
+                &report.state.to_string(),
+                severity,
+            ],
+            1.0,
+        );
         if report.severity != Severity::None {
-            CLAIM_BACKUP.set(&[entry.namespace(), entry.name()], seconds(report.last_whole_backup()));
+            CLAIM_BACKUP.set(
+                &[entry.namespace(), entry.name()],
+                seconds(report.last_whole_backup()),
+            );
         }
     }
 }

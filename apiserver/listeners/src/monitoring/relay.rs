@@ -24,8 +24,9 @@ const MAX_PAGE_BYTES: usize = 32 << 20;
 #[group(id = "monitoring")]
 #[command(next_help_heading = "Monitoring")]
 pub struct Flags {
-    /// Serve the metrics at URL on PORT, by HTTPS, to bearer tokens that may get /metrics, and list the port in a headless Service
-    /// in kube-system. Example: kube-scheduler:10269=https://127.0.0.1:10259. The empty value relays nothing
+    /// Serve the metrics at URL on PORT, by HTTPS, to bearer tokens that may get /metrics, and list
+    /// the port in a headless Service in kube-system. Example:
+    /// kube-scheduler:10269=https://127.0.0.1:10259. The empty value relays nothing
     #[arg(long, value_name = "SERVICE:PORT=URL,…", action = ArgAction::Set, value_parser = relays)]
     relay_metrics: Option<Relays>,
 }
@@ -34,12 +35,18 @@ pub struct Flags {
 struct Relays(Vec<Relay>);
 
 fn relays(text: &str) -> Result<Relays, String> {
-    text.split(',').filter(|one| !one.is_empty()).map(str::parse).collect::<Result<_, _>>().map(Relays)
+    text.split(',')
+        .filter(|one| !one.is_empty())
+        .map(str::parse)
+        .collect::<Result<_, _>>()
+        .map(Relays)
 }
 
 impl Flags {
     pub fn relays(self) -> Vec<Relay> {
-        self.relay_metrics.map(|relays| relays.0).unwrap_or_default()
+        self.relay_metrics
+            .map(|relays| relays.0)
+            .unwrap_or_default()
     }
 }
 
@@ -58,12 +65,25 @@ impl FromStr for Relay {
         let parse = || {
             let (target, url) = text.split_once('=')?;
             let ((service, port), url) = (target.split_once(':')?, url.parse::<Uri>().ok()?);
-            let is_tls = ["http", "https"].iter().position(|scheme| url.scheme_str() == Some(scheme))? == 1;
-            let (port, source) = (port.parse().ok()?, (without_brackets(url.host()?).to_owned(), url.port_u16()?));
+            let is_tls = ["http", "https"]
+                .iter()
+                .position(|scheme| url.scheme_str() == Some(scheme))?
+                == 1;
+            let (port, source) = (
+                port.parse().ok()?,
+                (without_brackets(url.host()?).to_owned(), url.port_u16()?),
+            );
             let is_valid = port != 0 && names::dns1035_label(service).is_empty();
-            is_valid.then(|| Relay { service: service.to_owned(), port, is_tls, source })
+            is_valid.then(|| Relay {
+                service: service.to_owned(),
+                port,
+                is_tls,
+                source,
+            })
         };
-        parse().ok_or_else(|| format!("{text:?} is not like kube-scheduler:10269=https://127.0.0.1:10259"))
+        parse().ok_or_else(|| {
+            format!("{text:?} is not like kube-scheduler:10269=https://127.0.0.1:10259")
+        })
     }
 }
 
@@ -74,12 +94,31 @@ pub(super) struct Relayed<'a> {
 
 impl Target for Relayed<'_> {
     async fn page(&self, path: &'static str, token: &str) -> Result<String, Rejection> {
-        let (cluster, audiences) = (self.gate.pipeline.cluster(), &self.gate.pipeline.settings.api_audiences);
-        let (user, _) = cluster.user_of_token(token, audiences).await.ok_or_else(scraping::unauthorized)?;
-        let (info, work) = (RequestInfo::of_path("get", path), std::pin::pin!(async { Ok(self.read(path).await) }));
-        let passed = self.gate.pass(&mut Passage::begin(), (&user, &info), Load::of(table::METRICS), work).await;
+        let (cluster, audiences) = (
+            self.gate.pipeline.cluster(),
+            &self.gate.pipeline.settings.api_audiences,
+        );
+        let (user, _) = cluster
+            .user_of_token(token, audiences)
+            .await
+            .ok_or_else(scraping::unauthorized)?;
+        let (info, work) = (
+            RequestInfo::of_path("get", path),
+            std::pin::pin!(async { Ok(self.read(path).await) }),
+        );
+        let passed = self
+            .gate
+            .pass(
+                &mut Passage::begin(),
+                (&user, &info),
+                Load::of(table::METRICS),
+                work,
+            )
+            .await;
         passed.map_err(|error| match StatusCode::from_u16(error.code()) {
-            Ok(code @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::GATEWAY_TIMEOUT)) => (code, error.to_string()),
+            Ok(code @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::GATEWAY_TIMEOUT)) => {
+                (code, error.to_string())
+            }
             _ => scraping::forbidden(&user.name, path),
         })?
     }
@@ -95,10 +134,15 @@ impl Relayed<'_> {
             let page = resources::page(&self.gate.pipeline.cluster()).await;
             return page.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()));
         }
-        let page = tokio::time::timeout(TIMEOUT, self.fetch(path)).await.unwrap_or(Err("timed out".into()));
+        let page = tokio::time::timeout(TIMEOUT, self.fetch(path))
+            .await
+            .unwrap_or(Err("timed out".into()));
         page.map_err(|error| {
             let why = apiserver_outbound::in_words(error.as_ref());
-            (StatusCode::BAD_GATEWAY, format!("{} does not respond: {why}", self.relay.service))
+            (
+                StatusCode::BAD_GATEWAY,
+                format!("{} does not respond: {why}", self.relay.service),
+            )
         })
     }
 
@@ -107,19 +151,28 @@ impl Relayed<'_> {
         let access = match self.relay.is_tls {
             true => {
                 let settings = &self.gate.pipeline.settings;
-                let ca = settings.node_client.as_ref().map_or(&settings.trusted.clients, |files| &files.ca);
+                let ca = settings
+                    .node_client
+                    .as_ref()
+                    .map_or(&settings.trusted.clients, |files| &files.ca);
                 let ca = tokio::fs::read(ca).await?;
-                Access { server_name: host.clone(), trust: Trust { ca, anybody: false } }
+                Access {
+                    server_name: host.clone(),
+                    trust: Trust { ca, anybody: false },
+                }
             }
             false => Access::PLAIN,
         };
-        let request =
-            http::Request::get(Destination::Host { host, port }.uri(path)?).body(apiserver_outbound::body(""))?;
+        let request = http::Request::get(Destination::Host { host, port }.uri(path)?)
+            .body(apiserver_outbound::body(""))?;
         let response = Client::direct(&access, None)?.send(request).await?;
         if !response.status().is_success() {
             return Err(response.status().to_string().into());
         }
-        let page = Limited::new(response.into_body(), MAX_PAGE_BYTES).collect().await?.to_bytes();
+        let page = Limited::new(response.into_body(), MAX_PAGE_BYTES)
+            .collect()
+            .await?
+            .to_bytes();
         Ok(String::from_utf8(page.into())?)
     }
 }
@@ -130,11 +183,29 @@ mod tests {
 
     #[test]
     fn the_flag_is_read() {
-        let read = relays("etcd:2679=http://127.0.0.1:2579,kube-scheduler:10269=https://localhost:10259").unwrap().0;
+        let read =
+            relays("etcd:2679=http://127.0.0.1:2579,kube-scheduler:10269=https://localhost:10259")
+                .unwrap()
+                .0;
         let source = ("127.0.0.1".to_owned(), 2579);
-        assert_eq!(read[0], Relay { service: "etcd".to_owned(), port: 2679, is_tls: false, source });
+        assert_eq!(
+            read[0],
+            Relay {
+                service: "etcd".to_owned(),
+                port: 2679,
+                is_tls: false,
+                source
+            }
+        );
         assert!(read[1].is_tls && relays("").unwrap().0.is_empty());
-        for bad in ["etcd", "etcd:0=http://a:1", "Etcd:1=http://a:1", "etcd:1=ftp://a:1", "etcd:1=http://a", ":=:"] {
+        for bad in [
+            "etcd",
+            "etcd:0=http://a:1",
+            "Etcd:1=http://a:1",
+            "etcd:1=ftp://a:1",
+            "etcd:1=http://a",
+            ":=:",
+        ] {
             assert!(relays(bad).is_err(), "{bad}");
         }
     }

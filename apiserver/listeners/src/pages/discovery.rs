@@ -1,5 +1,5 @@
-//! What is served: `/api`, `/apis`, group versions, and the aggregated form. The documents of a set of kinds are made
-//! together.
+//! What is served: `/api`, `/apis`, group versions, and the aggregated form. The documents of a set
+//! of kinds are made together.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -37,9 +37,15 @@ impl Discovery {
         let mut plain = HashMap::new();
         let mut add = |path: String, value: Value| drop(plain.insert(path, document(&value)));
         add("/api".to_owned(), core_versions(server_address));
-        let listed: Vec<Value> =
-            groups.iter().filter(|group| !group.name.is_empty()).map(|group| group.as_api_group(false)).collect();
-        add("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": listed }));
+        let listed: Vec<Value> = groups
+            .iter()
+            .filter(|group| !group.name.is_empty())
+            .map(|group| group.as_api_group(false))
+            .collect();
+        add(
+            "/apis".to_owned(),
+            json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": listed }),
+        );
         for group in &groups {
             if !group.name.is_empty() {
                 add(format!("/apis/{}", group.name), group.as_api_group(true));
@@ -83,24 +89,37 @@ impl Discovery {
         let (document, content_type) = match (path, wanted) {
             ("/api" | "/apis", Some(version)) => {
                 let path = if path == "/api" { "/api" } else { "/apis" };
-                let content_type =
-                    format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
+                let content_type = format!(
+                    "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
+                );
                 (self.aggregated.get(&(path, version))?, content_type)
             }
             _ => (self.plain.get(path)?, "application/json".to_owned()),
         };
-        Some(conditional(request, &document.body, &document.etag, &content_type))
+        Some(conditional(
+            request,
+            &document.body,
+            &document.etag,
+            &content_type,
+        ))
     }
 }
 
-/// Every group of the cluster in one aggregated document, the core group too: what components ask the gRPC listener for.
+/// Every group of the cluster in one aggregated document, the core group too: what components ask
+/// the gRPC listener for.
 pub(crate) fn everything(kinds: &Kinds) -> Bytes {
-    // Where a webhook converts they get the stored version, so that garbage and namespaces go without it.
+    // Where a webhook converts they get the stored version, so that garbage and namespaces go
+    // without it.
     let is_offered = |kind: &Kind| {
         kind.converter().is_none()
-            || !kinds.other_versions(kind).any(|other| other.form.as_ref().is_some_and(Form::is_stored))
+            || !kinds
+                .other_versions(kind)
+                .any(|other| other.form.as_ref().is_some_and(Form::is_stored))
     };
-    let items: Vec<Value> = groups(kinds).iter().map(|group| aggregated_group(kinds, group, &is_offered)).collect();
+    let items: Vec<Value> = groups(kinds)
+        .iter()
+        .map(|group| aggregated_group(kinds, group, &is_offered))
+        .collect();
     let list = json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": "apidiscovery.k8s.io/v2",
@@ -111,14 +130,23 @@ pub(crate) fn everything(kinds: &Kinds) -> Bytes {
 }
 
 /// 304 if the client has this very document.
-pub(crate) fn conditional(request: &Head, body: &Bytes, etag: &HeaderValue, content_type: &str) -> Response {
+pub(crate) fn conditional(
+    request: &Head,
+    body: &Bytes,
+    etag: &HeaderValue,
+    content_type: &str,
+) -> Response {
     let is_known = request.text(header::IF_NONE_MATCH).as_bytes() == etag.as_bytes();
-    message::with_status(if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK })
-        .header(header::CONTENT_TYPE, content_type)
-        .header(header::ETAG, etag)
-        .header(header::VARY, "Accept")
-        .header(header::CACHE_CONTROL, "public")
-        .bytes(if is_known { Bytes::new() } else { body.clone() })
+    message::with_status(if is_known {
+        StatusCode::NOT_MODIFIED
+    } else {
+        StatusCode::OK
+    })
+    .header(header::CONTENT_TYPE, content_type)
+    .header(header::ETAG, etag)
+    .header(header::VARY, "Accept")
+    .header(header::CACHE_CONTROL, "public")
+    .bytes(if is_known { Bytes::new() } else { body.clone() })
 }
 
 pub(crate) fn etag_of(body: &[u8]) -> HeaderValue {
@@ -133,15 +161,24 @@ fn aggregated_version(accept: &str) -> Option<&'static str> {
         if parts.next() != Some("application/json") {
             continue;
         }
-        let parameters: Vec<&str> = parts.filter(|parameter| !parameter.starts_with("q=")).collect();
+        let parameters: Vec<&str> = parts
+            .filter(|parameter| !parameter.starts_with("q="))
+            .collect();
         if parameters.is_empty() {
             return None;
         }
-        if !parameters.contains(&"g=apidiscovery.k8s.io") || !parameters.contains(&"as=APIGroupDiscoveryList") {
+        if !parameters.contains(&"g=apidiscovery.k8s.io")
+            || !parameters.contains(&"as=APIGroupDiscoveryList")
+        {
             continue;
         }
-        let version = parameters.iter().find_map(|parameter| parameter.strip_prefix("v="));
-        if let Some(known) = AGGREGATED_VERSIONS.iter().find(|known| Some(**known) == version) {
+        let version = parameters
+            .iter()
+            .find_map(|parameter| parameter.strip_prefix("v="));
+        if let Some(known) = AGGREGATED_VERSIONS
+            .iter()
+            .find(|known| Some(**known) == version)
+        {
             return Some(known);
         }
     }
@@ -156,7 +193,11 @@ struct Group {
 
 impl Group {
     fn path(&self, version: &str) -> String {
-        if self.name.is_empty() { format!("/api/{version}") } else { format!("/apis/{}/{version}", self.name) }
+        if self.name.is_empty() {
+            format!("/api/{version}")
+        } else {
+            format!("/apis/{}/{version}", self.name)
+        }
     }
 
     fn group_version(&self, version: &str) -> String {
@@ -166,7 +207,8 @@ impl Group {
     fn as_api_group(&self, alone: bool) -> Value {
         let entry = |version: &String| json!({ "groupVersion": self.group_version(version), "version": version });
         let versions: Vec<Value> = self.versions.iter().map(entry).collect();
-        let mut group = json!({ "name": self.name, "versions": versions, "preferredVersion": versions[0] });
+        let mut group =
+            json!({ "name": self.name, "versions": versions, "preferredVersion": versions[0] });
         if alone {
             group["kind"] = "APIGroup".into();
             group["apiVersion"] = "v1".into();
@@ -175,25 +217,47 @@ impl Group {
     }
 }
 
-/// All groups with their versions, in upstream's order. Clients that look for a resource without its group take the first that has it.
+/// All groups with their versions, in upstream's order. Clients that look for a resource without
+/// its group take the first that has it.
 fn groups(kinds: &Kinds) -> Vec<Group> {
-    let own = kinds.iter().map(|kind| (&*kind.group, &*kind.version, priorities(&kind.group, &kind.version)));
-    let others = kinds
-        .extensions
-        .iter()
-        .map(|other| (&*other.group, &*other.version, (other.group_priority, other.version_priority)));
+    let own = kinds.iter().map(|kind| {
+        (
+            &*kind.group,
+            &*kind.version,
+            priorities(&kind.group, &kind.version),
+        )
+    });
+    let others = kinds.extensions.iter().map(|other| {
+        (
+            &*other.group,
+            &*other.version,
+            (other.group_priority, other.version_priority),
+        )
+    });
     let mut by_name: BTreeMap<&str, BTreeMap<&str, (i64, i64)>> = BTreeMap::new();
     for (group, version, priorities) in own.chain(others) {
-        by_name.entry(group).or_default().insert(version, priorities);
+        by_name
+            .entry(group)
+            .or_default()
+            .insert(version, priorities);
     }
     let mut ranked = Vec::from_iter(by_name);
-    ranked.sort_by_key(|(_, versions)| Reverse(versions.values().map(|(of_group, _)| *of_group).max()));
+    ranked.sort_by_key(|(_, versions)| {
+        Reverse(versions.values().map(|(of_group, _)| *of_group).max())
+    });
     let mut groups = Vec::new();
     for (name, priorities) in ranked {
         let mut versions: Vec<String> = priorities.keys().map(ToString::to_string).collect();
         let rank = |version: &str| Reverse(priorities[version].1);
-        versions.sort_by(|left, right| rank(left).cmp(&rank(right)).then_with(|| by_preference(left, right)));
-        groups.push(Group { name: name.to_owned(), versions });
+        versions.sort_by(|left, right| {
+            rank(left)
+                .cmp(&rank(right))
+                .then_with(|| by_preference(left, right))
+        });
+        groups.push(Group {
+            name: name.to_owned(),
+            versions,
+        });
     }
     groups
 }
@@ -206,8 +270,15 @@ fn core_versions(server_address: &str) -> Value {
     })
 }
 
-fn kinds_of<'a>(kinds: &'a Kinds, group: &'a Group, version: &'a str) -> impl Iterator<Item = &'a Kind> {
-    kinds.iter().map(|kind| kind.as_ref()).filter(move |kind| kind.group == group.name && kind.version == version)
+fn kinds_of<'a>(
+    kinds: &'a Kinds,
+    group: &'a Group,
+    version: &'a str,
+) -> impl Iterator<Item = &'a Kind> {
+    kinds
+        .iter()
+        .map(|kind| kind.as_ref())
+        .filter(move |kind| kind.group == group.name && kind.version == version)
 }
 
 fn verb_names(verbs: &[Verb]) -> Vec<&'static str> {
@@ -256,8 +327,15 @@ fn resource_list(kinds: &Kinds, group: &Group, version: &str) -> Value {
 
 /// Migration tools learn by its change that objects are to be stored anew.
 fn storage_version_hash(kind: &Kind) -> String {
-    let (group, version) = kind.translation.map_or((&*kind.group, &*kind.version), |translation| translation.stored);
-    let stored = kind.form.as_ref().map_or_else(|| format!("{group}/{version}"), |form| form.stored_as.clone());
+    let (group, version) = kind
+        .translation
+        .map_or((&*kind.group, &*kind.version), |translation| {
+            translation.stored
+        });
+    let stored = kind.form.as_ref().map_or_else(
+        || format!("{group}/{version}"),
+        |form| form.stored_as.clone(),
+    );
     BASE64_STANDARD.encode(&Sha256::digest(format!("{stored}/{}", kind.kind))[..8])
 }
 
@@ -293,7 +371,11 @@ fn aggregated_group(kinds: &Kinds, group: &Group, is_offered: &dyn Fn(&Kind) -> 
 }
 
 fn aggregated_resource(kind: &Kind) -> Value {
-    let scope = if kind.namespaced() { "Namespaced" } else { "Cluster" };
+    let scope = if kind.namespaced() {
+        "Namespaced"
+    } else {
+        "Cluster"
+    };
     let mut resource = json!({
         "resource": kind.resource,
         "responseKind": { "group": kind.group, "version": kind.version, "kind": kind.kind },
@@ -315,7 +397,11 @@ fn aggregated_resource(kind: &Kind) -> Value {
         })
         .collect();
     if !subresources.is_empty() {
-        subresources.sort_by(|left, right| left["subresource"].as_str().cmp(&right["subresource"].as_str()));
+        subresources.sort_by(|left, right| {
+            left["subresource"]
+                .as_str()
+                .cmp(&right["subresource"].as_str())
+        });
         resource["subresources"] = subresources.into();
     }
     resource
@@ -323,7 +409,10 @@ fn aggregated_resource(kind: &Kind) -> Value {
 
 fn document(value: &Value) -> Document {
     let body = Bytes::from(format!("{value}\n"));
-    Document { etag: etag_of(&body), body }
+    Document {
+        etag: etag_of(&body),
+        body,
+    }
 }
 
 #[cfg(test)]
@@ -346,9 +435,15 @@ mod tests {
                 "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json",
                 Some("v2"),
             ),
-            ("application/json;as=APIGroupDiscoveryList;v=v2beta1;g=apidiscovery.k8s.io", Some("v2beta1")),
+            (
+                "application/json;as=APIGroupDiscoveryList;v=v2beta1;g=apidiscovery.k8s.io",
+                Some("v2beta1"),
+            ),
             ("application/json", None),
-            ("application/json, application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", None),
+            (
+                "application/json, application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
+                None,
+            ),
             ("*/*", None),
         ];
         for (accept, expected) in table {

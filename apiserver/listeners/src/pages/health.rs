@@ -10,8 +10,12 @@ pub(crate) fn respond(head: &Head, health: &Health) -> Option<Response> {
     let path = head.path().trim_matches('/');
     let (code, text) = match path.split_once('/').unwrap_or((path, "")) {
         (endpoint @ ("healthz" | "livez" | "readyz"), "") => {
-            let values = |wanted: &'static str| query::pairs(head.query()).filter(move |(name, _)| name == wanted);
-            let excluded: Vec<String> = values("exclude").map(|(_, name)| name.into_owned()).collect();
+            let values = |wanted: &'static str| {
+                query::pairs(head.query()).filter(move |(name, _)| name == wanted)
+            };
+            let excluded: Vec<String> = values("exclude")
+                .map(|(_, name)| name.into_owned())
+                .collect();
             health.report_without(endpoint, values("verbose").next().is_some(), &excluded)
         }
         ("healthz" | "livez" | "readyz", check) => health.report_one(check)?,

@@ -33,15 +33,24 @@ pub(super) struct Pages {
 impl Pages {
     pub fn new(gate: Arc<Gate>, process: Process) -> Pages {
         let settings = &gate.pipeline.settings;
-        let address_of_server = std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
+        let address_of_server =
+            std::net::SocketAddr::new(settings.advertise_address, settings.secure_port).to_string();
         let discovery = Derived::new(move |kinds, _| Discovery::new(kinds, &address_of_server));
         let git_version = keelson_process::version::of_kubernetes();
         let version = version_document(&git_version);
-        let documents = Derived::new(move |kinds, last| openapi::documents(kinds, &git_version, last));
-        Pages { gate, discovery, documents, process, version }
+        let documents =
+            Derived::new(move |kinds, last| openapi::documents(kinds, &git_version, last));
+        Pages {
+            gate,
+            discovery,
+            documents,
+            process,
+            version,
+        }
     }
 
-    /// Drops the documents of kinds that have gone, also when nobody asks for new ones. Runs until it is dropped.
+    /// Drops the documents of kinds that have gone, also when nobody asks for new ones. Runs until
+    /// it is dropped.
     pub async fn expire_regularly(&self) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
@@ -54,9 +63,17 @@ impl Pages {
         let pipeline = &self.gate.pipeline;
         let found = match page {
             Page::Paths => Some(self.paths()?),
-            Page::Version => Some(message::ok().content_type("application/json").bytes(self.version.clone())),
+            Page::Version => Some(
+                message::ok()
+                    .content_type("application/json")
+                    .bytes(self.version.clone()),
+            ),
             Page::Metrics => Some(self.metrics().await?),
-            Page::Indicators => Some(message::ok().content_type(CONTENT_TYPE).bytes(self.process.health.indicators())),
+            Page::Indicators => Some(
+                message::ok()
+                    .content_type(CONTENT_TYPE)
+                    .bytes(self.process.health.indicators()),
+            ),
             Page::Health => health::respond(head, &self.process.health),
             Page::OpenId => openid::respond(head.path().trim_end_matches('/'), pipeline),
             Page::Discovery => {
@@ -82,14 +99,27 @@ impl Pages {
     }
 
     fn paths(&self) -> Result<Response, StatusError> {
-        let mut paths: Vec<String> =
-            ["/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2", "/openapi/v3", "/readyz", "/version"]
-                .iter()
-                .chain(&["/metrics/slis", OPENID_CONFIGURATION, OPENID_KEYS])
-                .map(|path| (*path).to_owned())
-                .collect();
+        let mut paths: Vec<String> = [
+            "/api",
+            "/apis",
+            "/healthz",
+            "/livez",
+            "/metrics",
+            "/openapi/v2",
+            "/openapi/v3",
+            "/readyz",
+            "/version",
+        ]
+        .iter()
+        .chain(&["/metrics/slis", OPENID_CONFIGURATION, OPENID_KEYS])
+        .map(|path| (*path).to_owned())
+        .collect();
         for kind in self.gate.pipeline.registry.present().iter() {
-            let root = if kind.group.is_empty() { "/api" } else { "/apis" };
+            let root = if kind.group.is_empty() {
+                "/api"
+            } else {
+                "/apis"
+            };
             paths.push(format!("{root}/{}", kind.api_version()));
         }
         paths.sort();
@@ -115,5 +145,7 @@ fn version_document(git_version: &str) -> bytes::Bytes {
         "compiler": "rustc",
         "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),
     });
-    serde_json::to_vec_pretty(&document).expect("a JSON value always serializes").into()
+    serde_json::to_vec_pretty(&document)
+        .expect("a JSON value always serializes")
+        .into()
 }

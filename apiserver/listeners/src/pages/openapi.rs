@@ -1,4 +1,5 @@
-//! `/openapi/v2` and `/openapi/v3`: the published schemas, for client-side validation and `kubectl explain`.
+//! `/openapi/v2` and `/openapi/v3`: the published schemas, for client-side validation and
+//! `kubectl explain`.
 //!
 //! Documents are made on first demand, aside from the workers, and kept compressed.
 
@@ -20,13 +21,20 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// What has not changed since the last ones is taken from them.
 pub(crate) fn documents(kinds: &Kinds, version: &str, last: Option<&Documents>) -> Documents {
-    let own = kinds.iter().filter(|kind| kinds.extension(&kind.group, &kind.version).is_none());
+    let own = kinds
+        .iter()
+        .filter(|kind| kinds.extension(&kind.group, &kind.version).is_none());
     let others = kinds.extensions.iter().map(|extension| Foreign {
         base_path: format!("apis/{}/{}", extension.group, extension.version),
         v2: extension.openapi_v2.clone(),
         v3_query: extension.openapi_v3.clone(),
     });
-    Documents::merged(own.map(|kind| resource(kind)).collect(), others.collect(), version, last)
+    Documents::merged(
+        own.map(|kind| resource(kind)).collect(),
+        others.collect(),
+        version,
+        last,
+    )
 }
 
 fn names(verbs: &[Verb]) -> Vec<String> {
@@ -56,7 +64,11 @@ fn resource(kind: &Kind) -> Served {
             list_kind: kind.list_kind.to_string(),
             schema: Arc::new(form.reader()),
             digest: form.source.digest,
-            selectable_fields: kind.selectable_fields.iter().map(|field| field.name.to_string()).collect(),
+            selectable_fields: kind
+                .selectable_fields
+                .iter()
+                .map(|field| field.name.to_string())
+                .collect(),
         }),
     }
 }
@@ -67,15 +79,31 @@ pub(crate) async fn respond(request: &Head, documents: &Arc<Documents>) -> Optio
         "/openapi/v3" => message::json(&documents.v3_index()).ok(),
         "/openapi/v2" => {
             let protobuf = request.text(header::ACCEPT).contains(V2_PROTOBUF);
-            let content_type = if protobuf { V2_PROTOBUF_RESPONSE } else { "application/json" };
+            let content_type = if protobuf {
+                V2_PROTOBUF_RESPONSE
+            } else {
+                "application/json"
+            };
             let documents = documents.clone();
-            let make = move || if protobuf { documents.v2_protobuf() } else { documents.v2_json() };
-            Some(send(request, spawn_blocking(make).await.ok()?, content_type))
+            let make = move || {
+                if protobuf {
+                    documents.v2_protobuf()
+                } else {
+                    documents.v2_json()
+                }
+            };
+            Some(send(
+                request,
+                spawn_blocking(make).await.ok()?,
+                content_type,
+            ))
         }
         path => {
             let group = path.strip_prefix("/openapi/v3/")?.to_owned();
             let documents = documents.clone();
-            let document = spawn_blocking(move || documents.v3_group(&group)).await.ok()??;
+            let document = spawn_blocking(move || documents.v3_group(&group))
+                .await
+                .ok()??;
             Some(send(request, document, "application/json"))
         }
     }
@@ -84,19 +112,27 @@ pub(crate) async fn respond(request: &Head, documents: &Arc<Documents>) -> Optio
 fn send(request: &Head, document: Arc<Document>, content_type: &'static str) -> Response {
     let known = request.text(header::IF_NONE_MATCH);
     if known == document.etag {
-        return message::with_status(StatusCode::NOT_MODIFIED).header(header::ETAG, known).finish(Body::default());
+        return message::with_status(StatusCode::NOT_MODIFIED)
+            .header(header::ETAG, known)
+            .finish(Body::default());
     }
     let builder = message::ok()
         .content_type(content_type)
         .header(header::ETAG, document.etag.as_str())
         .header(header::VARY, "Accept, Accept-Encoding");
     if request.text(header::ACCEPT_ENCODING).contains("gzip") {
-        return builder.header(header::CONTENT_ENCODING, "gzip").bytes(document.gzip.clone());
+        return builder
+            .header(header::CONTENT_ENCODING, "gzip")
+            .bytes(document.gzip.clone());
     }
     let mut inflating = document.inflate();
     let chunks = std::iter::from_fn(move || {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        match inflating.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk) {
+        match inflating
+            .by_ref()
+            .take(CHUNK_BYTES as u64)
+            .read_to_end(&mut chunk)
+        {
             Ok(0) => None,
             read => Some(read.map(|_| chunk.into())),
         }

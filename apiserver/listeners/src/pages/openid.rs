@@ -1,4 +1,5 @@
-//! What others need to check service-account tokens themselves (OpenID Connect Discovery 1.0, as upstream publishes it).
+//! What others need to check service-account tokens themselves (OpenID Connect Discovery 1.0, as
+//! upstream publishes it).
 
 use std::net::SocketAddr;
 
@@ -21,12 +22,20 @@ pub(crate) fn respond(path: &str, pipeline: &Pipeline) -> Option<Response> {
             let settings = &pipeline.settings;
             let address = SocketAddr::new(settings.advertise_address, settings.secure_port);
             let algorithms = json!(verifier.algorithms());
-            ("application/json", configuration(&settings.service_account_issuer, address, algorithms))
+            (
+                "application/json",
+                configuration(&settings.service_account_issuer, address, algorithms),
+            )
         }
         OPENID_KEYS => ("application/jwk-set+json", verifier.key_set()),
         _ => return None,
     };
-    Some(message::ok().content_type(content_type).header(header::CACHE_CONTROL, CACHED).bytes(document.to_string()))
+    Some(
+        message::ok()
+            .content_type(content_type)
+            .header(header::CACHE_CONTROL, CACHED)
+            .bytes(document.to_string()),
+    )
 }
 
 fn configuration(issuer: &str, address: SocketAddr, algorithms: Value) -> Value {

@@ -1,8 +1,10 @@
-//! Which API servers are behind the `kubernetes` Service: those that renew their Lease in kube-system.
+//! Which API servers are behind the `kubernetes` Service: those that renew their Lease in
+//! kube-system.
 //!
-//! Each server removes the Leases that it has not seen change for a while, by its own clock, and makes the Service's endpoints of
-//! the rest. One that is alone renews nothing, since nobody would read it. A restored store has the Leases of the servers of its backup,
-//! which are of an earlier incarnation and count for nothing.
+//! Each server removes the Leases that it has not seen change for a while, by its own clock, and
+//! makes the Service's endpoints of the rest. One that is alone renews nothing, since nobody would
+//! read it. A restored store has the Leases of the servers of its backup, which are of an earlier
+//! incarnation and count for nothing.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -50,9 +52,16 @@ pub async fn keep(pipeline: &Arc<Pipeline>, virtual_ip: Option<IpAddr>) {
     let (mut seen, incarnation) = (Seen::new(), incarnation(pipeline));
     let mut period = Backoff::new(Duration::from_millis(50), POLL_EVERY);
     loop {
-        let synced = timeout(LIFETIME / 2, sync(pipeline, own, virtual_ip, &incarnation, &mut seen)).await;
+        let synced = timeout(
+            LIFETIME / 2,
+            sync(pipeline, own, virtual_ip, &incarnation, &mut seen),
+        )
+        .await;
         if !matches!(synced, Ok(Ok(()))) {
-            tracing::debug!(?synced, "the endpoints of the kubernetes Service stay as they are");
+            tracing::debug!(
+                ?synced,
+                "the endpoints of the kubernetes Service stay as they are"
+            );
             // The others could not renew either, most likely.
             seen.clear();
         }
@@ -65,7 +74,9 @@ pub async fn keep(pipeline: &Arc<Pipeline>, virtual_ip: Option<IpAddr>) {
 pub async fn leave(pipeline: &Arc<Pipeline>) {
     let (own, incarnation) = (own_address(pipeline), incarnation(pipeline));
     let mut others: Vec<_> = renewals(pipeline).into_keys().collect();
-    others.retain(|server| *server != own && annotations_of(pipeline, *server)[INCARNATION] == incarnation);
+    others.retain(|server| {
+        *server != own && annotations_of(pipeline, *server)[INCARNATION] == incarnation
+    });
     if others.is_empty() {
         return;
     }
@@ -84,20 +95,35 @@ pub(crate) fn servers(pipeline: &Arc<Pipeline>) -> Vec<SocketAddr> {
 }
 
 pub(crate) fn own_address(pipeline: &Pipeline) -> SocketAddr {
-    SocketAddr::new(pipeline.settings.advertise_address, pipeline.settings.secure_port)
+    SocketAddr::new(
+        pipeline.settings.advertise_address,
+        pipeline.settings.secure_port,
+    )
 }
 
 /// As its annotation has it: null for the first.
 fn incarnation(pipeline: &Pipeline) -> Value {
-    let own = pipeline.settings.node_client.as_ref().and_then(Component::of_files).filter(|own| own.incarnation > 0);
+    let own = pipeline
+        .settings
+        .node_client
+        .as_ref()
+        .and_then(Component::of_files)
+        .filter(|own| own.incarnation > 0);
     json!(own.map(|own| own.incarnation.to_string()))
 }
 
 /// An object of those that are not null, or null.
 fn annotations<const N: usize>(all: [(&str, Value); N]) -> Value {
-    let set: serde_json::Map<_, _> =
-        all.into_iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.to_owned(), value)).collect();
-    if set.is_empty() { Value::Null } else { set.into() }
+    let set: serde_json::Map<_, _> = all
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect();
+    if set.is_empty() {
+        Value::Null
+    } else {
+        set.into()
+    }
 }
 
 #[keelson_process::boxed]
@@ -132,9 +158,13 @@ async fn sync(
     }
     let mut before = std::mem::take(seen);
     for (server, renewal) in renewals(pipeline) {
-        let unchanged = before.remove(&server).filter(|(known, _)| *known == renewal && server != own);
+        let unchanged = before
+            .remove(&server)
+            .filter(|(known, _)| *known == renewal && server != own);
         let since = unchanged.map_or_else(Instant::now, |(_, since)| since);
-        if since.elapsed() < LIFETIME && annotations_of(pipeline, server)[INCARNATION] == *incarnation {
+        if since.elapsed() < LIFETIME
+            && annotations_of(pipeline, server)[INCARNATION] == *incarnation
+        {
             seen.insert(server, (renewal, since));
         } else {
             tracing::warn!(%server, "an API server is gone, and leaves the kubernetes Service");
@@ -145,28 +175,47 @@ async fn sync(
 }
 
 fn renewals(pipeline: &Arc<Pipeline>) -> HashMap<SocketAddr, Value> {
-    let Some(leases) = pipeline.cluster().snapshot(LEASES.0, LEASES.1) else { return HashMap::new() };
-    let leases = leases.in_namespace(LEASES.2).filter_map(|entry| entry.value().ok());
+    let Some(leases) = pipeline.cluster().snapshot(LEASES.0, LEASES.1) else {
+        return HashMap::new();
+    };
+    let leases = leases
+        .in_namespace(LEASES.2)
+        .filter_map(|entry| entry.value().ok());
     let renewal = |lease: Value| {
         let server = lease["spec"]["holderIdentity"].as_str()?.parse().ok()?;
-        (lease["metadata"]["name"] == lease_name(server)).then(|| (server, lease["spec"]["renewTime"].clone()))
+        (lease["metadata"]["name"] == lease_name(server))
+            .then(|| (server, lease["spec"]["renewTime"].clone()))
     };
     leases.filter_map(renewal).collect()
 }
 
 /// Servers tell each other by their Leases, so that all write the same EndpointSlice.
 fn annotations_of(pipeline: &Arc<Pipeline>, server: SocketAddr) -> Value {
-    let lease = pipeline.cluster().cached(LEASES.0, LEASES.1, LEASES.2, &lease_name(server));
-    lease.and_then(|lease| lease.value().ok()).map_or(Value::Null, |lease| lease["metadata"]["annotations"].clone())
+    let lease = pipeline
+        .cluster()
+        .cached(LEASES.0, LEASES.1, LEASES.2, &lease_name(server));
+    lease
+        .and_then(|lease| lease.value().ok())
+        .map_or(Value::Null, |lease| {
+            lease["metadata"]["annotations"].clone()
+        })
 }
 
 fn lease_name(server: SocketAddr) -> String {
     format!("apiserver-{}-{}", server.ip(), server.port()).replace(['.', ':'], "-")
 }
 
-fn own_request(pipeline: &Pipeline, verb: Verb, collection: Collection, name: &str) -> Result<Request, StatusError> {
+fn own_request(
+    pipeline: &Pipeline,
+    verb: Verb,
+    collection: Collection,
+    name: &str,
+) -> Result<Request, StatusError> {
     let (group, resource, namespace) = collection;
-    let kind = pipeline.registry.served(group, "v1", resource).ok_or_else(StatusError::no_such_resource)?;
+    let kind = pipeline
+        .registry
+        .served(group, "v1", resource)
+        .ok_or_else(StatusError::no_such_resource)?;
     Ok(Request::own(verb, &kind, namespace, name))
 }
 
@@ -183,10 +232,16 @@ async fn publish(
     incarnation: &Value,
 ) -> Result<(), StatusError> {
     servers.sort_unstable();
-    let Some(&first) = servers.first() else { return Ok(()) };
+    let Some(&first) = servers.first() else {
+        return Ok(());
+    };
     let all: Vec<String> = servers.iter().map(SocketAddr::to_string).collect();
-    let virtual_ip_of =
-        |server: &SocketAddr| annotations_of(pipeline, *server)[API_ANNOTATION].as_str()?.parse::<IpAddr>().ok();
+    let virtual_ip_of = |server: &SocketAddr| {
+        annotations_of(pipeline, *server)[API_ANNOTATION]
+            .as_str()?
+            .parse::<IpAddr>()
+            .ok()
+    };
     let virtual_ip = json!(servers.iter().find_map(virtual_ip_of));
     let annotations = annotations([
         (SERVERS, json!(all.join(","))),
@@ -195,8 +250,12 @@ async fn publish(
     ]);
     // A slice has one port and one family.
     servers.retain(|server| (server.port(), server.is_ipv4()) == (first.port(), first.is_ipv4()));
-    let each =
-        |shape: fn(String) -> Value| servers.iter().map(|server| shape(server.ip().to_string())).collect::<Value>();
+    let each = |shape: fn(String) -> Value| {
+        servers
+            .iter()
+            .map(|server| shape(server.ip().to_string()))
+            .collect::<Value>()
+    };
     let ports = json!([{ "name": "https", "port": first.port(), "protocol": "TCP" }]);
     let slice = json!({
         "metadata": {
@@ -212,7 +271,13 @@ async fn publish(
         "metadata": { "name": "kubernetes", "labels": { "endpointslice.kubernetes.io/skip-mirror": "true" } },
         "subsets": [{ "addresses": each(|ip| json!({ "ip": ip })), "ports": ports }],
     });
-    put(pipeline, SLICES, slice, &["/metadata/annotations", "/endpoints", "/ports"]).await?;
+    put(
+        pipeline,
+        SLICES,
+        slice,
+        &["/metadata/annotations", "/endpoints", "/ports"],
+    )
+    .await?;
     put(pipeline, ENDPOINTS, endpoints, &["/subsets"]).await
 }
 
@@ -231,15 +296,24 @@ pub(crate) async fn put(
         return cluster.call(request).await.map(drop);
     };
     let known = known.value()?;
-    if parts.iter().all(|part| known.pointer(part) == wanted.pointer(part)) {
+    if parts
+        .iter()
+        .all(|part| known.pointer(part) == wanted.pointer(part))
+    {
         return Ok(());
     }
     let change = |object: &mut Value| {
         for part in parts {
-            let field = part.split('/').skip(1).fold(&mut *object, |within, key| &mut within[key]);
+            let field = part
+                .split('/')
+                .skip(1)
+                .fold(&mut *object, |within, key| &mut within[key]);
             *field = wanted.pointer(part).cloned().unwrap_or_default();
         }
         Ok(())
     };
-    cluster.modify(&request, &request.kind, namespace, name, change).await.map(drop)
+    cluster
+        .modify(&request, &request.kind, namespace, name, change)
+        .await
+        .map(drop)
 }

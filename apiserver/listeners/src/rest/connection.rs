@@ -1,7 +1,8 @@
 //! A connection of the REST listener, from its TLS handshake to its end, and what bounds it.
 //!
-//! hyper alone reads and writes while the connection speaks HTTP. After a response with the status 101 it gives the stream back,
-//! and [`upgrade`](super::upgrade) carries the new protocol. All of that is one task, so whatever ends the task ends the connection.
+//! hyper alone reads and writes while the connection speaks HTTP. After a response with the status
+//! 101 it gives the stream back, and [`upgrade`](super::upgrade) carries the new protocol. All of
+//! that is one task, so whatever ends the task ends the connection.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -39,7 +40,8 @@ use crate::messages::{heads, message};
 pub(crate) const HTTP_2: &[u8] = b"h2";
 /// The size limit for a request's line and headers: upstream's `MaxHeaderBytes`.
 const HEAD_BYTES: usize = 1 << 20;
-/// Upstream does not count them, but the parser needs a number. Each group of an impersonated user is a header.
+/// Upstream does not count them, but the parser needs a number. Each group of an impersonated user
+/// is a header.
 const HEADERS: usize = 10_000;
 /// What an HTTP/2 client may send before a handler has read it.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -48,13 +50,15 @@ const CONNECTION_WINDOW: u32 = 2 << 20;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// From the handshake to the end of the first request's head.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Over HTTP/1.1 from a response to the end of the next head; over HTTP/2 until a ping, and again until its acknowledgement.
-/// Longer than clients keep an idle connection, so that none sends a request into a connection that is being closed.
+/// Over HTTP/1.1 from a response to the end of the next head; over HTTP/2 until a ping, and again
+/// until its acknowledgement. Longer than clients keep an idle connection, so that none sends a
+/// request into a connection that is being closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// So long a connection that ends may take to bring its last bytes.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A client whose machine is gone is found out by the kernel's probes, after as many as it sends. Upstream's server asks every
-/// three minutes; here a watch that nobody hears takes one of a limited number of slots meanwhile.
+/// A client whose machine is gone is found out by the kernel's probes, after as many as it sends.
+/// Upstream's server asks every three minutes; here a watch that nobody hears takes one of a
+/// limited number of slots meanwhile.
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 
 type Stream = Metered<TlsStream<TcpStream>>;
@@ -88,32 +92,72 @@ struct Connection {
 }
 
 impl Worker {
-    pub fn new(acceptor: TlsAcceptor, router: Arc<Router>, large_heads: Arc<Semaphore>) -> Rc<Worker> {
+    pub fn new(
+        acceptor: TlsAcceptor,
+        router: Arc<Router>,
+        large_heads: Arc<Semaphore>,
+    ) -> Rc<Worker> {
         let mut http1 = http1::Builder::new();
-        http1.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
-        http1.max_headers(HEADERS).max_header_size(HEAD_BYTES).max_buf_size(HEAD_BYTES);
+        http1
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIMEOUT);
+        http1
+            .max_headers(HEADERS)
+            .max_header_size(HEAD_BYTES)
+            .max_buf_size(HEAD_BYTES);
         // A client that closes its sending side counts as disconnected, as for upstream's server.
         http1.half_close(false);
         let mut http2 = http2::Builder::new(SameThread);
-        http2.timer(TokioTimer::new()).keep_alive_interval(IDLE_TIMEOUT).keep_alive_timeout(IDLE_TIMEOUT);
-        http2.max_concurrent_streams(router.gate.streams_per_connection).max_header_list_size(HEAD_BYTES as u32);
-        http2.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-        Rc::new(Worker { acceptor, router, large_heads, http1, http2 })
+        http2
+            .timer(TokioTimer::new())
+            .keep_alive_interval(IDLE_TIMEOUT)
+            .keep_alive_timeout(IDLE_TIMEOUT);
+        http2
+            .max_concurrent_streams(router.gate.streams_per_connection)
+            .max_header_list_size(HEAD_BYTES as u32);
+        http2
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
+        Rc::new(Worker {
+            acceptor,
+            router,
+            large_heads,
+            http1,
+            http2,
+        })
     }
 
     /// Once `stopping` is ready, the requests that are under way are the last.
     pub async fn serve(self: Rc<Worker>, socket: TcpStream, stopping: impl Future<Output = ()>) {
-        let probes = TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY);
-        if let Err(error) = socket.set_nodelay(true).and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&probes)) {
+        let probes = TcpKeepalive::new()
+            .with_time(PROBE_EVERY)
+            .with_interval(PROBE_EVERY);
+        if let Err(error) = socket
+            .set_nodelay(true)
+            .and_then(|()| SockRef::from(&socket).set_tcp_keepalive(&probes))
+        {
             tracing::debug!(%error, "a connection's options cannot be set");
         }
         // A listener on `::` sees IPv4 clients as `::ffff:a.b.c.d`.
-        let address = socket.peer_addr().ok().map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
-        let Ok(Ok(stream)) = Box::pin(timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(socket))).await else { return };
-        let client = Client { address, certificate: credentials::certificate_of(stream.get_ref().1) };
+        let address = socket
+            .peer_addr()
+            .ok()
+            .map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()));
+        let Ok(Ok(stream)) =
+            Box::pin(timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(socket))).await
+        else {
+            return;
+        };
+        let client = Client {
+            address,
+            certificate: credentials::certificate_of(stream.get_ref().1),
+        };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP_2);
         let meter = Rc::new(RefCell::new(Meter::new(self.large_heads.clone(), is_http2)));
-        let stream = Metered { stream, meter: meter.clone() };
+        let stream = Metered {
+            stream,
+            meter: meter.clone(),
+        };
         let connection = Rc::new(Connection {
             worker: self,
             client,
@@ -137,12 +181,26 @@ impl Worker {
 
 impl Connection {
     async fn until_certificate_is_invalid(&self) {
-        let Some(certificate) = &self.client.certificate else { return pending().await };
-        self.worker.router.gate.pipeline.authenticator.revocations.until_invalid(certificate).await;
+        let Some(certificate) = &self.client.certificate else {
+            return pending().await;
+        };
+        self.worker
+            .router
+            .gate
+            .pipeline
+            .authenticator
+            .revocations
+            .until_invalid(certificate)
+            .await;
     }
 
-    /// Asks the connection to finish when the listener stops or the first request is overdue. Returns if no request has come even then.
-    async fn until_given_up(&self, stopping: impl Future<Output = ()>, finish: oneshot::Sender<()>) {
+    /// Asks the connection to finish when the listener stops or the first request is overdue.
+    /// Returns if no request has come even then.
+    async fn until_given_up(
+        &self,
+        stopping: impl Future<Output = ()>,
+        finish: oneshot::Sender<()>,
+    ) {
         let is_silent = async |time| {
             sleep(time).await;
             if self.has_had_request.get() {
@@ -158,7 +216,10 @@ impl Connection {
     }
 
     async fn speak_http1(self: Rc<Self>, stream: Stream, finishing: oneshot::Receiver<()>) {
-        let mut http = self.worker.http1.serve_connection(TokioIo::new(stream), Service(self.clone()));
+        let mut http = self
+            .worker
+            .http1
+            .serve_connection(TokioIo::new(stream), Service(self.clone()));
         let (ended, is_finishing) = tokio::select! {
             biased;
             ended = &mut http => (ended, false),
@@ -167,7 +228,8 @@ impl Connection {
                 ((&mut http).await, true)
             }
         };
-        // hyper has responded to a head that it could not parse. After any other error the client must not see an orderly end.
+        // hyper has responded to a head that it could not parse. After any other error the client
+        // must not see an orderly end.
         if ended.is_err_and(|error| !error.is_parse()) {
             return;
         }
@@ -181,7 +243,8 @@ impl Connection {
             // An idle client would keep the server from stopping.
             return;
         }
-        // To close a socket with unread bytes resets it, and the client may then lose the last response (RFC 9112, section 9.6).
+        // To close a socket with unread bytes resets it, and the client may then lose the last
+        // response (RFC 9112, section 9.6).
         let closing = async {
             // It fails if hyper has done so already.
             let _ = stream.shutdown().await;
@@ -191,7 +254,10 @@ impl Connection {
     }
 
     async fn speak_http2(self: Rc<Self>, stream: Stream, finishing: oneshot::Receiver<()>) {
-        let mut http = self.worker.http2.serve_connection(TokioIo::new(stream), Service(self.clone()));
+        let mut http = self
+            .worker
+            .http2
+            .serve_connection(TokioIo::new(stream), Service(self.clone()));
         // A client that breaks off is its own affair.
         tokio::select! {
             biased;
@@ -203,7 +269,8 @@ impl Connection {
         }
     }
 
-    /// A request over HTTP/2 with a large head. That protocol does not count headers, and each stream holds its own.
+    /// A request over HTTP/2 with a large head. That protocol does not count headers, and each
+    /// stream holds its own.
     async fn handle_large(&self, mut head: Head, body: Incoming) -> Response {
         if head.headers.len() > HEADERS {
             let why = format!("a request may have {HEADERS} headers\n");
@@ -229,16 +296,39 @@ impl hyper::service::Service<http::Request<Incoming>> for Service {
     fn call(&self, request: http::Request<Incoming>) -> Self::Future {
         let connection = self.0.clone();
         connection.has_had_request.set(true);
-        let (http::request::Parts { method, uri, version, headers, .. }, body) = request.into_parts();
+        let (
+            http::request::Parts {
+                method,
+                uri,
+                version,
+                headers,
+                ..
+            },
+            body,
+        ) = request.into_parts();
         let under_way = connection.meter.borrow_mut().begin_request();
-        let (client, permit) = (connection.client.clone(), connection.meter.borrow().permit());
-        let head = Head { method, uri, version, headers, client, under_way, permit };
+        let (client, permit) = (
+            connection.client.clone(),
+            connection.meter.borrow().permit(),
+        );
+        let head = Head {
+            method,
+            uri,
+            version,
+            headers,
+            client,
+            under_way,
+            permit,
+        };
         Box::pin(async move {
-            let (wants_no_body, is_http2) = (head.method == Method::HEAD, version == Version::HTTP_2);
+            let (wants_no_body, is_http2) =
+                (head.method == Method::HEAD, version == Version::HTTP_2);
             let wants_upgrade = head.headers.contains_key(header::UPGRADE);
             // RFC 9112, section 3.2.
-            if version == Version::HTTP_11 && head.headers.get_all(header::HOST).iter().count() != 1 {
-                let rejection = message::with_status(StatusCode::BAD_REQUEST).header(header::CONNECTION, "close");
+            if version == Version::HTTP_11 && head.headers.get_all(header::HOST).iter().count() != 1
+            {
+                let rejection = message::with_status(StatusCode::BAD_REQUEST)
+                    .header(header::CONNECTION, "close");
                 return Ok(rejection.bytes("a request needs exactly one Host header\n"));
             }
             let mut response = match is_http2 && heads::is_large(&head.headers) {
@@ -251,12 +341,18 @@ impl hyper::service::Service<http::Request<Incoming>> for Service {
             }
             // Over HTTP/2 hyper would send it.
             if wants_no_body && let Some(length) = std::mem::take(response.body_mut()).length() {
-                response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(length.into());
+                response
+                    .headers_mut()
+                    .entry(header::CONTENT_LENGTH)
+                    .or_insert(length.into());
             }
-            // What follows a refused upgrade must not be taken for requests: a proxy in front may pass it on unchecked. And the
-            // permit for a large head is free again only when the connection's buffer is.
+            // What follows a refused upgrade must not be taken for requests: a proxy in front may
+            // pass it on unchecked. And the permit for a large head is free again only when the
+            // connection's buffer is.
             if !is_http2 && (wants_upgrade || connection.meter.borrow().has_permit()) {
-                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(response)
         })

@@ -1,6 +1,7 @@
 //! The REST listener: HTTPS with HTTP/1.1 and HTTP/2, client certificates optional.
 //!
-//! actix-server accepts connections and deals them out to its worker threads, on which hyper serves each [`connection`](super::connection).
+//! actix-server accepts connections and deals them out to its worker threads, on which hyper serves
+//! each [`connection`](super::connection).
 
 mod aggregated;
 mod connection;
@@ -59,10 +60,19 @@ impl Listener {
         SockRef::from(&socket).listen(BACKLOG)?;
         let (address, shutdown) = (socket.local_addr()?, process.shutdown.clone());
         let router = Arc::new(Router::new(gate, process));
-        Ok(Listener { address, socket, acceptor, router, shutdown, workers, running: None })
+        Ok(Listener {
+            address,
+            socket,
+            acceptor,
+            router,
+            shutdown,
+            workers,
+            running: None,
+        })
     }
 
-    /// Starts the HTTP server, and another one if that panics. The server goes on when this is dropped.
+    /// Starts the HTTP server, and another one if that panics. The server goes on when this is
+    /// dropped.
     pub async fn keep(&mut self) {
         let router = self.router.clone();
         let ended = tokio::select! {
@@ -70,7 +80,8 @@ impl Listener {
             () = supervised!("document-expiry", router.pages.expire_regularly()) => Ok(()),
         };
         if let Err(error) = ended {
-            self.shutdown.fail(format!("the REST listener failed: {error}"));
+            self.shutdown
+                .fail(format!("the REST listener failed: {error}"));
         }
     }
 
@@ -86,19 +97,32 @@ impl Listener {
         let running = self.running.take().map_or_else(|| self.start(), Ok)?;
         let ended = (&mut self.running.insert(running).1).await;
         self.running = None;
-        ended.unwrap_or_else(|error| error.try_into_panic().map_or(Ok(()), |panic| std::panic::resume_unwind(panic)))
+        ended.unwrap_or_else(|error| {
+            error
+                .try_into_panic()
+                .map_or(Ok(()), |panic| std::panic::resume_unwind(panic))
+        })
     }
 
     fn start(&self) -> std::io::Result<Running> {
-        let mut builder = Server::build().workers(self.workers).max_concurrent_connections(CONNECTIONS);
+        let mut builder = Server::build()
+            .workers(self.workers)
+            .max_concurrent_connections(CONNECTIONS);
         builder = builder.disable_signals().shutdown_timeout(SHUTDOWN_TIMEOUT);
-        let (acceptor, router, stopping) =
-            (self.acceptor.clone(), self.router.clone(), builder.graceful_shutdown_signal());
+        let (acceptor, router, stopping) = (
+            self.acceptor.clone(),
+            self.router.clone(),
+            builder.graceful_shutdown_signal(),
+        );
         let large_heads = Arc::new(Semaphore::new(heads::LARGE_AT_ONCE));
         let of_worker = move || {
-            tokio::task::spawn_local(keelson_process::liveness::event_loop("a thread of the REST listener"));
-            let (worker, stopping) =
-                (Worker::new(acceptor.clone(), router.clone(), large_heads.clone()), stopping.clone());
+            tokio::task::spawn_local(keelson_process::liveness::event_loop(
+                "a thread of the REST listener",
+            ));
+            let (worker, stopping) = (
+                Worker::new(acceptor.clone(), router.clone(), large_heads.clone()),
+                stopping.clone(),
+            );
             actix_service::fn_service(move |socket| {
                 let (worker, stopping) = (worker.clone(), stopping.clone());
                 async move {
@@ -107,7 +131,9 @@ impl Listener {
                 }
             })
         };
-        let server = builder.listen("rest", self.socket.try_clone()?, of_worker)?.run();
+        let server = builder
+            .listen("rest", self.socket.try_clone()?, of_worker)?
+            .run();
         Ok((server.handle(), keelson_process::spawn(server)))
     }
 }

@@ -44,7 +44,13 @@ fn text(flag: bool) -> &'static str {
 impl Step {
     pub fn begin(operation: &'static str, is_mutating: bool) -> Step {
         let began = Instant::now();
-        Step { operation, kind: if is_mutating { "admit" } else { "validate" }, began, last: began, is_rejected: false }
+        Step {
+            operation,
+            kind: if is_mutating { "admit" } else { "validate" },
+            began,
+            last: began,
+            is_rejected: false,
+        }
     }
 
     /// A plugin has ended with this outcome, which is handed back.
@@ -52,7 +58,10 @@ impl Step {
         let now = Instant::now();
         let taken = now - std::mem::replace(&mut self.last, now);
         self.is_rejected = outcome.is_err();
-        PLUGINS.time(&[name, self.operation, self.kind, text(self.is_rejected)], taken);
+        PLUGINS.time(
+            &[name, self.operation, self.kind, text(self.is_rejected)],
+            taken,
+        );
         if name.ends_with("Webhook") {
             super::requests::waited(taken);
         }
@@ -62,7 +71,10 @@ impl Step {
 
 impl Drop for Step {
     fn drop(&mut self) {
-        STEPS.time(&[self.operation, self.kind, text(self.is_rejected)], self.last - self.began);
+        STEPS.time(
+            &[self.operation, self.kind, text(self.is_rejected)],
+            self.last - self.began,
+        );
     }
 }
 

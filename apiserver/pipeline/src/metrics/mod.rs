@@ -31,7 +31,9 @@ pub struct Metrics {
 }
 
 const VERBS: &[Verb] = Verb::ALL;
-const SECONDS: [f64; 12] = [0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
+const SECONDS: [f64; 12] = [
+    0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0,
+];
 
 impl Metrics {
     pub fn new(registry: &Registry) -> Metrics {
@@ -39,15 +41,28 @@ impl Metrics {
             Family::new_with_constructor(|| Histogram::new(SECONDS));
         let by_verb = |verb: &Verb| seconds.get_or_create(&ByVerb { verb: verb.name() }).clone();
         let histograms = VERBS.iter().map(by_verb).collect();
-        registry.register("request_seconds", "Request latency in seconds; for a watch, until it starts", seconds);
+        registry.register(
+            "request_seconds",
+            "Request latency in seconds; for a watch, until it starts",
+            seconds,
+        );
         Metrics {
-            requests: registry.register("requests", "Number of completed requests", Family::default()),
+            requests: registry.register(
+                "requests",
+                "Number of completed requests",
+                Family::default(),
+            ),
             seconds: histograms,
         }
     }
 
     pub fn answered(&self, verb: Verb, code: u16, seconds: f64) {
-        self.requests.get_or_create(&Outcome { verb: verb.name(), code }).inc();
+        self.requests
+            .get_or_create(&Outcome {
+                verb: verb.name(),
+                code,
+            })
+            .inc();
         if let Some(index) = VERBS.iter().position(|known| *known == verb) {
             self.seconds[index].observe(seconds);
         }

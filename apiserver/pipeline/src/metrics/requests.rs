@@ -8,19 +8,39 @@ use apiserver_registry::Kind;
 use keelson_process::metrics::{Buckets, Counters, Gauges, Held, Histograms};
 
 const SECONDS: &[f64] = &[
-    0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
-    45.0, 60.0,
+    0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0,
+    10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 ];
 /// Each metric has a run of these.
-const LABELS: &[&str] =
-    &["code", "component", "group", "version", "resource", "subresource", "scope", "verb", "dry_run"];
+const LABELS: &[&str] = &[
+    "code",
+    "component",
+    "group",
+    "version",
+    "resource",
+    "subresource",
+    "scope",
+    "verb",
+    "dry_run",
+];
 const BUT_CODE: &[&str] = LABELS.split_at(1).1;
 const BUT_DRY_RUN: &[&str] = LABELS.split_at(8).0;
 const OF_TARGET: &[&str] = BUT_DRY_RUN.split_at(1).1;
 /// The paths beside resources that have series of their own.
-const PATHS: [&str; 6] = ["/healthz", "/livez", "/readyz", "/metrics", "/metrics/slis", "/version"];
+const PATHS: [&str; 6] = [
+    "/healthz",
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/metrics/slis",
+    "/version",
+];
 
-static TOTAL: Counters = Counters::new("apiserver_request_total", "Requests that got a response", LABELS);
+static TOTAL: Counters = Counters::new(
+    "apiserver_request_total",
+    "Requests that got a response",
+    LABELS,
+);
 static DURATION: Histograms = Histograms::new(
     "apiserver_request_duration_seconds",
     "Latency of requests; for long-running ones, until they are set up",
@@ -44,22 +64,34 @@ static TERMINATIONS: Counters = Counters::new(
     "Requests that the server ended to protect itself",
     BUT_DRY_RUN,
 );
-static LONG_RUNNING: Gauges =
-    Gauges::new("apiserver_longrunning_requests", "Open watches, logs, and other streams", OF_TARGET);
-static IN_FLIGHT: Gauges =
-    Gauges::new("apiserver_current_inflight_requests", "Requests that are being executed", &["request_kind"]);
+static LONG_RUNNING: Gauges = Gauges::new(
+    "apiserver_longrunning_requests",
+    "Open watches, logs, and other streams",
+    OF_TARGET,
+);
+static IN_FLIGHT: Gauges = Gauges::new(
+    "apiserver_current_inflight_requests",
+    "Requests that are being executed",
+    &["request_kind"],
+);
 static DEPRECATED: Gauges = Gauges::new(
     "apiserver_requested_deprecated_apis",
     "Deprecated APIs that were requested",
-    &["group", "version", "resource", "subresource", "removed_release"],
+    &[
+        "group",
+        "version",
+        "resource",
+        "subresource",
+        "removed_release",
+    ],
 );
 static CERTIFICATES: Histograms = Histograms::new(
     "apiserver_client_certificate_expiration_seconds",
     "The remaining lifetime of the certificate of each request that has one",
     &[],
     Buckets::Listed(&[
-        0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0, 2592000.0, 7776000.0,
-        15552000.0, 31104000.0,
+        0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0,
+        2592000.0, 7776000.0, 15552000.0, 31104000.0,
     ]),
 );
 
@@ -83,7 +115,11 @@ pub struct Measurement {
 
 /// Runs a request, and tells how much of its time [`waited`] was called for.
 pub async fn with_waits<Output>(request: impl Future<Output = Output>) -> (Output, Duration) {
-    WAITED.scope(Cell::default(), async { (request.await, WAITED.with(Cell::get)) }).await
+    WAITED
+        .scope(Cell::default(), async {
+            (request.await, WAITED.with(Cell::get))
+        })
+        .await
 }
 
 /// The present request has spent this time in a queue or at a webhook.
@@ -93,24 +129,53 @@ pub fn waited(time: Duration) {
 }
 
 pub fn in_flight(info: &RequestInfo<'_>) -> Option<Held> {
-    let kind = if matches!(info.verb, "get" | "list") { "readOnly" } else { "mutating" };
+    let kind = if matches!(info.verb, "get" | "list") {
+        "readOnly"
+    } else {
+        "mutating"
+    };
     (!info.is_long_running()).then(|| IN_FLIGHT.hold(&[kind]))
 }
 
 /// `expires_at` is in milliseconds since the epoch.
 pub fn certificate_was_used(expires_at: i64) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     CERTIFICATES.observe(&[], expires_at as f64 / 1000.0 - now.as_secs_f64());
 }
 
 impl Measurement {
     /// `kind` is the one that the request names, if this server has it.
-    pub fn record(&mut self, info: &RequestInfo<'_>, kind: Option<&Kind>, code: u16, taken: Duration) {
+    pub fn record(
+        &mut self,
+        info: &RequestInfo<'_>,
+        kind: Option<&Kind>,
+        code: u16,
+        taken: Duration,
+    ) {
         let [group, version, resource, subresource] = target(info, kind, code);
-        let status = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
-        let (component, dry_run) = (if info.path.is_empty() { "apiserver" } else { "" }, self.dry_run());
-        let labels =
-            [status.as_str(), component, group, version, resource, subresource, scope(info), self.verb(info), dry_run];
+        let status =
+            http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
+        let (component, dry_run) = (
+            if info.path.is_empty() {
+                "apiserver"
+            } else {
+                ""
+            },
+            self.dry_run(),
+        );
+        let labels = [
+            status.as_str(),
+            component,
+            group,
+            version,
+            resource,
+            subresource,
+            scope(info),
+            self.verb(info),
+            dry_run,
+        ];
         TOTAL.inc(&labels);
         DURATION.time(&labels[1..], taken);
         if self.timed_out || (code == 429 && !self.was_executed) {
@@ -149,12 +214,22 @@ impl Measurement {
     }
 }
 
-/// Group, version, resource and subresource, as far as they exist: a client must not be able to make up series.
+/// Group, version, resource and subresource, as far as they exist: a client must not be able to
+/// make up series.
 fn target<'a>(info: &RequestInfo<'a>, kind: Option<&Kind>, code: u16) -> [&'a str; 4] {
-    let RequestInfo { group, version, resource, subresource, path, .. } = *info;
+    let RequestInfo {
+        group,
+        version,
+        resource,
+        subresource,
+        path,
+        ..
+    } = *info;
     match kind {
         _ if !path.is_empty() => ["", "", "", if PATHS.contains(&path) { path } else { "" }],
-        Some(kind) if kind.find_subresource(subresource).is_some() => [group, version, resource, subresource],
+        Some(kind) if kind.find_subresource(subresource).is_some() => {
+            [group, version, resource, subresource]
+        }
         Some(_) => [group, version, resource, ""],
         // An extension API server has served it.
         None if code < 300 => [group, version, resource, ""],

@@ -1,5 +1,5 @@
-//! The FlowSchemas and PriorityLevelConfigurations that every cluster has, with the values of Kubernetes 1.36
-//! (`k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap`).
+//! The FlowSchemas and PriorityLevelConfigurations that every cluster has, with the values of
+//! Kubernetes 1.36 (`k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap`).
 
 use std::sync::LazyLock;
 
@@ -27,17 +27,24 @@ const QUEUING_LEVELS: [(&str, u32, u32, u32, u32); 6] = [
 
 pub static LEVELS: LazyLock<Vec<Value>> = LazyLock::new(|| {
     let limited = |name: &str, shares: u32, lendable: u32, response: Value| {
-        let limits =
-            json!({ "nominalConcurrencyShares": shares, "limitResponse": response, "lendablePercent": lendable });
+        let limits = json!({ "nominalConcurrencyShares": shares, "limitResponse": response, "lendablePercent": lendable });
         object(name, json!({ "type": "Limited", "limited": limits }))
     };
     let mut levels = vec![
-        object(EXEMPT, json!({ "type": "Exempt", "exempt": { "nominalConcurrencyShares": 0, "lendablePercent": 0 } })),
+        object(
+            EXEMPT,
+            json!({ "type": "Exempt", "exempt": { "nominalConcurrencyShares": 0, "lendablePercent": 0 } }),
+        ),
         limited(CATCH_ALL, 5, 0, json!({ "type": "Reject" })),
     ];
     for (name, shares, lendable, queues, hand_size) in QUEUING_LEVELS {
         let queuing = json!({ "queues": queues, "handSize": hand_size, "queueLengthLimit": 50 });
-        levels.push(limited(name, shares, lendable, json!({ "type": "Queue", "queuing": queuing })));
+        levels.push(limited(
+            name,
+            shares,
+            lendable,
+            json!({ "type": "Queue", "queuing": queuing }),
+        ));
     }
     levels
 });
@@ -45,8 +52,7 @@ pub static LEVELS: LazyLock<Vec<Value>> = LazyLock::new(|| {
 pub static SCHEMAS: LazyLock<Vec<Value>> = LazyLock::new(|| {
     let user = |name: &str| json!({ "kind": "User", "user": { "name": name } });
     let group = |name: &str| json!({ "kind": "Group", "group": { "name": name } });
-    let kube_system =
-        json!({ "kind": "ServiceAccount", "serviceAccount": { "namespace": "kube-system", "name": "*" } });
+    let kube_system = json!({ "kind": "ServiceAccount", "serviceAccount": { "namespace": "kube-system", "name": "*" } });
     let everybody = json!([group(User::UNAUTHENTICATED), group(User::AUTHENTICATED)]);
     let nodes = json!([group(User::NODES)]);
     let anywhere = |group: &str, resources: Value| json!({ "verbs": ["*"], "apiGroups": [group], "resources": resources, "clusterScope": true, "namespaces": ["*"] });
@@ -55,24 +61,76 @@ pub static SCHEMAS: LazyLock<Vec<Value>> = LazyLock::new(|| {
         let paths = json!([{ "verbs": ["*"], "nonResourceURLs": ["*"] }]);
         json!({ "subjects": subjects, "resourceRules": [anywhere("*", json!(["*"]))], "nonResourceRules": paths })
     };
-    let probes = json!([{ "verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"] }]);
+    let probes =
+        json!([{ "verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"] }]);
     let probes = json!({ "subjects": everybody, "nonResourceRules": probes });
     let electors = json!([user(CONTROLLERS), user(SCHEDULER), kube_system]);
     let election = json!({ "subjects": electors, "resourceRules": [leases(json!(["get", "create", "update"]))] });
-    let heartbeats = json!([anywhere("", json!(["nodes", "nodes/status"])), leases(json!(["*"]))]);
+    let heartbeats = json!([
+        anywhere("", json!(["nodes", "nodes/status"])),
+        leases(json!(["*"]))
+    ]);
     let heartbeats = json!({ "subjects": nodes, "resourceRules": heartbeats });
     let table = [
-        (EXEMPT, EXEMPT, 1, "", everything(json!([group(User::MASTERS)]))),
+        (
+            EXEMPT,
+            EXEMPT,
+            1,
+            "",
+            everything(json!([group(User::MASTERS)])),
+        ),
         ("probes", EXEMPT, 2, "", probes),
-        ("system-leader-election", "leader-election", 100, "ByUser", election),
+        (
+            "system-leader-election",
+            "leader-election",
+            100,
+            "ByUser",
+            election,
+        ),
         ("system-node-high", "node-high", 400, "ByUser", heartbeats),
         ("system-nodes", "system", 500, "ByUser", everything(nodes)),
-        ("kube-controller-manager", "workload-high", 800, "ByNamespace", everything(json!([user(CONTROLLERS)]))),
-        ("kube-scheduler", "workload-high", 800, "ByNamespace", everything(json!([user(SCHEDULER)]))),
-        ("kube-system-service-accounts", "workload-high", 900, "ByNamespace", everything(json!([kube_system]))),
-        ("service-accounts", "workload-low", 9000, "ByUser", everything(json!([group("system:serviceaccounts")]))),
-        ("global-default", "global-default", 9900, "ByUser", everything(everybody.clone())),
-        (CATCH_ALL, CATCH_ALL, 10_000, "ByUser", everything(everybody)),
+        (
+            "kube-controller-manager",
+            "workload-high",
+            800,
+            "ByNamespace",
+            everything(json!([user(CONTROLLERS)])),
+        ),
+        (
+            "kube-scheduler",
+            "workload-high",
+            800,
+            "ByNamespace",
+            everything(json!([user(SCHEDULER)])),
+        ),
+        (
+            "kube-system-service-accounts",
+            "workload-high",
+            900,
+            "ByNamespace",
+            everything(json!([kube_system])),
+        ),
+        (
+            "service-accounts",
+            "workload-low",
+            9000,
+            "ByUser",
+            everything(json!([group("system:serviceaccounts")])),
+        ),
+        (
+            "global-default",
+            "global-default",
+            9900,
+            "ByUser",
+            everything(everybody.clone()),
+        ),
+        (
+            CATCH_ALL,
+            CATCH_ALL,
+            10_000,
+            "ByUser",
+            everything(everybody),
+        ),
     ];
     let schema = |(name, level, precedence, method, rule): (&str, &str, u32, &str, Value)| {
         let mut spec = json!({ "priorityLevelConfiguration": { "name": level }, "matchingPrecedence": precedence });
@@ -89,9 +147,12 @@ fn object(name: &str, spec: Value) -> Value {
     json!({ "metadata": { "name": name, "annotations": { AUTO_UPDATE: "true" } }, "spec": spec })
 }
 
-/// The spec that an object among `defaults` must have, if it is a mandatory one that nobody may change. The shares of the
-/// exempt level may be changed, and nothing else is in its spec.
+/// The spec that an object among `defaults` must have, if it is a mandatory one that nobody may
+/// change. The shares of the exempt level may be changed, and nothing else is in its spec.
 pub fn fixed_spec<'a>(defaults: &'a [Value], name: &str) -> Option<&'a Value> {
-    let default = defaults.iter().find(|default| default["metadata"]["name"] == name)?;
-    Some(&default["spec"]).filter(|spec| matches!(name, EXEMPT | CATCH_ALL) && spec["type"] != "Exempt")
+    let default = defaults
+        .iter()
+        .find(|default| default["metadata"]["name"] == name)?;
+    Some(&default["spec"])
+        .filter(|spec| matches!(name, EXEMPT | CATCH_ALL) && spec["type"] != "Exempt")
 }

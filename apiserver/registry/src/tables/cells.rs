@@ -10,7 +10,11 @@ pub const NONE: &str = "<none>";
 
 /// The text, or `<none>`.
 pub fn or_none(text: &str) -> Value {
-    if text.is_empty() { NONE.into() } else { text.into() }
+    if text.is_empty() {
+        NONE.into()
+    } else {
+        text.into()
+    }
 }
 
 pub fn name_column() -> Column {
@@ -25,7 +29,12 @@ pub fn name_column() -> Column {
 }
 
 pub fn age_column() -> Column {
-    Column::new("Age", "string", "The time since the object was created.", Cell::Age)
+    Column::new(
+        "Age",
+        "string",
+        "The time since the object was created.",
+        Cell::Age,
+    )
 }
 
 /// A number that reads as 0 when it is absent.
@@ -50,8 +59,10 @@ pub fn labels(labels: &Value) -> String {
 
 /// A label selector in the form of `kubectl -l`.
 pub fn selector(selector: &Value) -> String {
-    let mut parts: Vec<(String, String)> =
-        selector.entries("matchLabels").map(|(key, value)| (key.to_owned(), format!("{key}={value}"))).collect();
+    let mut parts: Vec<(String, String)> = selector
+        .entries("matchLabels")
+        .map(|(key, value)| (key.to_owned(), format!("{key}={value}")))
+        .collect();
     for expression in selector.items("matchExpressions") {
         let key = expression.text("key");
         let mut values: Vec<&str> = expression.strings("values").collect();
@@ -69,7 +80,11 @@ pub fn selector(selector: &Value) -> String {
         return NONE.to_owned();
     }
     parts.sort();
-    parts.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join(",")
+    parts
+        .into_iter()
+        .map(|(_, text)| text)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Names and images of a template's containers, each joined by commas.
@@ -94,21 +109,40 @@ pub fn ready_column() -> Column {
         "Number of the pod with ready state",
         Cell::Read(|object, _| {
             let ready = object.sub("status").int("readyReplicas").unwrap_or(0);
-            format!("{ready}/{}", object.sub("spec").int("replicas").unwrap_or(0)).into()
+            format!(
+                "{ready}/{}",
+                object.sub("spec").int("replicas").unwrap_or(0)
+            )
+            .into()
         }),
     )
 }
 
 pub fn containers_column(read: fn(&Value, i64) -> Value) -> Column {
-    Column::new("Containers", "string", "Names of each container in the template.", Cell::Read(read))
+    Column::new(
+        "Containers",
+        "string",
+        "Names of each container in the template.",
+        Cell::Read(read),
+    )
 }
 
 pub fn images_column(read: fn(&Value, i64) -> Value) -> Column {
-    Column::new("Images", "string", "Images referenced by each container in the template.", Cell::Read(read))
+    Column::new(
+        "Images",
+        "string",
+        "Images referenced by each container in the template.",
+        Cell::Read(read),
+    )
 }
 
 pub fn selector_column(read: fn(&Value, i64) -> Value) -> Column {
-    Column::new("Selector", "string", "The label selector that finds this object's pods.", Cell::Read(read))
+    Column::new(
+        "Selector",
+        "string",
+        "The label selector that finds this object's pods.",
+        Cell::Read(read),
+    )
 }
 
 /// CONTAINERS and IMAGES of a workload kind.
@@ -122,7 +156,9 @@ pub fn template_columns() -> Vec<Column> {
 /// The same with SELECTOR.
 pub fn workload_columns() -> Vec<Column> {
     let mut columns = template_columns();
-    columns.push(selector_column(|object, _| selector(object.at(&["spec", "selector"])).into()).wide());
+    columns.push(
+        selector_column(|object, _| selector(object.at(&["spec", "selector"])).into()).wide(),
+    );
     columns
 }
 
@@ -134,7 +170,9 @@ pub fn since(time: &Value, now: i64) -> String {
 /// From one time to another, which is `now` where it is absent; nothing before it began.
 pub fn duration(from: &Value, to: &Value, now: i64) -> String {
     match age::epoch_seconds(from) {
-        Some(from) => keelson_formats::durations::human_duration(age::epoch_seconds(to).unwrap_or(now) - from),
+        Some(from) => {
+            keelson_formats::durations::human_duration(age::epoch_seconds(to).unwrap_or(now) - from)
+        }
         None => String::new(),
     }
 }

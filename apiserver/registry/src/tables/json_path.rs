@@ -1,4 +1,5 @@
-//! The simple JSON paths of custom kinds' printer columns: `.spec.replicas`, `.status.conditions[?(@.type=="Ready")].status`.
+//! The simple JSON paths of custom kinds' printer columns: `.spec.replicas`,
+//! `.status.conditions[?(@.type=="Ready")].status`.
 
 use serde_json::Value;
 
@@ -7,7 +8,8 @@ pub fn first<'a>(object: &'a Value, path: &str) -> Option<&'a Value> {
     find(object, path).into_iter().next()
 }
 
-/// Returns the names with which the path begins, up to its first subscript or wildcard. All that it reads lies below them.
+/// Returns the names with which the path begins, up to its first subscript or wildcard. All that it
+/// reads lies below them.
 pub fn leading_names(path: &str) -> Vec<String> {
     let (mut rest, mut names) = (without_braces(path), Vec::new());
     while !rest.is_empty() && !rest.starts_with('[') {
@@ -32,8 +34,13 @@ fn find<'a>(object: &'a Value, path: &str) -> Vec<&'a Value> {
     let mut found = vec![object];
     while !rest.is_empty() && !found.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
-            let Some((inside, after)) = split_bracket(after) else { return Vec::new() };
-            found = found.into_iter().flat_map(|value| subscript(value, inside)).collect();
+            let Some((inside, after)) = split_bracket(after) else {
+                return Vec::new();
+            };
+            found = found
+                .into_iter()
+                .flat_map(|value| subscript(value, inside))
+                .collect();
             rest = after;
             continue;
         }
@@ -44,7 +51,10 @@ fn find<'a>(object: &'a Value, path: &str) -> Vec<&'a Value> {
             // `.list.[0]` is `.list[0]`.
             "" => found,
             "*" => found.into_iter().flat_map(members).collect(),
-            name => found.into_iter().filter_map(|value| value.get(name)).collect(),
+            name => found
+                .into_iter()
+                .filter_map(|value| value.get(name))
+                .collect(),
         };
     }
     found
@@ -91,36 +101,57 @@ fn split_bracket(text: &str) -> Option<(&str, &str)> {
 }
 
 fn subscript<'a>(value: &'a Value, inside: &str) -> Vec<&'a Value> {
-    if let Some(filter) = inside.strip_prefix("?(").and_then(|rest| rest.strip_suffix(')')) {
-        return members(value).into_iter().filter(|item| holds(item, filter)).collect();
+    if let Some(filter) = inside
+        .strip_prefix("?(")
+        .and_then(|rest| rest.strip_suffix(')'))
+    {
+        return members(value)
+            .into_iter()
+            .filter(|item| holds(item, filter))
+            .collect();
     }
     if inside == "*" {
         return members(value);
     }
     if inside.starts_with(['\'', '"']) {
-        return inside.split(',').filter_map(|name| value.get(name.trim().trim_matches(['"', '\'']))).collect();
+        return inside
+            .split(',')
+            .filter_map(|name| value.get(name.trim().trim_matches(['"', '\''])))
+            .collect();
     }
-    let Some(items) = value.as_array() else { return Vec::new() };
+    let Some(items) = value.as_array() else {
+        return Vec::new();
+    };
     let position = |text: &str, without: usize| match text.trim().parse::<isize>() {
         Ok(index) if index < 0 => items.len().saturating_add_signed(index),
         Ok(index) => index.unsigned_abs(),
         Err(_) => without,
     };
     if let Some((from, to)) = inside.split_once(':') {
-        let (from, to) = (position(from, 0), position(to, items.len()).min(items.len()));
+        let (from, to) = (
+            position(from, 0),
+            position(to, items.len()).min(items.len()),
+        );
         return items.get(from..to).unwrap_or_default().iter().collect();
     }
-    inside.split(',').filter_map(|index| items.get(position(index, usize::MAX))).collect()
+    inside
+        .split(',')
+        .filter_map(|index| items.get(position(index, usize::MAX)))
+        .collect()
 }
 
 /// `@.type=="Ready"`, or just `@.type`.
 fn holds(item: &Value, filter: &str) -> bool {
-    let comparison = ["==", "!="].iter().find_map(|sign| Some((filter.split_once(sign)?, *sign == "==")));
+    let comparison = ["==", "!="]
+        .iter()
+        .find_map(|sign| Some((filter.split_once(sign)?, *sign == "==")));
     let field = |text: &str| text.trim().strip_prefix('@').map(|path| first(item, path));
     let Some(((left, right), wants_equal)) = comparison else {
         return field(filter).flatten().is_some();
     };
-    let Some(Some(found)) = field(left) else { return false };
+    let Some(Some(found)) = field(left) else {
+        return false;
+    };
     let right = right.trim();
     let is_equal = match right.strip_prefix(['"', '\'']) {
         Some(text) => found.as_str() == text.get(..text.len().saturating_sub(1)),
@@ -150,7 +181,10 @@ mod tests {
             (".spec.ports[*].name", json!("web")),
             (".spec.ports[?(@.n == 2)].name", json!("web")),
             (".spec.ports[?(@.name)].n", json!(2)),
-            ("{.status.conditions[?(@.type==\"X\")].status}", json!("False")),
+            (
+                "{.status.conditions[?(@.type==\"X\")].status}",
+                json!("False"),
+            ),
             (".status.conditions[?(@.type != 'X')].status", json!("True")),
         ] {
             assert_eq!(first(&object, path), Some(&expected), "{path}");
@@ -160,10 +194,19 @@ mod tests {
             assert_eq!(first(&part, path), Some(&expected), "{path} in {part}");
             assert_ne!(part, object, "{path} needs only a part");
         }
-        for path in
-            [".spec.missing.deep", ".spec.list[9]", ".spec.list[5:2]", ".spec.list[", ".status[?(@.type=='", "..."]
-        {
-            assert_eq!(first(&object, path).filter(|found| *found != &object), None, "{path}");
+        for path in [
+            ".spec.missing.deep",
+            ".spec.list[9]",
+            ".spec.list[5:2]",
+            ".spec.list[",
+            ".status[?(@.type=='",
+            "...",
+        ] {
+            assert_eq!(
+                first(&object, path).filter(|found| *found != &object),
+                None,
+                "{path}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Parses only some members of an object. A tree of values takes ten times the memory of its JSON, and most of the time of a table.
+//! Parses only some members of an object. A tree of values takes ten times the memory of its JSON,
+//! and most of the time of a table.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,14 +20,25 @@ pub enum Projection {
 impl Projection {
     /// Returns the projection that has only the type and the metadata of an object.
     pub fn metadata() -> Projection {
-        Projection::Members(["apiVersion", "kind", "metadata"].map(|name| (name.to_owned(), Projection::Whole)).into())
+        Projection::Members(
+            ["apiVersion", "kind", "metadata"]
+                .map(|name| (name.to_owned(), Projection::Whole))
+                .into(),
+        )
     }
 
     /// Adds everything at and below a path of member names.
     pub fn add(&mut self, path: &[impl AsRef<str>]) {
-        let Projection::Members(members) = self else { return };
-        let Some((first, rest)) = path.split_first() else { return *self = Projection::Whole };
-        members.entry(first.as_ref().to_owned()).or_insert(Projection::Members(BTreeMap::new())).add(rest);
+        let Projection::Members(members) = self else {
+            return;
+        };
+        let Some((first, rest)) = path.split_first() else {
+            return *self = Projection::Whole;
+        };
+        members
+            .entry(first.as_ref().to_owned())
+            .or_insert(Projection::Members(BTreeMap::new()))
+            .add(rest);
     }
 
     pub fn parse(&self, json: &[u8]) -> serde_json::Result<Value> {
@@ -67,7 +79,14 @@ impl<'de> Visitor<'de> for Members<'_> {
         formatter.write_str("JSON")
     }
 
-    as_null!(visit_unit(), visit_bool(bool), visit_i64(i64), visit_u64(u64), visit_f64(f64), visit_str(&str));
+    as_null!(
+        visit_unit(),
+        visit_bool(bool),
+        visit_i64(i64),
+        visit_u64(u64),
+        visit_f64(f64),
+        visit_str(&str)
+    );
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         std::iter::from_fn(|| list.next_element_seed(self.0).transpose()).collect()
@@ -77,7 +96,9 @@ impl<'de> Visitor<'de> for Members<'_> {
         let mut members = Map::new();
         while let Some(Name(name)) = map.next_key()? {
             match self.1.get(&*name) {
-                Some(projection) => _ = members.insert(name.into_owned(), map.next_value_seed(projection)?),
+                Some(projection) => {
+                    _ = members.insert(name.into_owned(), map.next_value_seed(projection)?)
+                }
                 None => _ = map.next_value::<IgnoredAny>()?,
             }
         }
@@ -98,15 +119,23 @@ mod tests {
             "report": {"summary": {"high": 1, "low": 2}, "a\"b": true, "findings": [{"id": 1, "text": "long"}, 7]},
         });
         let mut projection = Projection::metadata();
-        for path in
-            ["report.summary.high", "report.summary", "report.a\"b", "report.findings.id", "metadata.name.x", "no.x"]
-        {
+        for path in [
+            "report.summary.high",
+            "report.summary",
+            "report.a\"b",
+            "report.findings.id",
+            "metadata.name.x",
+            "no.x",
+        ] {
             projection.add(&Vec::from_iter(path.split('.')));
         }
         let expected = json!({
             "kind": "Report", "metadata": {"name": "a"},
             "report": {"summary": {"high": 1, "low": 2}, "a\"b": true, "findings": [{"id": 1}, null]},
         });
-        assert_eq!(projection.parse(object.to_string().as_bytes()).unwrap(), expected);
+        assert_eq!(
+            projection.parse(object.to_string().as_bytes()).unwrap(),
+            expected
+        );
     }
 }

@@ -24,17 +24,32 @@ pub struct Table<'a> {
 }
 
 impl<'a> Table<'a> {
-    /// `version` is the Table's own (`v1` or `v1beta1`). Ages are measured from `now`, in seconds since the epoch.
+    /// `version` is the Table's own (`v1` or `v1beta1`). Ages are measured from `now`, in seconds
+    /// since the epoch.
     pub fn new(kind: &'a Kind, include: IncludeObject, version: &'a str, now: i64) -> Table<'a> {
-        Table { kind, columns: columns(kind), include, version, now }
+        Table {
+            kind,
+            columns: columns(kind),
+            include,
+            version,
+            now,
+        }
     }
 
-    /// Returns the table with these rows as its last member. Watchers leave the columns out after their first event.
+    /// Returns the table with these rows as its last member. Watchers leave the columns out after
+    /// their first event.
     pub fn with_rows(&self, meta: &Meta, with_columns: bool, rows: Vec<Value>) -> Value {
-        let definitions = if with_columns { self.columns.iter().map(definition).collect() } else { Value::Null };
+        let definitions = if with_columns {
+            self.columns.iter().map(definition).collect()
+        } else {
+            Value::Null
+        };
         let mut metadata = Map::new();
         if !meta.resource_version.is_empty() {
-            metadata.insert("resourceVersion".to_owned(), meta.resource_version.clone().into());
+            metadata.insert(
+                "resourceVersion".to_owned(),
+                meta.resource_version.clone().into(),
+            );
         }
         if !meta.continue_token.is_empty() {
             metadata.insert("continue".to_owned(), meta.continue_token.clone().into());
@@ -54,10 +69,20 @@ impl<'a> Table<'a> {
     /// Returns the row of an object that has at least the members of [`projection`].
     pub fn row(&self, mut object: Value) -> Value {
         // Columns are those of the stored kind.
-        let stored = self.kind.translation.as_ref().map(|translation| (translation.to_stored)(object.clone()));
+        let stored = self
+            .kind
+            .translation
+            .as_ref()
+            .map(|translation| (translation.to_stored)(object.clone()));
         let stored = stored.as_ref().unwrap_or(&object);
         let mut row = Map::new();
-        row.insert("cells".to_owned(), self.columns.iter().map(|column| cell(column, stored, self.now)).collect());
+        row.insert(
+            "cells".to_owned(),
+            self.columns
+                .iter()
+                .map(|column| cell(column, stored, self.now))
+                .collect(),
+        );
         if let Some(conditions) = conditions::of_row(self.kind, &object) {
             row.insert("conditions".to_owned(), conditions);
         }
@@ -66,7 +91,8 @@ impl<'a> Table<'a> {
             IncludeObject::Object => object,
             IncludeObject::Metadata => {
                 let api_version = format!("meta.k8s.io/{}", self.version);
-                let mut partial = json!({ "kind": "PartialObjectMetadata", "apiVersion": api_version });
+                let mut partial =
+                    json!({ "kind": "PartialObjectMetadata", "apiVersion": api_version });
                 partial["metadata"] = object["metadata"].take();
                 partial
             }
@@ -131,8 +157,12 @@ mod tests {
     #[test]
     fn a_kind_without_columns_shows_name_and_age() {
         let kind = Kind::new("", "v1", "ConfigMap", "configmaps");
-        let object = json!({"metadata": {"name": "a", "creationTimestamp": "1970-01-01T00:00:10Z"}});
-        let meta = Meta { resource_version: "7".to_owned(), ..Meta::default() };
+        let object =
+            json!({"metadata": {"name": "a", "creationTimestamp": "1970-01-01T00:00:10Z"}});
+        let meta = Meta {
+            resource_version: "7".to_owned(),
+            ..Meta::default()
+        };
         let table = Table::new(&kind, IncludeObject::Metadata, "v1", 70);
         let table = table.with_rows(&meta, true, vec![table.row(object)]);
         assert_eq!(table["metadata"], json!({"resourceVersion": "7"}));

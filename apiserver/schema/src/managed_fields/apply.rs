@@ -24,7 +24,8 @@ static OWNERLESS: LazyLock<FieldSet> = LazyLock::new(|| {
     let metadata = json!({".": {}, "f:name": {}, "f:namespace": {}, "f:creationTimestamp": {}, "f:selfLink": {}, "f:uid": {},
         "f:clusterName": {}, "f:generation": {}, "f:managedFields": {}, "f:resourceVersion": {},
         "f:annotations": {format!("f:{}", meta::TRACEPARENT): {}}});
-    FieldSet::decode(&json!({"f:apiVersion": {}, "f:kind": {}, "f:metadata": metadata})).expect("a set of fields")
+    FieldSet::decode(&json!({"f:apiVersion": {}, "f:kind": {}, "f:metadata": metadata}))
+        .expect("a set of fields")
 });
 
 /// An object after an apply.
@@ -34,8 +35,8 @@ pub struct Applied {
     pub entries: Entries,
 }
 
-/// Gives the fields that changed between `live` (of a new object: an empty one) and `new` to who changed them. An object whose
-/// fields nobody owns stays so until it is applied.
+/// Gives the fields that changed between `live` (of a new object: an empty one) and `new` to who
+/// changed them. An object whose fields nobody owns stays so until it is applied.
 pub async fn update(
     versions: &impl Versions,
     live: &Value,
@@ -81,8 +82,9 @@ async fn take(
     Ok(())
 }
 
-/// Merges `config` into `live`: sets what it names, and removes what its manager applied last time, no longer names, and nobody
-/// else owns. Without `force`, a field that it would change and others own is a conflict.
+/// Merges `config` into `live`: sets what it names, and removes what its manager applied last time,
+/// no longer names, and nobody else owns. Without `force`, a field that it would change and others
+/// own is a conflict.
 pub async fn apply(
     versions: &impl Versions,
     live: &Value,
@@ -95,7 +97,11 @@ pub async fn apply(
     let node = versions.own();
     check(node, config)?;
     if entries.is_empty() && !meta::uid(live).is_empty() {
-        let before = Identity { manager: BEFORE_FIRST_APPLY.to_owned(), operation: Operation::Update, ..who.clone() };
+        let before = Identity {
+            manager: BEFORE_FIRST_APPLY.to_owned(),
+            operation: Operation::Update,
+            ..who.clone()
+        };
         take(versions, &json!({}), live, &mut entries, &before, now).await?;
     }
     if who.manager != last_applied::MANAGER {
@@ -104,8 +110,14 @@ pub async fn apply(
     let mut applied = match merged(versions, live, config, entries.clone(), who, force, now).await {
         Err(Rejection::Conflicts(conflicts)) => {
             // What the same client applied in its old way is its own.
-            let Some(own) = last_applied::fields(node, live, &who.api_version) else { return Err(conflicts.into()) };
-            let left: Vec<_> = conflicts.0.into_iter().filter(|conflict| !own.contains(&conflict.path)).collect();
+            let Some(own) = last_applied::fields(node, live, &who.api_version) else {
+                return Err(conflicts.into());
+            };
+            let left: Vec<_> = conflicts
+                .0
+                .into_iter()
+                .filter(|conflict| !own.contains(&conflict.path))
+                .collect();
             if !left.is_empty() {
                 return Err(Conflicts(left).into());
             }
@@ -148,7 +160,10 @@ async fn merged(
         let contested = entry.fields.common(&changes.set);
         if !force {
             let paths = contested.paths().into_iter();
-            conflicts.extend(paths.map(|path| Conflict { with: entry.who.clone(), path }));
+            conflicts.extend(paths.map(|path| Conflict {
+                with: entry.who.clone(),
+                path,
+            }));
         }
         entry.fields.subtract(&contested);
         entry.fields.subtract(&changes.removed);
@@ -185,15 +200,29 @@ impl Effects {
             changes.set.subtract(&OWNERLESS);
             Ok::<_, Rejection>(changes)
         };
-        let mut effects = Effects { own: changes(versions.own(), live, new)?, others: BTreeMap::new() };
+        let mut effects = Effects {
+            own: changes(versions.own(), live, new)?,
+            others: BTreeMap::new(),
+        };
         if effects.own == Changes::default() || meta::uid(live).is_empty() {
             return Ok(effects);
         }
         for entry in &entries.0 {
             let version = &entry.who.api_version;
-            if let Some(node) = versions.other(version).filter(|_| !effects.others.contains_key(version)) {
-                let [live, new] = converted(versions, [live.clone(), new.clone()], &who.api_version, version).await?;
-                effects.others.insert(version.clone(), changes(node, &live, &new)?);
+            if let Some(node) = versions
+                .other(version)
+                .filter(|_| !effects.others.contains_key(version))
+            {
+                let [live, new] = converted(
+                    versions,
+                    [live.clone(), new.clone()],
+                    &who.api_version,
+                    version,
+                )
+                .await?;
+                effects
+                    .others
+                    .insert(version.clone(), changes(node, &live, &new)?);
             }
         }
         Ok(effects)

@@ -17,12 +17,19 @@ pub(super) struct Changes {
     pub removed: FieldSet,
 }
 
-pub(super) fn compare(node: SchemaNode<'_>, old: &Value, new: &Value) -> Result<Changes, Malformed> {
+pub(super) fn compare(
+    node: SchemaNode<'_>,
+    old: &Value,
+    new: &Value,
+) -> Result<Changes, Malformed> {
     let mut changes = (Node::default(), Node::default());
     if !equal(old, new) {
         walk(node, Some(old), Some(new), &mut changes)?;
     }
-    Ok(Changes { set: changes.0.below, removed: changes.1.below })
+    Ok(Changes {
+        set: changes.0.below,
+        removed: changes.1.below,
+    })
 }
 
 /// Fills the nodes of one place: of what was set, and of what was removed.
@@ -32,10 +39,16 @@ fn walk(
     new: Option<&Value>,
     (set, removed): &mut (Node, Node),
 ) -> Result<(), Malformed> {
-    let Some(shown) = new.or(old) else { return Ok(()) };
+    let Some(shown) = new.or(old) else {
+        return Ok(());
+    };
     let form = match (old, new) {
         // A value that changed between a scalar and an object, where the schema leaves it open.
-        (Some(old), Some(new)) if old.is_object() != new.is_object() && !old.is_null() && !new.is_null() => Form::Whole,
+        (Some(old), Some(new))
+            if old.is_object() != new.is_object() && !old.is_null() && !new.is_null() =>
+        {
+            Form::Whole
+        }
         _ => node.form(shown),
     };
     let is_blank = |value: Option<&Value>| match value {
@@ -69,11 +82,18 @@ fn members(
     set: &mut Node,
     removed: &mut Node,
 ) -> Result<(), Malformed> {
-    let [old_members, new_members] = [old, new].map(|side| side.and_then(Value::as_object).into_iter().flatten());
-    let present = new_members.map(|(name, after)| (name, old.and_then(|old| member(old, name)), Some(after)));
+    let [old_members, new_members] =
+        [old, new].map(|side| side.and_then(Value::as_object).into_iter().flatten());
+    let present =
+        new_members.map(|(name, after)| (name, old.and_then(|old| member(old, name)), Some(after)));
     let gone = old_members.filter(|(name, _)| new.and_then(|new| member(new, name)).is_none());
-    for (name, mut before, mut after) in present.chain(gone.map(|(name, before)| (name, Some(before), None))) {
-        if before.zip(after).is_some_and(|(before, after)| equal(before, after)) {
+    for (name, mut before, mut after) in
+        present.chain(gone.map(|(name, before)| (name, Some(before), None)))
+    {
+        if before
+            .zip(after)
+            .is_some_and(|(before, after)| equal(before, after))
+        {
             continue;
         }
         let (node, _) = node.member(name);
@@ -81,7 +101,14 @@ fn members(
             before = before.or(old.and(Some(unset)));
             after = after.or(new.and(Some(unset)));
         }
-        descend(node, PathElement::Field(name.clone()), before, after, set, removed)?;
+        descend(
+            node,
+            PathElement::Field(name.clone()),
+            before,
+            after,
+            set,
+            removed,
+        )?;
     }
     Ok(())
 }
@@ -104,12 +131,26 @@ fn items(
             continue;
         }
         if before.len() <= 1 && after.len() <= 1 {
-            descend(schema_node.item(), element, before.first().copied(), after.first().copied(), set, removed)?;
+            descend(
+                schema_node.item(),
+                element,
+                before.first().copied(),
+                after.first().copied(),
+                set,
+                removed,
+            )?;
             continue;
         }
         // What stands twice is compared as a whole.
-        let node = Node { member: true, below: FieldSet::default() };
-        if after.is_empty() { removed.below.put(element, node) } else { set.below.put(element, node) }
+        let node = Node {
+            member: true,
+            below: FieldSet::default(),
+        };
+        if after.is_empty() {
+            removed.below.put(element, node)
+        } else {
+            set.below.put(element, node)
+        }
     }
     Ok(())
 }

@@ -31,7 +31,8 @@ pub(super) struct Entry {
     /// RFC 3339; empty where none is known.
     pub time: String,
     pub fields: FieldSet,
-    /// The fields below those members of the object that the write leaves alone, as they are stored.
+    /// The fields below those members of the object that the write leaves alone, as they are
+    /// stored.
     untouched: Vec<(String, Value)>,
 }
 
@@ -39,7 +40,8 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Entries(pub(super) Vec<Entry>);
 
-/// A client that sends this wants nobody to own anything any more: an empty list, or one empty entry.
+/// A client that sends this wants nobody to own anything any more: an empty list, or one empty
+/// entry.
 pub fn is_reset(managed_fields: &Value) -> bool {
     match managed_fields.as_array().map(Vec::as_slice) {
         Some([]) => true,
@@ -61,30 +63,48 @@ impl Identity {
 impl Entries {
     /// Reads `metadata.managedFields`, in which null is nothing.
     pub fn decode(managed_fields: &Value) -> Result<Entries, String> {
-        let entries = managed_fields.as_array().map_or(&[][..], Vec::as_slice).iter().enumerate();
-        entries.map(|(index, entry)| Entry::decode(index, entry)).collect::<Result<_, _>>().map(Entries)
+        let entries = managed_fields
+            .as_array()
+            .map_or(&[][..], Vec::as_slice)
+            .iter()
+            .enumerate();
+        entries
+            .map(|(index, entry)| Entry::decode(index, entry))
+            .collect::<Result<_, _>>()
+            .map(Entries)
     }
 
-    /// The same of a stored list, for nothing but an [`update`](super::update) from `live` to `new` by a writer of `api_version`. Most
-    /// writes change one member, such as the status, and the owners of the others need not be read to be written again.
+    /// The same of a stored list, for nothing but an [`update`](super::update) from `live` to `new`
+    /// by a writer of `api_version`. Most writes change one member, such as the status, and the
+    /// owners of the others need not be read to be written again.
     pub fn decode_for_update(
         mut managed_fields: Value,
         live: &Value,
         new: &Value,
         api_version: &str,
     ) -> Result<Entries, String> {
-        let entries = managed_fields.as_array_mut().map_or(&mut [][..], Vec::as_mut_slice);
+        let entries = managed_fields
+            .as_array_mut()
+            .map_or(&mut [][..], Vec::as_mut_slice);
         // Entries that are joined, or compared in another version, are needed whole.
-        if entries.len() >= UPDATERS || entries.iter().any(|entry| entry["apiVersion"] != api_version) {
+        if entries.len() >= UPDATERS
+            || entries
+                .iter()
+                .any(|entry| entry["apiVersion"] != api_version)
+        {
             return Entries::decode(&managed_fields);
         }
         let stays = |key: &str| {
-            let both = key.strip_prefix("f:").and_then(|name| Some((name, member(live, name)?, member(new, name)?)));
+            let both = key
+                .strip_prefix("f:")
+                .and_then(|name| Some((name, member(live, name)?, member(new, name)?)));
             match both {
                 Some(("metadata", Value::Object(live), Value::Object(new))) => {
                     let compared = live.iter().filter(|(name, _)| *name != "managedFields");
                     compared.clone().count() == new.len()
-                        && compared.into_iter().all(|(name, value)| new.get(name) == Some(value))
+                        && compared
+                            .into_iter()
+                            .all(|(name, value)| new.get(name) == Some(value))
                 }
                 Some((_, live, new)) => equal(live, new),
                 None => false,
@@ -101,9 +121,17 @@ impl Entries {
                     !is_untouched
                 });
             }
-            Ok(Entry { untouched, ..Entry::decode(index, entry)? })
+            Ok(Entry {
+                untouched,
+                ..Entry::decode(index, entry)?
+            })
         };
-        entries.iter_mut().enumerate().map(decode).collect::<Result<_, _>>().map(Entries)
+        entries
+            .iter_mut()
+            .enumerate()
+            .map(decode)
+            .collect::<Result<_, _>>()
+            .map(Entries)
     }
 
     /// None where there are no entries.
@@ -111,7 +139,8 @@ impl Entries {
         if self.0.is_empty() {
             return None;
         }
-        self.0.sort_by(|left, right| left.order().cmp(&right.order()));
+        self.0
+            .sort_by(|left, right| left.order().cmp(&right.order()));
         Some(self.0.into_iter().map(Entry::encode).collect())
     }
 
@@ -125,15 +154,19 @@ impl Entries {
 
     /// The entry of this one, made if there is none.
     pub(super) fn entry(&mut self, who: &Identity) -> &mut Entry {
-        let index = self.0.iter().position(|entry| entry.who.is(who)).unwrap_or_else(|| {
-            self.0.push(Entry {
-                who: who.clone(),
-                time: String::new(),
-                fields: FieldSet::default(),
-                untouched: Vec::new(),
+        let index = self
+            .0
+            .iter()
+            .position(|entry| entry.who.is(who))
+            .unwrap_or_else(|| {
+                self.0.push(Entry {
+                    who: who.clone(),
+                    time: String::new(),
+                    fields: FieldSet::default(),
+                    untouched: Vec::new(),
+                });
+                self.0.len() - 1
             });
-            self.0.len() - 1
-        });
         &mut self.0[index]
     }
 
@@ -142,7 +175,8 @@ impl Entries {
     }
 
     pub(super) fn drop_empty(&mut self) {
-        self.0.retain(|entry| !entry.fields.is_empty() || !entry.untouched.is_empty());
+        self.0
+            .retain(|entry| !entry.fields.is_empty() || !entry.untouched.is_empty());
     }
 
     /// Joins the oldest updates of each version until few enough are left.
@@ -152,11 +186,14 @@ impl Entries {
         if count <= UPDATERS {
             return;
         }
-        let (mut updates, mut kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.0).into_iter().partition(is_update);
+        let (mut updates, mut kept): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.0).into_iter().partition(is_update);
         updates.sort_by(|left, right| (&left.time, &left.who).cmp(&(&right.time, &right.who)));
         let mut joined: Vec<Entry> = Vec::new();
         for entry in updates {
-            let bucket = joined.iter_mut().find(|bucket| bucket.who.api_version == entry.who.api_version);
+            let bucket = joined
+                .iter_mut()
+                .find(|bucket| bucket.who.api_version == entry.who.api_version);
             match bucket {
                 Some(bucket) if count > UPDATERS => {
                     bucket.who.manager = ANCIENT.to_owned();
@@ -175,7 +212,13 @@ impl Entries {
 
 impl Entry {
     fn decode(index: usize, entry: &Value) -> Result<Entry, String> {
-        let text = |field: &str| entry.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
+        let text = |field: &str| {
+            entry
+                .get(field)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+                .to_owned()
+        };
         let operation = match text("operation").as_str() {
             "Apply" => Operation::Apply,
             "Update" => Operation::Update,
@@ -187,15 +230,35 @@ impl Entry {
         }
         match text("fieldsType").as_str() {
             "FieldsV1" => {}
-            "" => return Err(format!("missing fieldsType in managed fields entry {index}")),
-            other => return Err(format!("invalid fieldsType {other:?} in managed fields entry {index}")),
+            "" => {
+                return Err(format!(
+                    "missing fieldsType in managed fields entry {index}"
+                ));
+            }
+            other => {
+                return Err(format!(
+                    "invalid fieldsType {other:?} in managed fields entry {index}"
+                ));
+            }
         }
         let fields = match entry.get("fieldsV1") {
             None | Some(Value::Null) => FieldSet::default(),
-            Some(fields) => FieldSet::decode(fields).ok_or("error decoding set: it is no set of fields")?,
+            Some(fields) => {
+                FieldSet::decode(fields).ok_or("error decoding set: it is no set of fields")?
+            }
         };
-        let who = Identity { manager: text("manager"), operation, api_version, subresource: text("subresource") };
-        Ok(Entry { who, time: text("time"), fields, untouched: Vec::new() })
+        let who = Identity {
+            manager: text("manager"),
+            operation,
+            api_version,
+            subresource: text("subresource"),
+        };
+        Ok(Entry {
+            who,
+            time: text("time"),
+            fields,
+            untouched: Vec::new(),
+        })
     }
 
     fn order(&self) -> (Operation, &str, &Identity) {
@@ -204,9 +267,16 @@ impl Entry {
 
     /// Without `json!`, which would copy the whole set once more.
     fn encode(self) -> Value {
-        let operation = if self.who.operation == Operation::Apply { "Apply" } else { "Update" };
+        let operation = if self.who.operation == Operation::Apply {
+            "Apply"
+        } else {
+            "Update"
+        };
         let mut fields = self.fields.encode();
-        if let Some(fields) = fields.as_object_mut().filter(|_| !self.untouched.is_empty()) {
+        if let Some(fields) = fields
+            .as_object_mut()
+            .filter(|_| !self.untouched.is_empty())
+        {
             fields.extend(self.untouched);
             fields.sort_keys();
         }

@@ -1,4 +1,5 @@
-//! The annotation in which `kubectl apply` keeps what it applied last, and the way from there to server-side apply.
+//! The annotation in which `kubectl apply` keeps what it applied last, and the way from there to
+//! server-side apply.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +16,13 @@ pub(super) const MANAGER: &str = "kubectl";
 /// Upstream's limit of all annotations together.
 const ANNOTATIONS: usize = 256 * 1024;
 
-/// The fields that were applied last and still are as they were applied. None: there is no such configuration.
-pub(super) fn fields(node: SchemaNode<'_>, live: &Value, api_version: &str) -> Option<BTreeSet<String>> {
+/// The fields that were applied last and still are as they were applied. None: there is no such
+/// configuration.
+pub(super) fn fields(
+    node: SchemaNode<'_>,
+    live: &Value,
+    api_version: &str,
+) -> Option<BTreeSet<String>> {
     let last: Value = serde_json::from_str(meta::annotation(live, ANNOTATION)?).ok()?;
     if meta::api_version(&last) != api_version {
         return None;
@@ -28,7 +34,8 @@ pub(super) fn fields(node: SchemaNode<'_>, live: &Value, api_version: &str) -> O
     Some(own.paths().into_iter().collect())
 }
 
-/// Writes what was applied now, for a client that goes on in the old way. Where there is no annotation, none is made.
+/// Writes what was applied now, for a client that goes on in the old way. Where there is no
+/// annotation, none is made.
 pub(super) fn renew(object: &mut Value, config: &Value) {
     if meta::annotation(object, ANNOTATION).is_none_or(str::is_empty) {
         return;
@@ -37,7 +44,10 @@ pub(super) fn renew(object: &mut Value, config: &Value) {
     meta::remove_annotation(&mut config, ANNOTATION);
     meta::set_annotation(object, ANNOTATION, &format!("{config}\n"));
     let size = |annotations: &Map<String, Value>| {
-        annotations.iter().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len)).sum::<usize>()
+        annotations
+            .iter()
+            .map(|(name, value)| name.len() + value.as_str().map_or(0, str::len))
+            .sum::<usize>()
     };
     if meta::annotations(object).map_or(0, size) > ANNOTATIONS {
         meta::remove_annotation(object, ANNOTATION);
@@ -48,7 +58,10 @@ pub(super) fn renew(object: &mut Value, config: &Value) {
 fn sorted(value: &Value) -> Value {
     match value {
         Value::Object(members) => {
-            let mut members: Vec<_> = members.iter().map(|(name, value)| (name.clone(), sorted(value))).collect();
+            let mut members: Vec<_> = members
+                .iter()
+                .map(|(name, value)| (name.clone(), sorted(value)))
+                .collect();
             members.sort_by(|left, right| left.0.cmp(&right.0));
             Value::Object(members.into_iter().collect())
         }

@@ -10,26 +10,37 @@ use super::schema_node::{Form, SchemaNode};
 use super::{Malformed, list};
 
 /// The live value with what the configuration says.
-pub(super) fn merge(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
+pub(super) fn merge(
+    node: SchemaNode<'_>,
+    live: &Value,
+    config: &Value,
+) -> Result<Value, Malformed> {
     let has_parts = |value: &Value| match (node.form(value), value) {
         (Form::Members, Value::Object(members)) => !members.is_empty(),
         (Form::Items, Value::Array(items)) => !items.is_empty(),
         _ => false,
     };
-    // A template that renders `annotations:` and nothing below it names no annotation; those of others stay.
+    // A template that renders `annotations:` and nothing below it names no annotation; those of
+    // others stay.
     if config.is_null() && has_parts(live) {
         return Ok(live.clone());
     }
     match (node.form(config), live, config) {
         (Form::Members, Value::Object(live), Value::Object(config)) => members(node, live, config),
-        (Form::Items, Value::Array(old), Value::Array(new)) if !old.is_empty() || !new.is_empty() => {
+        (Form::Items, Value::Array(old), Value::Array(new))
+            if !old.is_empty() || !new.is_empty() =>
+        {
             items(node, live, config)
         }
         _ => Ok(config.clone()),
     }
 }
 
-fn members(node: SchemaNode<'_>, live: &Map<String, Value>, config: &Map<String, Value>) -> Result<Value, Malformed> {
+fn members(
+    node: SchemaNode<'_>,
+    live: &Map<String, Value>,
+    config: &Map<String, Value>,
+) -> Result<Value, Malformed> {
     let mut merged = Map::with_capacity(live.len());
     for (name, live) in live {
         let value = match find(config, name) {
@@ -44,25 +55,35 @@ fn members(node: SchemaNode<'_>, live: &Map<String, Value>, config: &Map<String,
     Ok(Value::Object(merged))
 }
 
-/// The items of the configuration in its order; those that only the live list has stay where they stand among them.
+/// The items of the configuration in its order; those that only the live list has stay where they
+/// stand among them.
 fn items(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Malformed> {
     let live = list::items(node, Some(live))?;
     let config = list::distinct(node, Some(config))?;
     let mut lives: BTreeMap<&PathElement, Option<&Value>> = BTreeMap::new();
     for (element, item) in &live {
         // What stands twice is not merged, but replaced.
-        lives.entry(element).and_modify(|known| *known = None).or_insert(Some(item));
+        lives
+            .entry(element)
+            .and_modify(|known| *known = None)
+            .or_insert(Some(item));
     }
     let wanted: BTreeSet<&PathElement> = config.iter().map(|(element, _)| element).collect();
     // What both have, in the order in which the result has it.
-    let mut shared: VecDeque<_> =
-        config.iter().map(|(element, _)| element).filter(|element| lives.contains_key(element)).collect();
+    let mut shared: VecDeque<_> = config
+        .iter()
+        .map(|(element, _)| element)
+        .filter(|element| lives.contains_key(element))
+        .collect();
     let mut merged = Vec::with_capacity(live.len().max(config.len()));
     let mut done = BTreeSet::new();
     let mut live = live.iter().peekable();
     let mut config = config.iter().peekable();
     loop {
-        let (there, next) = (live.peek().map(|(element, _)| element), config.peek().map(|(element, _)| element));
+        let (there, next) = (
+            live.peek().map(|(element, _)| element),
+            config.peek().map(|(element, _)| element),
+        );
         if there.is_none() && next.is_none() {
             return Ok(Value::Array(merged));
         }
@@ -73,7 +94,9 @@ fn items(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Ma
                 continue;
             }
             // It comes where the configuration has it.
-            if done.contains(there) || (next.is_some() && shared.front().is_some_and(|first| *first != there)) {
+            if done.contains(there)
+                || (next.is_some() && shared.front().is_some_and(|first| *first != there))
+            {
                 live.next();
                 continue;
             }
@@ -83,7 +106,9 @@ fn items(node: SchemaNode<'_>, live: &Value, config: &Value) -> Result<Value, Ma
             continue;
         };
         merged.push(match lives.get(element) {
-            Some(Some(live)) => merge(node.item(), live, item).map_err(|wrong| wrong.below(element))?,
+            Some(Some(live)) => {
+                merge(node.item(), live, item).map_err(|wrong| wrong.below(element))?
+            }
             _ => (*item).clone(),
         });
         done.insert(element);

@@ -1,7 +1,9 @@
-//! Field ownership in `metadata.managedFields`, and the merge of server-side apply that rests on it.
+//! Field ownership in `metadata.managedFields`, and the merge of server-side apply that rests on
+//! it.
 //!
-//! An object is compared, merged and pruned by its kind's schema, which says what is owned as a whole and by which keys the
-//! items of a list are told apart. Where there is no schema, maps are owned by their members and lists as a whole.
+//! An object is compared, merged and pruned by its kind's schema, which says what is owned as a
+//! whole and by which keys the items of a list are told apart. Where there is no schema, maps are
+//! owned by their members and lists as a whole.
 
 mod apply;
 mod compare;
@@ -36,7 +38,10 @@ pub struct Malformed {
 
 impl Malformed {
     fn new(problem: impl Into<String>) -> Malformed {
-        Malformed { path: String::new(), problem: problem.into() }
+        Malformed {
+            path: String::new(),
+            problem: problem.into(),
+        }
     }
 
     /// The same, seen from one step further up.

@@ -1,4 +1,5 @@
-//! The merge of server-side apply for one who owns nothing: an admission policy, which sets fields while others write.
+//! The merge of server-side apply for one who owns nothing: an admission policy, which sets fields
+//! while others write.
 
 use keelson_objects::field_set::path::PathElement;
 use serde_json::Value;
@@ -19,8 +20,13 @@ pub enum Misfit {
     Unmergeable(Malformed),
 }
 
-/// The object with what the configuration says, which may say nothing of what has one owner as a whole.
-pub fn overlay<'s>(schema: impl Into<SchemaNode<'s>>, object: &Value, config: &Value) -> Result<Value, Misfit> {
+/// The object with what the configuration says, which may say nothing of what has one owner as a
+/// whole.
+pub fn overlay<'s>(
+    schema: impl Into<SchemaNode<'s>>,
+    object: &Value,
+    config: &Value,
+) -> Result<Value, Misfit> {
     let node = schema.into();
     check(node, config).map_err(Misfit::Unknown)?;
     let mut atomic = Vec::new();
@@ -52,7 +58,8 @@ mod tests {
     use crate::builtin;
 
     fn deployment(object: Value, config: Value) -> Result<Value, String> {
-        overlay(builtin().kind("apps", "v1", "Deployment"), &object, &config).map_err(|misfit| misfit.to_string())
+        overlay(builtin().kind("apps", "v1", "Deployment"), &object, &config)
+            .map_err(|misfit| misfit.to_string())
     }
 
     #[test]
@@ -60,14 +67,20 @@ mod tests {
         let pod = |volumes: Value| json!({"spec": {"template": {"spec": {"volumes": volumes}}}});
         let merged = deployment(pod(json!([{"name": "x"}])), pod(json!([{"name": "y"}])));
         assert_eq!(merged, Ok(pod(json!([{"name": "x"}, {"name": "y"}]))));
-        let merged =
-            deployment(pod(json!([{"name": "x"}, {"name": "y"}])), pod(json!([{"name": "y", "emptyDir": {}}])));
-        assert_eq!(merged, Ok(pod(json!([{"name": "x"}, {"name": "y", "emptyDir": {}}]))));
+        let merged = deployment(
+            pod(json!([{"name": "x"}, {"name": "y"}])),
+            pod(json!([{"name": "y", "emptyDir": {}}])),
+        );
+        assert_eq!(
+            merged,
+            Ok(pod(json!([{"name": "x"}, {"name": "y", "emptyDir": {}}])))
+        );
     }
 
     #[test]
     fn what_has_one_owner_is_left_alone() {
-        let told = |config: Value| deployment(json!({"spec": {"replicas": 1}}), config).unwrap_err();
+        let told =
+            |config: Value| deployment(json!({"spec": {"replicas": 1}}), config).unwrap_err();
         assert_eq!(
             told(json!({"spec": {"selector": {"matchLabels": {"l": "v"}}}})),
             "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: .spec.selector"

@@ -21,7 +21,8 @@ fn node(schema_node: SchemaNode<'_>, value: &Value) -> Result<Node, Malformed> {
                 let element = PathElement::Field(name.clone());
                 let (schema_node, is_named) = schema_node.member(name);
                 let mut node = node(schema_node, value).map_err(|wrong| wrong.below(&element))?;
-                node.member |= !is_named || value.is_null() || value.as_object().is_some_and(Map::is_empty);
+                node.member |=
+                    !is_named || value.is_null() || value.as_object().is_some_and(Map::is_empty);
                 own.below.put(element, node);
             }
         }
@@ -43,7 +44,8 @@ fn node(schema_node: SchemaNode<'_>, value: &Value) -> Result<Node, Malformed> {
     Ok(own)
 }
 
-/// The set with each named field a member that has members below it; the keys of maps and the items of lists stay as they are.
+/// The set with each named field a member that has members below it; the keys of maps and the items
+/// of lists stay as they are.
 pub(super) fn with_named(set: &FieldSet, schema_node: SchemaNode<'_>) -> FieldSet {
     let mut all = FieldSet::default();
     for (element, node) in &set.nodes {
@@ -52,7 +54,13 @@ pub(super) fn with_named(set: &FieldSet, schema_node: SchemaNode<'_>) -> FieldSe
             _ => (schema_node.item(), false),
         };
         let member = node.member || (is_named && !node.below.is_empty());
-        all.put(element.clone(), Node { member, below: with_named(&node.below, below) });
+        all.put(
+            element.clone(),
+            Node {
+                member,
+                below: with_named(&node.below, below),
+            },
+        );
     }
     all
 }
@@ -61,17 +69,26 @@ pub(super) fn with_named(set: &FieldSet, schema_node: SchemaNode<'_>) -> FieldSe
 pub(super) fn check(node: SchemaNode<'_>, value: &Value) -> Result<(), Malformed> {
     match node.form(value) {
         Form::Whole => Ok(()),
-        Form::Members => value.as_object().into_iter().flatten().try_for_each(|(name, value)| {
-            let (below, is_named) = node.member(name);
-            let is_known = is_named || !matches!(below, SchemaNode::Open) || node.takes_unknown();
-            let checked = match is_known {
-                true => check(below, value),
-                false => Err(Malformed::new("field not declared in schema")),
-            };
-            checked.map_err(|wrong| wrong.below(&PathElement::Field(name.clone())))
-        }),
-        Form::Items => list::distinct(node, Some(value))?
+        Form::Members => value
+            .as_object()
             .into_iter()
-            .try_for_each(|(element, item)| check(node.item(), item).map_err(|wrong| wrong.below(&element))),
+            .flatten()
+            .try_for_each(|(name, value)| {
+                let (below, is_named) = node.member(name);
+                let is_known =
+                    is_named || !matches!(below, SchemaNode::Open) || node.takes_unknown();
+                let checked = match is_known {
+                    true => check(below, value),
+                    false => Err(Malformed::new("field not declared in schema")),
+                };
+                checked.map_err(|wrong| wrong.below(&PathElement::Field(name.clone())))
+            }),
+        Form::Items => {
+            list::distinct(node, Some(value))?
+                .into_iter()
+                .try_for_each(|(element, item)| {
+                    check(node.item(), item).map_err(|wrong| wrong.below(&element))
+                })
+        }
     }
 }

@@ -38,7 +38,8 @@ impl Whole<'_> {
     }
 }
 
-/// Takes out all of `last`, and lets the owners of each version put theirs back. `own` is the version of `merged`.
+/// Takes out all of `last`, and lets the owners of each version put theirs back. `own` is the
+/// version of `merged`.
 pub(super) async fn prune<'a>(
     versions: &impl Versions,
     merged: Value,
@@ -46,21 +47,39 @@ pub(super) async fn prune<'a>(
     last: &'a Entry,
     own: &'a str,
 ) -> Result<Value, Rejection> {
-    let version_of = |entry: &'a Entry| versions.other(&entry.who.api_version).map_or(own, |_| &entry.who.api_version);
+    let version_of = |entry: &'a Entry| {
+        versions
+            .other(&entry.who.api_version)
+            .map_or(own, |_| &entry.who.api_version)
+    };
     let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
     for entry in &entries.0 {
-        owned.entry(version_of(entry)).or_default().add(&entry.fields);
+        owned
+            .entry(version_of(entry))
+            .or_default()
+            .add(&entry.fields);
     }
-    let whole =
-        |version, [object]: [Value; 1]| Whole { node: versions.other(version).unwrap_or(versions.own()), object };
+    let whole = |version, [object]: [Value; 1]| Whole {
+        node: versions.other(version).unwrap_or(versions.own()),
+        object,
+    };
 
     let former = version_of(last);
-    let first = whole(former, converted(versions, [merged.clone()], own, former).await?);
+    let first = whole(
+        former,
+        converted(versions, [merged.clone()], own, former).await?,
+    );
     let last = with_named(&last.fields, first.node);
-    let mut part = first.completed(&first.without(&last)?, &owned.remove(former).unwrap_or_default())?;
+    let mut part = first.completed(
+        &first.without(&last)?,
+        &owned.remove(former).unwrap_or_default(),
+    )?;
     let mut present = former;
     for (version, owned) in owned {
-        let next = whole(version, converted(versions, [merged.clone()], own, version).await?);
+        let next = whole(
+            version,
+            converted(versions, [merged.clone()], own, version).await?,
+        );
         [part] = converted(versions, [part], present, version).await?;
         (part, present) = (next.completed(&part, &owned)?, version);
     }

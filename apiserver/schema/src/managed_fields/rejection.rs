@@ -43,12 +43,27 @@ impl fmt::Display for Identity {
 impl fmt::Display for Conflicts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [only] = &self.0[..] {
-            return write!(formatter, "Apply failed with 1 conflict: conflict with {}: {}", only.with, only.path);
+            return write!(
+                formatter,
+                "Apply failed with 1 conflict: conflict with {}: {}",
+                only.with, only.path
+            );
         }
         write!(formatter, "Apply failed with {} conflicts: ", self.0.len())?;
-        for (index, of_one) in self.0.chunk_by(|left, right| left.with == right.with).enumerate() {
-            write!(formatter, "{}conflicts with {}:", if index == 0 { "" } else { "\n" }, of_one[0].with)?;
-            of_one.iter().try_for_each(|conflict| write!(formatter, "\n- {}", conflict.path))?;
+        for (index, of_one) in self
+            .0
+            .chunk_by(|left, right| left.with == right.with)
+            .enumerate()
+        {
+            write!(
+                formatter,
+                "{}conflicts with {}:",
+                if index == 0 { "" } else { "\n" },
+                of_one[0].with
+            )?;
+            of_one
+                .iter()
+                .try_for_each(|conflict| write!(formatter, "\n- {}", conflict.path))?;
         }
         Ok(())
     }

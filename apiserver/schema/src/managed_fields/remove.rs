@@ -28,8 +28,15 @@ pub(super) fn remove(
                     Some(node) => {
                         let left = remove(schema_node.member(name).0, value, &node.below)
                             .map_err(|wrong| wrong.below(&element))?;
-                        // Only its parts are named, so it stays: somebody may own it as an empty map or list.
-                        left.or_else(|| Some(if value.is_array() { json!([]) } else { json!({}) }))
+                        // Only its parts are named, so it stays: somebody may own it as an empty
+                        // map or list.
+                        left.or_else(|| {
+                            Some(if value.is_array() {
+                                json!([])
+                            } else {
+                                json!({})
+                            })
+                        })
                     }
                     None => Some(value.clone()),
                 };
@@ -44,8 +51,10 @@ pub(super) fn remove(
             for (element, item) in list::items(schema_node, Some(value))? {
                 match fields.get(&element) {
                     Some(node) if node.member => {}
-                    Some(node) => left
-                        .extend(remove(schema_node.item(), item, &node.below).map_err(|wrong| wrong.below(&element))?),
+                    Some(node) => left.extend(
+                        remove(schema_node.item(), item, &node.below)
+                            .map_err(|wrong| wrong.below(&element))?,
+                    ),
                     None => left.push(item.clone()),
                 }
             }

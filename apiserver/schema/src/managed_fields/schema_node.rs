@@ -42,7 +42,13 @@ impl<'s> From<Option<&'s Schema>> for SchemaNode<'s> {
 
 impl<'s> SchemaNode<'s> {
     pub(super) fn form(self, value: &Value) -> Form {
-        let free = || if value.is_object() { Form::Members } else { Form::Whole };
+        let free = || {
+            if value.is_object() {
+                Form::Members
+            } else {
+                Form::Whole
+            }
+        };
         match self {
             SchemaNode::Open => free(),
             SchemaNode::Object(_) => Form::Members,
@@ -66,17 +72,22 @@ impl<'s> SchemaNode<'s> {
         }
     }
 
-    /// The node of a member, and whether the schema names it; the keys of a map have no names there.
+    /// The node of a member, and whether the schema names it; the keys of a map have no names
+    /// there.
     pub(super) fn member(self, name: &str) -> (SchemaNode<'s>, bool) {
         let (named, others): (Option<SchemaNode<'s>>, SchemaNode<'s>) = match self {
             SchemaNode::Open => (None, SchemaNode::Open),
-            SchemaNode::BuiltIn(schema) => {
-                (schema.property(name).map(SchemaNode::BuiltIn), schema.additional_properties().into())
-            }
+            SchemaNode::BuiltIn(schema) => (
+                schema.property(name).map(SchemaNode::BuiltIn),
+                schema.additional_properties().into(),
+            ),
             SchemaNode::Object(schema) | SchemaNode::Custom(schema) => {
                 let is_whole = schema.is_embedded || matches!(self, SchemaNode::Object(_));
                 let of_all = (is_whole && METADATA.contains(&name)).then(|| metadata(name));
-                (of_all.or_else(|| schema.property(name).map(SchemaNode::Custom)), schema.values().into())
+                (
+                    of_all.or_else(|| schema.property(name).map(SchemaNode::Custom)),
+                    schema.values().into(),
+                )
             }
         };
         named.map_or((others, false), |node| (node, true))
@@ -94,10 +105,16 @@ impl<'s> SchemaNode<'s> {
     pub(super) fn keys(self) -> impl Iterator<Item = &'s str> {
         let (built_in, custom) = match self {
             SchemaNode::BuiltIn(schema) => (Some(schema.list_map_keys()), None),
-            SchemaNode::Custom(Schema { list: structural::ListType::Map(keys), .. }) => (None, Some(keys.iter())),
+            SchemaNode::Custom(Schema {
+                list: structural::ListType::Map(keys),
+                ..
+            }) => (None, Some(keys.iter())),
             _ => (None, None),
         };
-        built_in.into_iter().flatten().chain(custom.into_iter().flatten().map(|key| &**key))
+        built_in
+            .into_iter()
+            .flatten()
+            .chain(custom.into_iter().flatten().map(|key| &**key))
     }
 
     pub(super) fn default(self) -> Option<&'s Value> {
@@ -114,19 +131,24 @@ impl<'s> SchemaNode<'s> {
             SchemaNode::Open => true,
             SchemaNode::BuiltIn(schema) => schema.preserves_unknown(),
             SchemaNode::Object(schema) | SchemaNode::Custom(schema) => {
-                schema.preserves_unknown || matches!(schema.additional, structural::Additional::Allowed(true))
+                schema.preserves_unknown
+                    || matches!(schema.additional, structural::Additional::Allowed(true))
             }
         }
     }
 
-    /// What upstream's types write for a member that nobody has set, if they write it at all: such a member is never added or
-    /// removed, only what is in it.
+    /// What upstream's types write for a member that nobody has set, if they write it at all: such
+    /// a member is never added or removed, only what is in it.
     pub(super) fn unset(self) -> Option<&'static Value> {
         static ZEROS: LazyLock<[Value; 5]> =
             LazyLock::new(|| [json!(null), json!({}), json!(""), json!(0), json!(false)]);
         let [null, members, text, number, flag] = &*ZEROS;
-        let SchemaNode::BuiltIn(schema) = self else { return None };
-        let field = schema.field().filter(|field| is_always_written(schema.definitions(), field))?;
+        let SchemaNode::BuiltIn(schema) = self else {
+            return None;
+        };
+        let field = schema
+            .field()
+            .filter(|field| is_always_written(schema.definitions(), field))?;
         match schema.shape() {
             _ if is_null_when_unset(schema.definitions(), field) => Some(null),
             Shape::Object => Some(members),

@@ -13,7 +13,8 @@ pub trait Versions: Sync {
     /// The schema of a version whose fields may have other names than the writer's.
     fn other(&self, api_version: &str) -> Option<SchemaNode<'_>>;
 
-    /// States or parts of one object in another version, as many and in their order. No defaults are filled in.
+    /// States or parts of one object in another version, as many and in their order. No defaults
+    /// are filled in.
     fn convert(
         &self,
         objects: Vec<Value>,
@@ -33,5 +34,7 @@ pub(super) async fn converted<const N: usize>(
     }
     // Boxed, so that writes that need no conversion do not carry its state around.
     let converted = Box::pin(versions.convert(objects.into(), from, to)).await?;
-    converted.try_into().map_err(|_| StatusError::internal("a conversion lost objects"))
+    converted
+        .try_into()
+        .map_err(|_| StatusError::internal("a conversion lost objects"))
 }

@@ -18,18 +18,31 @@ pub(super) fn definitions(
     dialect: Dialect,
     descriptions: &Descriptions,
 ) -> [(String, Value); 2] {
-    let writer = Writer { dialect, descriptions };
+    let writer = Writer {
+        dialect,
+        descriptions,
+    };
     let name = resource.custom_name();
-    let (mut own, mut list) = (writer.own((custom.schema)()), writer.list(resource, custom, &name));
+    let (mut own, mut list) = (
+        writer.own((custom.schema)()),
+        writer.list(resource, custom, &name),
+    );
     for (definition, kind) in [(&mut own, &resource.kind), (&mut list, &custom.list_kind)] {
         definition["x-kubernetes-group-version-kind"] =
             json!([{"group": resource.group, "kind": kind, "version": resource.version}]);
         if !custom.selectable_fields.is_empty() {
-            let paths: Vec<Value> = custom.selectable_fields.iter().map(|path| json!({"fieldPath": path})).collect();
+            let paths: Vec<Value> = custom
+                .selectable_fields
+                .iter()
+                .map(|path| json!({"fieldPath": path}))
+                .collect();
             definition["x-kubernetes-selectable-fields"] = paths.into();
         }
     }
-    [(name, own), (resource.custom_list_name(&custom.list_kind), list)]
+    [
+        (name, own),
+        (resource.custom_list_name(&custom.list_kind), list),
+    ]
 }
 
 struct Writer<'a> {
@@ -40,36 +53,53 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn own(&self, schema: Option<Value>) -> Value {
         let bare = json!({"type": "object"});
-        let Some(mut schema) = schema.filter(Value::is_object) else { return bare };
+        let Some(mut schema) = schema.filter(Value::is_object) else {
+            return bare;
+        };
         // Clients take what is not listed for an error as soon as anything is.
         if self.dialect == Dialect::V2 && schema[KEEPS_UNKNOWN] == true {
             return bare;
         }
         self.adapt(&mut schema);
         let properties = properties(&mut schema);
-        properties.insert("metadata".to_owned(), self.reference(OBJECT_META, "Standard object's metadata."));
+        properties.insert(
+            "metadata".to_owned(),
+            self.reference(OBJECT_META, "Standard object's metadata."),
+        );
         self.add_type(properties);
         schema
     }
 
     /// Makes a schema what the dialect can say, everywhere below too.
     fn adapt(&self, schema: &mut Value) {
-        let Some(members) = schema.as_object_mut() else { return };
+        let Some(members) = schema.as_object_mut() else {
+            return;
+        };
         if self.dialect == Dialect::V2 {
             simplify(members);
         } else if members.get("x-kubernetes-int-or-string") == Some(&Value::Bool(true)) {
             unfold(members);
         }
         for name in ["items", "additionalProperties"] {
-            members.get_mut(name).into_iter().for_each(|schema| self.adapt(schema));
+            members
+                .get_mut(name)
+                .into_iter()
+                .for_each(|schema| self.adapt(schema));
         }
         let of_properties = members.get_mut("properties").and_then(Value::as_object_mut);
-        of_properties.into_iter().flat_map(Map::values_mut).for_each(|schema| self.adapt(schema));
-        let is_open = self.dialect == Dialect::V2 && members.get(KEEPS_UNKNOWN) == Some(&Value::Bool(true));
+        of_properties
+            .into_iter()
+            .flat_map(Map::values_mut)
+            .for_each(|schema| self.adapt(schema));
+        let is_open =
+            self.dialect == Dialect::V2 && members.get(KEEPS_UNKNOWN) == Some(&Value::Bool(true));
         if !is_open && members.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)) {
             let properties = properties(schema);
             self.add_type(properties);
-            properties.insert("metadata".to_owned(), self.reference(OBJECT_META, "Standard object's metadata."));
+            properties.insert(
+                "metadata".to_owned(),
+                self.reference(OBJECT_META, "Standard object's metadata."),
+            );
             let mut required = schema["required"].as_array().cloned().unwrap_or_default();
             for name in ["kind", "apiVersion"] {
                 if !required.iter().any(|known| known == name) {
@@ -98,8 +128,14 @@ impl Writer<'_> {
 
     fn add_type(&self, properties: &mut Map<String, Value>) {
         for name in ["apiVersion", "kind"] {
-            let text = self.descriptions.find("io.k8s.api.core.v1.Pod", name).unwrap_or_default();
-            properties.insert(name.to_owned(), json!({"type": "string", "description": text}));
+            let text = self
+                .descriptions
+                .find("io.k8s.api.core.v1.Pod", name)
+                .unwrap_or_default();
+            properties.insert(
+                name.to_owned(),
+                json!({"type": "string", "description": text}),
+            );
         }
     }
 
@@ -116,14 +152,19 @@ fn properties(schema: &mut Value) -> &mut Map<String, Value> {
     if !schema["properties"].is_object() {
         schema["properties"] = json!({});
     }
-    schema["properties"].as_object_mut().expect("made an object above")
+    schema["properties"]
+        .as_object_mut()
+        .expect("made an object above")
 }
 
 /// Says in words of OpenAPI that a value may be of two types.
 fn unfold(members: &mut Map<String, Value>) {
     let either = json!([{"type": "integer"}, {"type": "string"}]);
-    let says_so = |schema: Option<&Value>| schema.is_some_and(|schema| schema.get("anyOf") == Some(&either));
-    if members.get("anyOf") == Some(&either) || says_so(members.get("allOf").and_then(|all| all.get(0))) {
+    let says_so =
+        |schema: Option<&Value>| schema.is_some_and(|schema| schema.get("anyOf") == Some(&either));
+    if members.get("anyOf") == Some(&either)
+        || says_so(members.get("allOf").and_then(|all| all.get(0)))
+    {
         return;
     }
     if !members.contains_key("anyOf") {
@@ -131,7 +172,14 @@ fn unfold(members: &mut Map<String, Value>) {
         return;
     }
     let mut all = vec![json!({ "anyOf": either })];
-    all.extend(members.get("allOf").and_then(Value::as_array).into_iter().flatten().cloned());
+    all.extend(
+        members
+            .get("allOf")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+            .cloned(),
+    );
     members.insert("allOf".to_owned(), all.into());
 }
 
@@ -146,8 +194,12 @@ fn simplify(members: &mut Map<String, Value>) {
         members.shift_remove("items");
         members.shift_remove("properties");
     }
-    let kind = members.get("type").and_then(Value::as_str).unwrap_or_default();
-    let is_lost = (kind == "array" && !members.contains_key("items")) || (kind == "object" && keeps_unknown);
+    let kind = members
+        .get("type")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    let is_lost =
+        (kind == "array" && !members.contains_key("items")) || (kind == "object" && keeps_unknown);
     if is_nullable || is_lost {
         members.shift_remove("type");
     }
@@ -173,15 +225,25 @@ mod tests {
 
     fn written(schema: Value, dialect: Dialect) -> Value {
         let mut schema = schema;
-        Writer { dialect, descriptions: &Descriptions::inflate() }.adapt(&mut schema);
+        Writer {
+            dialect,
+            descriptions: &Descriptions::inflate(),
+        }
+        .adapt(&mut schema);
         schema
     }
 
     #[test]
     fn version_2_says_what_it_can() {
         let table = [
-            (json!({"type": "string", "anyOf": [{"pattern": "a"}]}), json!({"type": "string"})),
-            (json!({"type": "object", "nullable": true, "properties": {"a": {}}}), json!({})),
+            (
+                json!({"type": "string", "anyOf": [{"pattern": "a"}]}),
+                json!({"type": "string"}),
+            ),
+            (
+                json!({"type": "object", "nullable": true, "properties": {"a": {}}}),
+                json!({}),
+            ),
             (
                 json!({"type": "object", "properties": {"a": {}}, "x-kubernetes-preserve-unknown-fields": true}),
                 json!({"x-kubernetes-preserve-unknown-fields": true}),
@@ -202,7 +264,10 @@ mod tests {
         let port = written(json!({"x-kubernetes-int-or-string": true}), Dialect::V3);
         assert_eq!(port["anyOf"], either);
         assert_eq!(written(port.clone(), Dialect::V3), port);
-        let template = written(json!({"type": "object", "x-kubernetes-embedded-resource": true}), Dialect::V3);
+        let template = written(
+            json!({"type": "object", "x-kubernetes-embedded-resource": true}),
+            Dialect::V3,
+        );
         assert_eq!(template["required"], json!(["kind", "apiVersion"]));
         assert!(template["properties"]["metadata"]["allOf"].is_array());
     }

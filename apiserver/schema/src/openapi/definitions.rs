@@ -36,8 +36,12 @@ fn special(shape: Shape) -> Option<&'static str> {
         Shape::RawObject => "io.k8s.apimachinery.pkg.runtime.RawExtension",
         Shape::FieldsV1 => "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1",
         Shape::Json => "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON",
-        Shape::PropsOrArray => "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrArray",
-        Shape::PropsOrBool => "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrBool",
+        Shape::PropsOrArray => {
+            "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrArray"
+        }
+        Shape::PropsOrBool => {
+            "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrBool"
+        }
         Shape::PropsOrStringArray => {
             "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaPropsOrStringArray"
         }
@@ -70,7 +74,12 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     pub fn new(dialect: Dialect, descriptions: &'a Descriptions) -> Writer<'a> {
-        Writer { dialect, descriptions, definitions: builtin(), mentioned: BTreeSet::new() }
+        Writer {
+            dialect,
+            descriptions,
+            definitions: builtin(),
+            mentioned: BTreeSet::new(),
+        }
     }
 
     /// The definition of a name; `None` for a name that is not built in.
@@ -89,8 +98,12 @@ impl<'a> Writer<'a> {
     fn special_definition(&self, name: &str, shape: Shape) -> Value {
         let mut out = match (shape, self.dialect) {
             (Shape::Quantity, Dialect::V2) => json!({"type": "string"}),
-            (Shape::Quantity, Dialect::V3) => json!({"oneOf": [{"type": "string"}, {"type": "number"}]}),
-            (Shape::IntOrString, Dialect::V2) => json!({"type": "string", "format": "int-or-string"}),
+            (Shape::Quantity, Dialect::V3) => {
+                json!({"oneOf": [{"type": "string"}, {"type": "number"}]})
+            }
+            (Shape::IntOrString, Dialect::V2) => {
+                json!({"type": "string", "format": "int-or-string"})
+            }
             (Shape::IntOrString, Dialect::V3) => {
                 json!({"format": "int-or-string", "oneOf": [{"type": "integer"}, {"type": "string"}]})
             }
@@ -109,21 +122,29 @@ impl<'a> Writer<'a> {
         let mut out = Map::new();
         let gvk = schema.group_version_kind();
         // The source of descriptions knows lists only as a generic type.
-        let list_of = gvk.and_then(|(_, _, kind)| kind.strip_suffix("List")).filter(|kind| !kind.is_empty());
+        let list_of = gvk
+            .and_then(|(_, _, kind)| kind.strip_suffix("List"))
+            .filter(|kind| !kind.is_empty());
         let described = self.descriptions.find(name, "");
-        let text = described.or_else(|| list_of.map(|kind| format!("{kind}List is a list of {kind} objects.")));
+        let text = described
+            .or_else(|| list_of.map(|kind| format!("{kind}List is a list of {kind} objects.")));
         if let Some(text) = text {
             out.insert("description".to_owned(), Value::String(text));
         }
         let mut properties = Map::new();
         let mut required = Vec::new();
         for (property_name, property) in schema.properties() {
-            let Some(field) = property.field() else { continue };
+            let Some(field) = property.field() else {
+                continue;
+            };
             if field.flags.has(FieldFlags::REQUIRED) {
                 required.push(Value::from(property_name));
             }
             let mut value = self.property(field, property);
-            let text = self.descriptions.find(name, property_name).or_else(|| self.common_text(property_name, list_of));
+            let text = self
+                .descriptions
+                .find(name, property_name)
+                .or_else(|| self.common_text(property_name, list_of));
             if let Some(text) = text {
                 value.insert("description".to_owned(), Value::String(text));
             }
@@ -161,7 +182,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn property(&mut self, field: &'static Field, schema: SchemaRef<'static>) -> Map<String, Value> {
+    fn property(
+        &mut self,
+        field: &'static Field,
+        schema: SchemaRef<'static>,
+    ) -> Map<String, Value> {
         let by_value = !field.flags.has(FieldFlags::POINTER);
         let mut out = self.node(field.node, by_value);
         let always = by_value && !field.flags.has(FieldFlags::OMIT_EMPTY);
@@ -175,9 +200,15 @@ impl<'a> Writer<'a> {
                 out.insert("default".to_owned(), default.clone());
             }
         }
-        let list_type =
-            [(FieldFlags::LIST_MAP, "map"), (FieldFlags::LIST_SET, "set"), (FieldFlags::LIST_ATOMIC, "atomic")];
-        if let Some((_, text)) = list_type.into_iter().find(|(flag, _)| field.flags.has(*flag)) {
+        let list_type = [
+            (FieldFlags::LIST_MAP, "map"),
+            (FieldFlags::LIST_SET, "set"),
+            (FieldFlags::LIST_ATOMIC, "atomic"),
+        ];
+        if let Some((_, text)) = list_type
+            .into_iter()
+            .find(|(flag, _)| field.flags.has(*flag))
+        {
             out.insert("x-kubernetes-list-type".to_owned(), Value::from(text));
         }
         let keys: Vec<&str> = schema.list_map_keys().collect();
@@ -188,12 +219,18 @@ impl<'a> Writer<'a> {
             out.insert("x-kubernetes-map-type".to_owned(), Value::from("atomic"));
         }
         let strategy = schema.patch_strategy();
-        let words: Vec<&str> = [(strategy.merge, "merge"), (strategy.retain_keys, "retainKeys")]
-            .into_iter()
-            .filter_map(|(holds, word)| holds.then_some(word))
-            .collect();
+        let words: Vec<&str> = [
+            (strategy.merge, "merge"),
+            (strategy.retain_keys, "retainKeys"),
+        ]
+        .into_iter()
+        .filter_map(|(holds, word)| holds.then_some(word))
+        .collect();
         if !words.is_empty() {
-            out.insert("x-kubernetes-patch-strategy".to_owned(), Value::String(words.join(",")));
+            out.insert(
+                "x-kubernetes-patch-strategy".to_owned(),
+                Value::String(words.join(",")),
+            );
         }
         if let Some(key) = schema.patch_merge_key() {
             out.insert("x-kubernetes-patch-merge-key".to_owned(), Value::from(key));
@@ -214,7 +251,9 @@ impl<'a> Writer<'a> {
         match node.shape {
             Shape::String => {
                 let mut out = plain("string", None);
-                let allowed: Vec<&str> = SchemaRef::of_node(self.definitions, id).enum_values().collect();
+                let allowed: Vec<&str> = SchemaRef::of_node(self.definitions, id)
+                    .enum_values()
+                    .collect();
                 if self.dialect == Dialect::V3 && !allowed.is_empty() {
                     out.insert("enum".to_owned(), json!(allowed));
                 }
@@ -232,18 +271,25 @@ impl<'a> Writer<'a> {
             }
             Shape::Map => {
                 let mut out = plain("object", None);
-                out.insert("additionalProperties".to_owned(), self.item(NodeId(node.inner)));
+                out.insert(
+                    "additionalProperties".to_owned(),
+                    self.item(NodeId(node.inner)),
+                );
                 out
             }
             Shape::Object => {
-                let name = self.definitions.text(self.definitions.type_of(TypeId(node.inner)).name);
+                let name = self
+                    .definitions
+                    .text(self.definitions.type_of(TypeId(node.inner)).name);
                 let mut out = self.reference(name);
                 if by_value && self.dialect == Dialect::V3 {
                     out.insert("default".to_owned(), json!({}));
                 }
                 out
             }
-            shape => special(shape).map(|name| self.reference(name)).unwrap_or_default(),
+            shape => special(shape)
+                .map(|name| self.reference(name))
+                .unwrap_or_default(),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Descriptions of types and fields: prose that only documents need, embedded compressed and inflated for the moment.
+//! Descriptions of types and fields: prose that only documents need, embedded compressed and
+//! inflated for the moment.
 
 use std::collections::HashMap;
 use std::io::Read as _;
@@ -23,7 +24,10 @@ impl Descriptions {
         let mut start = 0;
         for line in text.split_inclusive('\n') {
             if let Some((name, _)) = line.split_once('\t') {
-                lines.entry(name.to_owned()).or_default().push((start + name.len() + 1, start + line.len() - 1));
+                lines
+                    .entry(name.to_owned())
+                    .or_default()
+                    .push((start + name.len() + 1, start + line.len() - 1));
             }
             start += line.len();
         }
@@ -53,8 +57,14 @@ fn unescape(text: &str) -> String {
             Some('t') => out.push('\t'),
             Some('r') => out.push('\r'),
             Some('u') => {
-                let digits: String = characters.by_ref().skip(1).take_while(|digit| *digit != '}').collect();
-                let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
+                let digits: String = characters
+                    .by_ref()
+                    .skip(1)
+                    .take_while(|digit| *digit != '}')
+                    .collect();
+                let code = u32::from_str_radix(&digits, 16)
+                    .ok()
+                    .and_then(char::from_u32);
                 out.push(code.unwrap_or(char::REPLACEMENT_CHARACTER));
             }
             Some(other) => out.push(other),
@@ -73,8 +83,13 @@ mod tests {
         let descriptions = Descriptions::inflate();
         let of = |name, field| descriptions.find(name, field).unwrap_or_default();
         assert!(of("io.k8s.api.apps.v1.Deployment", "").starts_with("Deployment"));
-        assert!(of("io.k8s.api.apps.v1.DeploymentSpec", "replicas").contains("Number of desired pods"));
+        assert!(
+            of("io.k8s.api.apps.v1.DeploymentSpec", "replicas").contains("Number of desired pods")
+        );
         assert!(of("io.k8s.api.apps.v1.DeploymentSpec", "template").contains("\"Always\""));
-        assert_eq!(descriptions.find("io.k8s.api.apps.v1.DeploymentSpec", "nothing"), None);
+        assert_eq!(
+            descriptions.find("io.k8s.api.apps.v1.DeploymentSpec", "nothing"),
+            None
+        );
     }
 }

@@ -35,13 +35,15 @@ pub struct Document {
 }
 
 impl Document {
-    /// Returns a reader that inflates the document as it goes. With hundreds of custom kinds, a whole one has 100 MB.
+    /// Returns a reader that inflates the document as it goes. With hundreds of custom kinds, a
+    /// whole one has 100 MB.
     pub fn inflate(&self) -> impl Read + use<> {
         GzDecoder::new(self.gzip.clone().reader())
     }
 }
 
-/// The documents of one list of served resources. Replace it when the list changes (a custom resource comes or goes).
+/// The documents of one list of served resources. Replace it when the list changes (a custom
+/// resource comes or goes).
 pub struct Documents {
     others: Vec<Foreign>,
     resources: Vec<Served>,
@@ -62,49 +64,88 @@ enum Key {
 
 impl fmt::Debug for Documents {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Documents").field("groups", &self.groups).finish_non_exhaustive()
+        out.debug_struct("Documents")
+            .field("groups", &self.groups)
+            .finish_non_exhaustive()
     }
 }
 
 impl Documents {
     pub fn new(resources: Vec<super::Resource>, version: &str) -> Documents {
-        Documents::merged(resources.into_iter().map(Served::from).collect(), Vec::new(), version, None)
+        Documents::merged(
+            resources.into_iter().map(Served::from).collect(),
+            Vec::new(),
+            version,
+            None,
+        )
     }
 
-    /// With what other servers describe. Documents of `last` that would say the same are taken over.
-    pub fn merged(resources: Vec<Served>, others: Vec<Foreign>, version: &str, last: Option<&Documents>) -> Documents {
+    /// With what other servers describe. Documents of `last` that would say the same are taken
+    /// over.
+    pub fn merged(
+        resources: Vec<Served>,
+        others: Vec<Foreign>,
+        version: &str,
+        last: Option<&Documents>,
+    ) -> Documents {
         let mut groups: BTreeMap<String, Sha256> = BTreeMap::new();
         let mut all = Sha256::new();
         others.iter().for_each(|other| all.update(&other.v2));
         for resource in &resources {
             let digest = groups.entry(resource.base_path()).or_default();
-            for part in [format!("{resource:?}"), version.to_owned(), keelson_formats::version::text().to_owned()] {
+            for part in [
+                format!("{resource:?}"),
+                version.to_owned(),
+                keelson_formats::version::text().to_owned(),
+            ] {
                 digest.update(part.as_bytes());
                 all.update(part.as_bytes());
             }
         }
-        let groups: BTreeMap<_, _> = groups.into_iter().map(|(path, digest)| (path, hexadecimal(digest))).collect();
+        let groups: BTreeMap<_, _> = groups
+            .into_iter()
+            .map(|(path, digest)| (path, hexadecimal(digest)))
+            .collect();
         let digest = hexadecimal(all);
         let is_same = |key: &Key, document: &Arc<Document>| {
-            let digest = if let Key::V3(path) = key { groups.get(path) } else { Some(&digest) };
+            let digest = if let Key::V3(path) = key {
+                groups.get(path)
+            } else {
+                Some(&digest)
+            };
             digest.is_some_and(|digest| document.etag == etag(digest))
         };
         let mut made = last.map(|last| last.made().clone()).unwrap_or_default();
         made.retain(|key, document| is_same(key, document));
-        Documents { resources, others, version: version.to_owned(), groups, digest, made: Mutex::new(made) }
+        Documents {
+            resources,
+            others,
+            version: version.to_owned(),
+            groups,
+            digest,
+            made: Mutex::new(made),
+        }
     }
 
-    /// The response to `/openapi/v3`: where each group version's document is, with a hash to cache it by.
+    /// The response to `/openapi/v3`: where each group version's document is, with a hash to cache
+    /// it by.
     pub fn v3_index(&self) -> Value {
         let mut paths = Map::new();
         for (path, digest) in &self.groups {
             let address = format!("/openapi/v3/{path}?hash={digest}");
             paths.insert(path.clone(), json!({"serverRelativeURL": address}));
         }
-        for Foreign { base_path, v3_query, .. } in &self.others {
+        for Foreign {
+            base_path,
+            v3_query,
+            ..
+        } in &self.others
+        {
             if let Some(query) = v3_query {
-                paths
-                    .insert(base_path.clone(), json!({"serverRelativeURL": format!("/openapi/v3/{base_path}{query}")}));
+                paths.insert(
+                    base_path.clone(),
+                    json!({"serverRelativeURL": format!("/openapi/v3/{base_path}{query}")}),
+                );
             }
         }
         json!({"paths": paths})
@@ -129,8 +170,12 @@ impl Documents {
     fn make(&self, key: Key, digest: &str, write: impl FnOnce() -> Vec<u8>) -> Arc<Document> {
         // Held while writing: whoever asks at the same time wants the same document.
         let mut made = self.made();
-        let document =
-            made.entry(key).or_insert_with(|| Arc::new(Document { gzip: write().into(), etag: etag(digest) }));
+        let document = made.entry(key).or_insert_with(|| {
+            Arc::new(Document {
+                gzip: write().into(),
+                etag: etag(digest),
+            })
+        });
         Arc::clone(document)
     }
 
@@ -140,14 +185,26 @@ impl Documents {
 
     fn write_v3(&self, path: &str) -> Vec<u8> {
         let descriptions = Descriptions::inflate();
-        let resources = || self.resources.iter().filter(|resource| resource.base_path() == path);
+        let resources = || {
+            self.resources
+                .iter()
+                .filter(|resource| resource.base_path() == path)
+        };
         let mut out = self.start_json("openapi", "3.0.0");
         out.open("paths");
-        let wanted = each_path(Dialect::V3, resources(), |name, item| out.member(name, item));
+        let wanted = each_path(Dialect::V3, resources(), |name, item| {
+            out.member(name, item)
+        });
         out.close();
         out.open("components");
         out.open("schemas");
-        each_definition(Dialect::V3, resources(), wanted, &descriptions, |name, value| out.member(name, value));
+        each_definition(
+            Dialect::V3,
+            resources(),
+            wanted,
+            &descriptions,
+            |name, value| out.member(name, value),
+        );
         out.close();
         out.close();
         out.finish()
@@ -177,7 +234,9 @@ impl Documents {
         let mut write = |piece: Vec<u8>| encoder.write_all(&piece).expect("a Vec takes all bytes");
         write(gnostic::head(TITLE, &self.version));
         let wanted = self.each_v2_path(|name, item| write(gnostic::path(name, item)));
-        self.each_v2_definition(wanted, |name, value| write(gnostic::definition(name, value)));
+        self.each_v2_definition(wanted, |name, value| {
+            write(gnostic::definition(name, value))
+        });
         encoder.finish().expect("a Vec takes all bytes")
     }
 
@@ -196,7 +255,13 @@ impl Documents {
                 emit(name, value);
             }
         };
-        each_definition(Dialect::V2, self.resources.iter(), wanted, &Descriptions::inflate(), &mut once);
+        each_definition(
+            Dialect::V2,
+            self.resources.iter(),
+            wanted,
+            &Descriptions::inflate(),
+            &mut once,
+        );
         self.each_foreign("definitions", once);
     }
 
@@ -204,7 +269,11 @@ impl Documents {
     fn each_foreign(&self, section: &str, mut emit: impl FnMut(&str, &Value)) {
         for other in &self.others {
             let other: Value = serde_json::from_slice(&other.v2).unwrap_or_default();
-            other[section].as_object().into_iter().flatten().for_each(|(name, value)| emit(name, value));
+            other[section]
+                .as_object()
+                .into_iter()
+                .flatten()
+                .for_each(|(name, value)| emit(name, value));
         }
     }
 }
@@ -237,13 +306,18 @@ fn each_definition<'r>(
     let mut writer = Writer::new(dialect, descriptions);
     let mut done: BTreeSet<String> = BTreeSet::new();
     for resource in resources {
-        let Some(custom) = &resource.custom else { continue };
+        let Some(custom) = &resource.custom else {
+            continue;
+        };
         for (name, value) in custom::definitions(resource, custom, dialect, descriptions) {
             emit(&name, &value);
             done.insert(name);
         }
     }
-    let mut pending: Vec<String> = wanted.into_iter().chain([OBJECT_META.to_owned(), LIST_META.to_owned()]).collect();
+    let mut pending: Vec<String> = wanted
+        .into_iter()
+        .chain([OBJECT_META.to_owned(), LIST_META.to_owned()])
+        .collect();
     while let Some(name) = pending.pop() {
         if done.contains(&name) {
             continue;
@@ -253,7 +327,12 @@ fn each_definition<'r>(
         }
         done.insert(name);
         let mentioned = std::mem::take(&mut writer.mentioned);
-        pending.extend(mentioned.into_iter().filter(|name| !done.contains(*name)).map(str::to_owned));
+        pending.extend(
+            mentioned
+                .into_iter()
+                .filter(|name| !done.contains(*name))
+                .map(str::to_owned),
+        );
     }
 }
 
@@ -262,10 +341,15 @@ fn etag(digest: &str) -> String {
 }
 
 fn hexadecimal(digest: Sha256) -> String {
-    digest.finalize().iter().map(|byte| format!("{byte:02X}")).collect()
+    digest
+        .finalize()
+        .iter()
+        .map(|byte| format!("{byte:02X}"))
+        .collect()
 }
 
-/// Writes a JSON object member by member and compresses it as it comes, so that no document stands in memory whole.
+/// Writes a JSON object member by member and compresses it as it comes, so that no document stands
+/// in memory whole.
 struct JsonWriter {
     encoder: GzEncoder<Vec<u8>>,
     /// What precedes the next member: nothing at the beginning of an object, and otherwise a comma.
@@ -274,13 +358,19 @@ struct JsonWriter {
 
 impl JsonWriter {
     fn start() -> JsonWriter {
-        let mut out = JsonWriter { encoder: GzEncoder::new(Vec::new(), Compression::default()), separator: "" };
+        let mut out = JsonWriter {
+            encoder: GzEncoder::new(Vec::new(), Compression::default()),
+            separator: "",
+        };
         out.write("{", "");
         out
     }
 
     fn member(&mut self, name: &str, value: &Value) {
-        self.write(&format!("{}{}:{value}", self.separator, Value::from(name)), ",");
+        self.write(
+            &format!("{}{}:{value}", self.separator, Value::from(name)),
+            ",",
+        );
     }
 
     /// Begins a member whose value is an object.
@@ -293,7 +383,9 @@ impl JsonWriter {
     }
 
     fn write(&mut self, text: &str, next_separator: &'static str) {
-        self.encoder.write_all(text.as_bytes()).expect("a Vec takes all bytes");
+        self.encoder
+            .write_all(text.as_bytes())
+            .expect("a Vec takes all bytes");
         self.separator = next_separator;
     }
 
@@ -309,7 +401,16 @@ mod tests {
     use crate::openapi::Subresource;
 
     fn resources() -> Vec<Served> {
-        let all = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
+        let all = [
+            "create",
+            "delete",
+            "deletecollection",
+            "get",
+            "list",
+            "patch",
+            "update",
+            "watch",
+        ];
         let subresource = |name: &str, group: &str, version: &str, kind: &str| Subresource {
             name: name.to_owned(),
             group: group.to_owned(),
@@ -328,12 +429,16 @@ mod tests {
             custom: None,
         };
         let mut deployments = resource("apps", "Deployment", "deployments", true);
-        deployments.subresources =
-            vec![subresource("status", "apps", "v1", "Deployment"), subresource("scale", "autoscaling", "v1", "Scale")];
+        deployments.subresources = vec![
+            subresource("status", "apps", "v1", "Deployment"),
+            subresource("scale", "autoscaling", "v1", "Scale"),
+        ];
         let mut widgets = resource("example.com", "Widget", "widgets", true);
         widgets.custom = Some(crate::openapi::Custom {
             list_kind: "WidgetList".to_owned(),
-            schema: Arc::new(|| Some(json!({"type": "object", "properties": {"spec": {"type": "object"}}}))),
+            schema: Arc::new(|| {
+                Some(json!({"type": "object", "properties": {"spec": {"type": "object"}}}))
+            }),
             digest: 1,
             selectable_fields: vec!["spec.color".to_owned()],
         });
@@ -341,7 +446,12 @@ mod tests {
             deployments,
             resource("", "Pod", "pods", true),
             resource("", "Node", "nodes", false),
-            resource("apiextensions.k8s.io", "CustomResourceDefinition", "customresourcedefinitions", false),
+            resource(
+                "apiextensions.k8s.io",
+                "CustomResourceDefinition",
+                "customresourcedefinitions",
+                false,
+            ),
             widgets,
         ]
     }
@@ -362,9 +472,12 @@ mod tests {
                     let pointer = target.trim_start_matches('#');
                     assert!(document.pointer(pointer).is_some(), "{target}");
                 }
-                map.values().for_each(|value| check_references(document, value));
+                map.values()
+                    .for_each(|value| check_references(document, value));
             }
-            Value::Array(items) => items.iter().for_each(|value| check_references(document, value)),
+            Value::Array(items) => items
+                .iter()
+                .for_each(|value| check_references(document, value)),
             _ => {}
         }
     }
@@ -375,16 +488,30 @@ mod tests {
         let apps = read(&documents.v3_group("apis/apps/v1").unwrap());
         check_references(&apps, &apps);
         let item = &apps["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"];
-        let names: Vec<_> = item["patch"]["parameters"].as_array().unwrap().iter().map(|p| &p["name"]).collect();
-        assert_eq!(names, ["dryRun", "fieldManager", "fieldValidation", "force"]);
-        assert_eq!(item["patch"]["operationId"], "patchAppsV1NamespacedDeployment");
+        let names: Vec<_> = item["patch"]["parameters"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|p| &p["name"])
+            .collect();
+        assert_eq!(
+            names,
+            ["dryRun", "fieldManager", "fieldValidation", "force"]
+        );
+        assert_eq!(
+            item["patch"]["operationId"],
+            "patchAppsV1NamespacedDeployment"
+        );
         assert_eq!(item["patch"]["x-kubernetes-action"], "patch");
         assert_eq!(
             item["patch"]["x-kubernetes-group-version-kind"],
             json!({"group": "apps", "kind": "Deployment", "version": "v1"})
         );
         let scale = &apps["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}/scale"];
-        assert_eq!(scale["get"]["operationId"], "readAppsV1NamespacedDeploymentScale");
+        assert_eq!(
+            scale["get"]["operationId"],
+            "readAppsV1NamespacedDeploymentScale"
+        );
         assert!(apps["paths"]["/apis/apps/v1/deployments"]["get"].is_object());
         let schemas = &apps["components"]["schemas"];
         assert_eq!(
@@ -395,7 +522,11 @@ mod tests {
         assert_eq!(spec["x-kubernetes-patch-merge-key"], "name");
         assert_eq!(spec["x-kubernetes-list-type"], "map");
         assert_eq!(spec["items"]["default"], json!({}));
-        assert!(spec["description"].as_str().is_some_and(|text| !text.is_empty()));
+        assert!(
+            spec["description"]
+                .as_str()
+                .is_some_and(|text| !text.is_empty())
+        );
     }
 
     #[test]
@@ -405,7 +536,12 @@ mod tests {
         let paths = index["paths"].as_object().unwrap();
         assert_eq!(
             paths.keys().collect::<Vec<_>>(),
-            ["api/v1", "apis/apiextensions.k8s.io/v1", "apis/apps/v1", "apis/example.com/v1"]
+            [
+                "api/v1",
+                "apis/apiextensions.k8s.io/v1",
+                "apis/apps/v1",
+                "apis/example.com/v1"
+            ]
         );
         assert_eq!(index, self::documents().v3_index());
         for path in paths.keys() {
@@ -418,12 +554,21 @@ mod tests {
     #[test]
     fn what_did_not_change_is_not_made_again() {
         let before = documents();
-        let (apps, widgets) = (before.v3_group("apis/apps/v1"), before.v3_group("apis/example.com/v1"));
+        let (apps, widgets) = (
+            before.v3_group("apis/apps/v1"),
+            before.v3_group("apis/example.com/v1"),
+        );
         let mut changed = resources();
         changed.last_mut().unwrap().namespaced = false;
         let after = Documents::merged(changed, Vec::new(), "v1.36.2", Some(&before));
-        assert!(Arc::ptr_eq(&apps.unwrap(), &after.v3_group("apis/apps/v1").unwrap()));
-        assert_ne!(widgets.unwrap().etag, after.v3_group("apis/example.com/v1").unwrap().etag);
+        assert!(Arc::ptr_eq(
+            &apps.unwrap(),
+            &after.v3_group("apis/apps/v1").unwrap()
+        ));
+        assert_ne!(
+            widgets.unwrap().etag,
+            after.v3_group("apis/example.com/v1").unwrap().etag
+        );
     }
 
     #[test]
@@ -433,9 +578,16 @@ mod tests {
         check_references(&document, &document);
         assert!(document["definitions"]["com.example.v1.Widget"].is_object());
         let time = &document["definitions"]["io.k8s.apimachinery.pkg.apis.meta.v1.Time"];
-        assert_eq!((&time["type"], &time["format"]), (&json!("string"), &json!("date-time")));
+        assert_eq!(
+            (&time["type"], &time["format"]),
+            (&json!("string"), &json!("date-time"))
+        );
         let mut protobuf = Vec::new();
-        documents.v2_protobuf().inflate().read_to_end(&mut protobuf).unwrap();
+        documents
+            .v2_protobuf()
+            .inflate()
+            .read_to_end(&mut protobuf)
+            .unwrap();
         assert!(protobuf.starts_with(b"\x0a\x032.0"));
     }
 }

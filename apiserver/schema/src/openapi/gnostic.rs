@@ -1,4 +1,5 @@
-//! The protobuf form of the v2 document: gnostic's `openapi.v2.Document`, written from the same JSON values.
+//! The protobuf form of the v2 document: gnostic's `openapi.v2.Document`, written from the same
+//! JSON values.
 //!
 //! The numbers are those of `OpenAPIv2.proto` in github.com/google/gnostic-models.
 
@@ -6,8 +7,9 @@ use serde_json::{Map, Value};
 
 use crate::protobuf::wire::Buffer;
 
-/// Returns the beginning of the document. Its paths and definitions follow, each as a piece of its own: a parser merges the
-/// occurrences of a message field (protobuf.dev/programming-guides/encoding, "Last One Wins"), so no total length is needed.
+/// Returns the beginning of the document. Its paths and definitions follow, each as a piece of its
+/// own: a parser merges the occurrences of a message field
+/// (protobuf.dev/programming-guides/encoding, "Last One Wins"), so no total length is needed.
 pub(super) fn head(title: &str, version: &str) -> Vec<u8> {
     let mut out = Buffer::default();
     out.bytes_field(1, b"2.0");
@@ -68,7 +70,9 @@ fn flag(out: &mut Buffer, number: u16, value: &Value) {
 
 /// `Any`: gnostic carries free values as YAML, which JSON is.
 fn any(out: &mut Buffer, number: u16, value: &Value) {
-    nested(out, number, |out| out.bytes_field(2, format!("{value}\n").as_bytes()));
+    nested(out, number, |out| {
+        out.bytes_field(2, format!("{value}\n").as_bytes())
+    });
 }
 
 fn extensions(out: &mut Buffer, number: u16, object: &Map<String, Value>) {
@@ -88,7 +92,9 @@ fn named_schema(out: &mut Buffer, name: &str, value: &Value) {
 }
 
 fn schema(out: &mut Buffer, value: &Value) {
-    let Some(object) = value.as_object() else { return };
+    let Some(object) = value.as_object() else {
+        return;
+    };
     text(out, 1, &value["$ref"]);
     text(out, 2, &value["format"]);
     text(out, 4, &value["description"]);
@@ -100,7 +106,9 @@ fn schema(out: &mut Buffer, value: &Value) {
         any(out, 20, allowed);
     }
     match object.get("additionalProperties") {
-        Some(Value::Bool(allowed)) => nested(out, 21, |out| out.varint_field(2, u64::from(*allowed))),
+        Some(Value::Bool(allowed)) => {
+            nested(out, 21, |out| out.varint_field(2, u64::from(*allowed)))
+        }
         Some(values) => nested(out, 21, |out| nested(out, 1, |out| schema(out, values))),
         None => {}
     }
@@ -111,13 +119,23 @@ fn schema(out: &mut Buffer, value: &Value) {
         nested(out, 23, |out| nested(out, 1, |out| schema(out, items)));
     }
     if let Some(properties) = value["properties"].as_object() {
-        nested(out, 25, |out| properties.iter().for_each(|(name, value)| named_schema(out, name, value)));
+        nested(out, 25, |out| {
+            properties
+                .iter()
+                .for_each(|(name, value)| named_schema(out, name, value))
+        });
     }
     extensions(out, 31, object);
 }
 
 fn path_item(out: &mut Buffer, item: &Value) {
-    for (number, method) in [(2, "get"), (3, "put"), (4, "post"), (5, "delete"), (8, "patch")] {
+    for (number, method) in [
+        (2, "get"),
+        (3, "put"),
+        (4, "post"),
+        (5, "delete"),
+        (8, "patch"),
+    ] {
         if let Some(operation_value) = item.get(method) {
             nested(out, number, |out| operation(out, operation_value));
         }
@@ -158,7 +176,9 @@ fn operation(out: &mut Buffer, value: &Value) {
 fn parameters(out: &mut Buffer, number: u16, values: &Value) {
     for value in values.as_array().into_iter().flatten() {
         // ParametersItem.parameter, then one of its kinds.
-        nested(out, number, |out| nested(out, 1, |out| parameter(out, value)));
+        nested(out, number, |out| {
+            nested(out, 1, |out| parameter(out, value))
+        });
     }
 }
 

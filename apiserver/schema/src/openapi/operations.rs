@@ -9,8 +9,15 @@ use crate::builtin;
 
 const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
-const PRODUCES: &[&str] = &["application/json", "application/vnd.kubernetes.protobuf", "application/yaml"];
-const WATCH_PRODUCES: &[&str] = &["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
+const PRODUCES: &[&str] = &[
+    "application/json",
+    "application/vnd.kubernetes.protobuf",
+    "application/yaml",
+];
+const WATCH_PRODUCES: &[&str] = &[
+    "application/json;stream=watch",
+    "application/vnd.kubernetes.protobuf;stream=watch",
+];
 /// Custom kinds know all but the last.
 const PATCHES: &[&str] = &[
     "application/apply-patch+yaml",
@@ -43,16 +50,24 @@ pub(super) struct Paths {
 
 /// The definition's name of a kind, built in or the resource's own.
 fn definition_name(resource: &Served, group: &str, version: &str, kind: &str) -> String {
-    if resource.custom.is_some() && (group, version, kind) == (&resource.group, &resource.version, &resource.kind) {
+    if resource.custom.is_some()
+        && (group, version, kind) == (&resource.group, &resource.version, &resource.kind)
+    {
         return resource.custom_name();
     }
-    let found = builtin().kind(group, version, kind).and_then(|schema| schema.type_name());
+    let found = builtin()
+        .kind(group, version, kind)
+        .and_then(|schema| schema.type_name());
     found.map_or_else(|| resource.custom_name(), str::to_owned)
 }
 
 pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
     let own = definition_name(resource, &resource.group, &resource.version, &resource.kind);
-    let built_in = builtin().kind(&resource.group, &resource.version, &format!("{}List", resource.kind));
+    let built_in = builtin().kind(
+        &resource.group,
+        &resource.version,
+        &format!("{}List", resource.kind),
+    );
     let list = match (&resource.custom, built_in) {
         (Some(custom), _) => resource.custom_list_name(&custom.list_kind),
         (None, Some(schema)) => schema.type_name().unwrap_or_default().to_owned(),
@@ -61,8 +76,16 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
     let has = |verb: &str| resource.verbs.iter().any(|served| served == verb);
     let gvk = json!({"group": resource.group, "kind": resource.kind, "version": resource.version});
     let base = format!("/{}", resource.base_path());
-    let scoped = if resource.namespaced { format!("{base}/namespaces/{{namespace}}") } else { base.clone() };
-    let scope_word = if resource.namespaced { "Namespaced" } else { "" };
+    let scoped = if resource.namespaced {
+        format!("{base}/namespaces/{{namespace}}")
+    } else {
+        base.clone()
+    };
+    let scope_word = if resource.namespaced {
+        "Namespaced"
+    } else {
+        ""
+    };
     let writer = Writer { resource, dialect };
     let mut items = Vec::new();
 
@@ -86,7 +109,10 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
             method: "delete",
             verb: "deletecollection",
             action: "deletecollection",
-            parameters: DELETE.iter().chain(LIST.iter().filter(|listed| listed.name != "watch")).collect(),
+            parameters: DELETE
+                .iter()
+                .chain(LIST.iter().filter(|listed| listed.name != "watch"))
+                .collect(),
             body: Some(DELETE_OPTIONS.to_owned()),
             response: STATUS.to_owned(),
             codes: &[OK],
@@ -95,7 +121,10 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
     let namespace = resource.namespaced.then_some(&NAMESPACE);
     let shared: Vec<&Parameter> = namespace.into_iter().chain([&PRETTY]).collect();
     let name = format!("{scope_word}{}", resource.kind);
-    items.push((format!("{scoped}/{}", resource.resource), writer.item(&collection, &shared, &name, &gvk)));
+    items.push((
+        format!("{scoped}/{}", resource.resource),
+        writer.item(&collection, &shared, &name, &gvk),
+    ));
     if resource.namespaced && has("list") {
         let name = format!("{}ForAllNamespaces", resource.kind);
         let item = writer.item(&[listing(&list)], &[&PRETTY], &name, &gvk);
@@ -120,9 +149,20 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
         items.push((format!("{scoped}/{}/{{name}}", resource.resource), item));
     }
 
-    let mut definitions = vec![own, list, STATUS.to_owned(), DELETE_OPTIONS.to_owned(), PATCH.to_owned()];
+    let mut definitions = vec![
+        own,
+        list,
+        STATUS.to_owned(),
+        DELETE_OPTIONS.to_owned(),
+        PATCH.to_owned(),
+    ];
     for subresource in &resource.subresources {
-        let body = definition_name(resource, &subresource.group, &subresource.version, &subresource.kind);
+        let body = definition_name(
+            resource,
+            &subresource.group,
+            &subresource.version,
+            &subresource.kind,
+        );
         let has = |verb: &str| subresource.verbs.iter().any(|served| served == verb);
         let mut operations = named_operations(&has, &body);
         if has("create") {
@@ -139,7 +179,13 @@ pub(super) fn paths(resource: &Served, dialect: Dialect) -> Paths {
         let gvk = json!({"group": subresource.group, "kind": subresource.kind, "version": subresource.version});
         let name = format!("{name}{}", capital(&subresource.name));
         let item = writer.item(&operations, &named, &name, &gvk);
-        items.push((format!("{scoped}/{}/{{name}}/{}", resource.resource, subresource.name), item));
+        items.push((
+            format!(
+                "{scoped}/{}/{{name}}/{}",
+                resource.resource, subresource.name
+            ),
+            item,
+        ));
         definitions.push(body);
     }
     Paths { items, definitions }
@@ -202,19 +248,34 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn item(&self, operations: &[Operation], shared: &[&Parameter], name: &str, gvk: &Value) -> Value {
+    fn item(
+        &self,
+        operations: &[Operation],
+        shared: &[&Parameter],
+        name: &str,
+        gvk: &Value,
+    ) -> Value {
         let mut out = Map::new();
         for operation in operations {
-            out.insert(operation.method.to_owned(), self.operation(operation, name, gvk));
+            out.insert(
+                operation.method.to_owned(),
+                self.operation(operation, name, gvk),
+            );
         }
-        let shared: Vec<Value> = shared.iter().map(|parameter| parameter.write(self.dialect)).collect();
+        let shared: Vec<Value> = shared
+            .iter()
+            .map(|parameter| parameter.write(self.dialect))
+            .collect();
         out.insert("parameters".to_owned(), Value::Array(shared));
         Value::Object(out)
     }
 
     fn operation(&self, operation: &Operation, name: &str, gvk: &Value) -> Value {
-        let mut parameters: Vec<Value> =
-            operation.parameters.iter().map(|parameter| parameter.write(self.dialect)).collect();
+        let mut parameters: Vec<Value> = operation
+            .parameters
+            .iter()
+            .map(|parameter| parameter.write(self.dialect))
+            .collect();
         let kind = &self.resource.kind;
         let description = match operation.action {
             "list" => format!("list or watch objects of kind {kind}"),
@@ -235,7 +296,10 @@ impl Writer<'_> {
         let is_list = operation.action == "list";
         let is_custom = self.resource.custom.is_some();
         let is_spoken = |media: &&str| !is_custom || !media.contains("protobuf");
-        let produces = PRODUCES.iter().chain(if is_list { WATCH_PRODUCES } else { &[] }).copied();
+        let produces = PRODUCES
+            .iter()
+            .chain(if is_list { WATCH_PRODUCES } else { &[] })
+            .copied();
         let produces: Vec<&str> = produces.filter(is_spoken).collect();
         let consumes: &[&str] = match (operation.action, is_custom) {
             ("patch", true) => &PATCHES[..3],
@@ -243,7 +307,10 @@ impl Writer<'_> {
             _ => &["*/*"],
         };
         let response = json!({"$ref": self.dialect.reference(&operation.response)});
-        let body = operation.body.as_ref().map(|body| json!({"$ref": self.dialect.reference(body)}));
+        let body = operation
+            .body
+            .as_ref()
+            .map(|body| json!({"$ref": self.dialect.reference(body)}));
         // A body of delete options may be left out.
         let is_required = !operation.action.starts_with("delete");
         let mut responses = Map::new();
@@ -260,22 +327,32 @@ impl Writer<'_> {
                 out["produces"] = json!(produces);
                 out["schemes"] = json!(["https"]);
                 for (code, text) in operation.codes {
-                    responses.insert((*code).to_owned(), json!({"description": text, "schema": response}));
+                    responses.insert(
+                        (*code).to_owned(),
+                        json!({"description": text, "schema": response}),
+                    );
                 }
             }
             Dialect::V3 => {
                 if let Some(body) = body {
-                    let content: Map<String, Value> =
-                        consumes.iter().map(|media| ((*media).to_owned(), json!({"schema": body}))).collect();
+                    let content: Map<String, Value> = consumes
+                        .iter()
+                        .map(|media| ((*media).to_owned(), json!({"schema": body})))
+                        .collect();
                     out["requestBody"] = json!({"content": content});
                     if is_required {
                         out["requestBody"]["required"] = Value::Bool(true);
                     }
                 }
-                let content: Map<String, Value> =
-                    produces.iter().map(|media| ((*media).to_owned(), json!({"schema": response}))).collect();
+                let content: Map<String, Value> = produces
+                    .iter()
+                    .map(|media| ((*media).to_owned(), json!({"schema": response})))
+                    .collect();
                 for (code, text) in operation.codes {
-                    responses.insert((*code).to_owned(), json!({"description": text, "content": content}));
+                    responses.insert(
+                        (*code).to_owned(),
+                        json!({"description": text, "content": content}),
+                    );
                 }
             }
         }

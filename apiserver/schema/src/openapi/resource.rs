@@ -17,7 +17,8 @@ pub struct Served {
     /// Plural, as in the path.
     pub resource: String,
     pub namespaced: bool,
-    /// As in discovery: `create`, `get`, `list`, `watch`, `update`, `patch`, `delete`, `deletecollection`.
+    /// As in discovery: `create`, `get`, `list`, `watch`, `update`, `patch`, `delete`,
+    /// `deletecollection`.
     pub verbs: Vec<String>,
     pub subresources: Vec<Subresource>,
     /// None for what is built in.
@@ -56,14 +57,21 @@ impl Served {
     /// `apps_v1`: how operations are grouped.
     pub(super) fn tag(&self) -> String {
         let group = self.group.split('.').next().unwrap_or_default();
-        format!("{}_{}", if group.is_empty() { "core" } else { group }, self.version)
+        format!(
+            "{}_{}",
+            if group.is_empty() { "core" } else { group },
+            self.version
+        )
     }
 
     /// `AppsV1`, `RbacAuthorizationV1`: the middle of an operation's id.
     pub(super) fn id_part(&self) -> String {
         let group = self.group.trim_end_matches(".k8s.io");
-        let mut out: String =
-            if group.is_empty() { "Core".to_owned() } else { group.split('.').map(capital).collect() };
+        let mut out: String = if group.is_empty() {
+            "Core".to_owned()
+        } else {
+            group.split('.').map(capital).collect()
+        };
         out.push_str(&capital(&self.version));
         out
     }
@@ -71,7 +79,12 @@ impl Served {
 
 pub(super) fn capital(text: &str) -> String {
     let mut characters = text.chars();
-    characters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(characters).collect()
+    characters
+        .next()
+        .map(|first| first.to_ascii_uppercase())
+        .into_iter()
+        .chain(characters)
+        .collect()
 }
 
 /// A version of a group that another server describes.
@@ -91,7 +104,8 @@ type ReadSchema = dyn Fn() -> Option<Value> + Send + Sync;
 #[derive(Clone)]
 pub struct Custom {
     pub list_kind: String,
-    /// Reads the `openAPIV3Schema`: large ones are held in no other form than that of their definition.
+    /// Reads the `openAPIV3Schema`: large ones are held in no other form than that of their
+    /// definition.
     pub schema: Arc<ReadSchema>,
     /// Another one where the schema may be another.
     pub digest: u64,
@@ -102,7 +116,11 @@ pub struct Custom {
 /// Two that are written alike make the same documents.
 impl fmt::Debug for Custom {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {} {:?}", self.list_kind, self.digest, self.selectable_fields)
+        write!(
+            out,
+            "{} {} {:?}",
+            self.list_kind, self.digest, self.selectable_fields
+        )
     }
 }
 
@@ -116,7 +134,8 @@ pub struct Resource {
     /// Plural, as in the path.
     pub resource: String,
     pub namespaced: bool,
-    /// As in discovery: `create`, `get`, `list`, `watch`, `update`, `patch`, `delete`, `deletecollection`.
+    /// As in discovery: `create`, `get`, `list`, `watch`, `update`, `patch`, `delete`,
+    /// `deletecollection`.
     pub verbs: Vec<String>,
     pub subresources: Vec<Subresource>,
     /// The `openAPIV3Schema` of a custom kind; none for what is built in.
@@ -131,12 +150,25 @@ impl Resource {
 }
 
 fn base_path(group: &str, version: &str) -> String {
-    if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
+    if group.is_empty() {
+        format!("api/{version}")
+    } else {
+        format!("apis/{group}/{version}")
+    }
 }
 
 impl From<Resource> for Served {
     fn from(
-        Resource { group, version, kind, resource, namespaced, verbs, subresources, custom_schema }: Resource,
+        Resource {
+            group,
+            version,
+            kind,
+            resource,
+            namespaced,
+            verbs,
+            subresources,
+            custom_schema,
+        }: Resource,
     ) -> Served {
         let custom = custom_schema.map(|schema| Custom {
             list_kind: format!("{kind}List"),
@@ -144,6 +176,15 @@ impl From<Resource> for Served {
             schema: Arc::new(move || Some(schema.clone())),
             selectable_fields: Vec::new(),
         });
-        Served { group, version, kind, resource, namespaced, verbs, subresources, custom }
+        Served {
+            group,
+            version,
+            kind,
+            resource,
+            namespaced,
+            verbs,
+            subresources,
+            custom,
+        }
     }
 }

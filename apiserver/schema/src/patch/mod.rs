@@ -1,4 +1,5 @@
-//! JSON patch (RFC 6902) and strategic merge patch. The JSON merge patch needs no schema, and is in `keelson_objects::value`.
+//! JSON patch (RFC 6902) and strategic merge patch. The JSON merge patch needs no schema, and is in
+//! `keelson_objects::value`.
 
 mod json_patch;
 mod rules;
@@ -17,7 +18,9 @@ pub enum Error {
     #[error("{0}")]
     Malformed(String),
     /// More operations than a JSON patch may have (413).
-    #[error("The allowed maximum operations in a JSON patch is {MAX_JSON_PATCH_OPERATIONS}, got {0}")]
+    #[error(
+        "The allowed maximum operations in a JSON patch is {MAX_JSON_PATCH_OPERATIONS}, got {0}"
+    )]
     TooManyOperations(usize),
     /// The object is not what the patch expects of it (422).
     #[error("{0}")]

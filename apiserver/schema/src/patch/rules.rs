@@ -5,13 +5,19 @@ use crate::SchemaRef;
 
 impl PatchRules for SchemaRef<'_> {
     fn field(&self, name: &str) -> Option<FieldRule<Self>> {
-        let field = self.property(name).or_else(|| self.additional_properties())?;
+        let field = self
+            .property(name)
+            .or_else(|| self.additional_properties())?;
         let strategy = match field.patch_strategy().merge {
             true => ListStrategy::Merge,
             false => ListStrategy::Atomic,
         };
         let merge_key = field.patch_merge_key().map(str::to_owned);
-        Some(FieldRule { strategy, merge_key, inner: Some(field.items().unwrap_or(field)) })
+        Some(FieldRule {
+            strategy,
+            merge_key,
+            inner: Some(field.items().unwrap_or(field)),
+        })
     }
 }
 
@@ -23,7 +29,9 @@ mod tests {
 
     #[test]
     fn a_deployments_containers_merge_by_name() {
-        let kind = crate::builtin().kind("apps", "v1", "Deployment").expect("a built-in kind");
+        let kind = crate::builtin()
+            .kind("apps", "v1", "Deployment")
+            .expect("a built-in kind");
         let mut deployment = json!({"spec": {"template": {"spec": {
             "containers": [
                 {"name": "web", "image": "a:1", "env": [{"name": "X", "value": "1"}], "args": ["x"]},

@@ -1,8 +1,9 @@
 //! Strategic merge patch: merge patch that knows which lists are sets and which are maps by a key.
 //!
-//! The rules come from the kind's schema through [`PatchRules`]. The directives are `$patch` (replace, delete, merge),
-//! `$setElementOrder/<list>`, `$deleteFromPrimitiveList/<list>` and `$retainKeys`
-//! (sig-api-machinery's strategic-merge-patch.md and strategic-merge-patch-retain-keys).
+//! The rules come from the kind's schema through [`PatchRules`]. The directives are `$patch`
+//! (replace, delete, merge), `$setElementOrder/<list>`, `$deleteFromPrimitiveList/<list>` and
+//! `$retainKeys` (sig-api-machinery's strategic-merge-patch.md and
+//! strategic-merge-patch-retain-keys).
 
 use std::collections::{HashMap, HashSet};
 
@@ -36,7 +37,8 @@ pub enum ListStrategy {
 pub struct FieldRule<R> {
     pub strategy: ListStrategy,
     pub merge_key: Option<String>,
-    /// The rules inside the field: of the map, or of a list's items. `None` where nothing is known (a map of texts).
+    /// The rules inside the field: of the map, or of a list's items. `None` where nothing is known
+    /// (a map of texts).
     pub inner: Option<R>,
 }
 
@@ -47,13 +49,21 @@ pub trait PatchRules: Sized {
 }
 
 /// Applies `patch` to `object`, which is as it was if that fails.
-pub fn strategic_merge<R: PatchRules>(object: &mut Value, patch: &Value, rules: &R) -> Result<(), Error> {
+pub fn strategic_merge<R: PatchRules>(
+    object: &mut Value,
+    patch: &Value,
+    rules: &R,
+) -> Result<(), Error> {
     *object = strategic_merged(object.clone(), patch, rules)?;
     Ok(())
 }
 
 /// The same for an object that is not needed again if the patch fails.
-pub fn strategic_merged<R: PatchRules>(object: Value, patch: &Value, rules: &R) -> Result<Value, Error> {
+pub fn strategic_merged<R: PatchRules>(
+    object: Value,
+    patch: &Value,
+    rules: &R,
+) -> Result<Value, Error> {
     let (Value::Object(original), Value::Object(patch)) = (object, patch) else {
         return Err(malformed("invalid JSON document"));
     };
@@ -66,16 +76,20 @@ fn malformed(text: impl Into<String>) -> Error {
 
 fn no_merge_key(item: &Map<String, Value>, key: &str) -> Error {
     let item = Value::Object(item.clone());
-    malformed(format!("map: {item} does not contain declared merge key: {key}"))
+    malformed(format!(
+        "map: {item} does not contain declared merge key: {key}"
+    ))
 }
 
 fn rule_of<R: PatchRules>(rules: Option<&R>, field: &str) -> FieldRule<R> {
     // A field outside the schema merges as a merge patch would: decoding validates it afterwards.
-    rules.and_then(|rules| rules.field(field)).unwrap_or(FieldRule {
-        strategy: ListStrategy::Atomic,
-        merge_key: None,
-        inner: None,
-    })
+    rules
+        .and_then(|rules| rules.field(field))
+        .unwrap_or(FieldRule {
+            strategy: ListStrategy::Atomic,
+            merge_key: None,
+            inner: None,
+        })
 }
 
 fn merge_maps<R: PatchRules>(
@@ -87,12 +101,16 @@ fn merge_maps<R: PatchRules>(
         return match directive.as_str() {
             Some("replace") => Ok(patch),
             Some("delete") => Ok(Map::new()),
-            _ => Err(malformed(format!("unknown patch type: {directive} in map: {}", Value::Object(patch)))),
+            _ => Err(malformed(format!(
+                "unknown patch type: {directive} in map: {}",
+                Value::Object(patch)
+            ))),
         };
     }
     retain_keys(&mut original, &mut patch)?;
     merge_ordered_lists(&mut original, &mut patch, rules)?;
-    // They are null until the end, and then go in one pass: each removal by itself would move all members behind it.
+    // They are null until the end, and then go in one pass: each removal by itself would move all
+    // members behind it.
     let mut removed = HashSet::new();
     for (key, value) in patch {
         let (field, deletes) = match key.strip_prefix(DELETE_PREFIX) {
@@ -115,7 +133,9 @@ fn merge_maps<R: PatchRules>(
         };
         let rule = rule_of(rules, &field);
         match (present.take(), value) {
-            (Value::Object(present), Value::Object(value)) if rule.strategy != ListStrategy::Replace => {
+            (Value::Object(present), Value::Object(value))
+                if rule.strategy != ListStrategy::Replace =>
+            {
                 let merged = merge_maps(present, value, rule.inner.as_ref())?;
                 original.insert(field, Value::Object(merged));
             }
@@ -169,8 +189,13 @@ fn remove_directives(value: &mut Value) -> bool {
     }
 }
 
-fn retain_keys(original: &mut Map<String, Value>, patch: &mut Map<String, Value>) -> Result<(), Error> {
-    let Some(retained) = patch.shift_remove(RETAIN_KEYS) else { return Ok(()) };
+fn retain_keys(
+    original: &mut Map<String, Value>,
+    patch: &mut Map<String, Value>,
+) -> Result<(), Error> {
+    let Some(retained) = patch.shift_remove(RETAIN_KEYS) else {
+        return Ok(());
+    };
     let bad_format = || malformed("invalid patch format of retainKeys");
     let retained = retained.as_array().ok_or_else(bad_format)?;
     let retained: HashSet<&str> = retained.iter().filter_map(Value::as_str).collect();
@@ -191,7 +216,11 @@ fn merge_ordered_lists<R: PatchRules>(
     patch: &mut Map<String, Value>,
     rules: Option<&R>,
 ) -> Result<(), Error> {
-    let directives: Vec<String> = patch.keys().filter(|key| key.starts_with("$setElementOrder")).cloned().collect();
+    let directives: Vec<String> = patch
+        .keys()
+        .filter(|key| key.starts_with("$setElementOrder"))
+        .cloned()
+        .collect();
     if directives.is_empty() {
         return Ok(());
     }
@@ -199,8 +228,12 @@ fn merge_ordered_lists<R: PatchRules>(
     for directive in &directives {
         let bad_format = || malformed("invalid patch format of setElementOrder list");
         let order = patch.get_mut(directive).map(Value::take);
-        let Some(Value::Array(order)) = order else { return Err(bad_format()) };
-        let field = directive.strip_prefix(ORDER_PREFIX).ok_or_else(bad_format)?;
+        let Some(Value::Array(order)) = order else {
+            return Err(bad_format());
+        };
+        let field = directive
+            .strip_prefix(ORDER_PREFIX)
+            .ok_or_else(bad_format)?;
         let rule = rule_of(rules, field);
         let as_list = |value: &Value| value.as_array().cloned().ok_or_else(bad_format);
         let present = original.get(field).map(as_list).transpose()?;
@@ -221,7 +254,12 @@ fn merge_ordered_lists<R: PatchRules>(
             }
             (Some(_), Some(patched)) => patched,
         };
-        let ordered = enforce_order(merged, &order, &present.unwrap_or_default(), rule.merge_key.as_deref())?;
+        let ordered = enforce_order(
+            merged,
+            &order,
+            &present.unwrap_or_default(),
+            rule.merge_key.as_deref(),
+        )?;
         original.insert(field.to_owned(), Value::Array(ordered));
         done.insert(field);
     }
@@ -230,11 +268,17 @@ fn merge_ordered_lists<R: PatchRules>(
 }
 
 fn delete_from(present: Vec<Value>, deleted: &[Value]) -> Result<Vec<Value>, Error> {
-    if deleted.iter().any(|value| value.is_object() || value.is_array()) {
+    if deleted
+        .iter()
+        .any(|value| value.is_object() || value.is_array())
+    {
         return Err(malformed("invalid patch format of primitive list"));
     }
     let deleted: HashSet<&Value> = deleted.iter().collect();
-    Ok(present.into_iter().filter(|value| !deleted.contains(value)).collect())
+    Ok(present
+        .into_iter()
+        .filter(|value| !deleted.contains(value))
+        .collect())
 }
 
 fn merge_lists<R: PatchRules>(
@@ -248,15 +292,24 @@ fn merge_lists<R: PatchRules>(
     let maps = one_type_of_elements(&present, &patch)?;
     if !maps {
         let mut known: HashSet<&Value> = present.iter().collect();
-        let merged = present.iter().chain(patch.iter().filter(|value| known.insert(value))).cloned().collect();
+        let merged = present
+            .iter()
+            .chain(patch.iter().filter(|value| known.insert(value)))
+            .cloned()
+            .collect();
         return enforce_order(merged, &patch, &present, None);
     }
-    let key = rule.merge_key.as_deref().ok_or_else(|| malformed("cannot merge lists without merge key"))?;
+    let key = rule
+        .merge_key
+        .as_deref()
+        .ok_or_else(|| malformed("cannot merge lists without merge key"))?;
     let (base, patch) = apply_list_directives(present, patch, key)?;
     let mut merged = base.clone();
     let mut positions: HashMap<&Value, usize> = order::positions(&base, Some(key));
     for item in &patch {
-        let Value::Object(item) = item else { return Err(malformed("list element types are not identical")) };
+        let Value::Object(item) = item else {
+            return Err(malformed("list element types are not identical"));
+        };
         let value = item.get(key).ok_or_else(|| no_merge_key(item, key))?;
         // An element that a directive has emptied is no longer found by its key.
         let found = positions.get(value).map(|index| &mut merged[*index]);
@@ -283,7 +336,9 @@ fn merge_lists<R: PatchRules>(
 /// Whether the elements are maps; lists of lists and mixed lists do not merge.
 fn one_type_of_elements(present: &[Value], patch: &[Value]) -> Result<bool, Error> {
     let mut elements = present.iter().chain(patch);
-    let Some(first) = elements.next() else { return Ok(false) };
+    let Some(first) = elements.next() else {
+        return Ok(false);
+    };
     if first.is_array() {
         return Err(malformed("lists of lists are not supported"));
     }
@@ -314,12 +369,28 @@ fn apply_list_directives(
                 deleted.insert(value.clone());
             }
             Some("replace") => replace = true,
-            Some("merge") => return Err(malformed("merging lists cannot yet be specified in the patch")),
-            _ => return Err(malformed(format!("unknown patch type: {directive} in map: {item}"))),
+            Some("merge") => {
+                return Err(malformed(
+                    "merging lists cannot yet be specified in the patch",
+                ));
+            }
+            _ => {
+                return Err(malformed(format!(
+                    "unknown patch type: {directive} in map: {item}"
+                )));
+            }
         }
     }
-    present.retain(|candidate| !candidate.get(key).is_some_and(|value| deleted.contains(value)));
-    Ok(if replace { (plain, Vec::new()) } else { (present, plain) })
+    present.retain(|candidate| {
+        !candidate
+            .get(key)
+            .is_some_and(|value| deleted.contains(value))
+    });
+    Ok(if replace {
+        (plain, Vec::new())
+    } else {
+        (present, plain)
+    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The envelope around every object: `k8s\0`, then `runtime.Unknown { typeMeta, raw, contentEncoding, contentType }`.
+//! The envelope around every object: `k8s\0`, then
+//! `runtime.Unknown { typeMeta, raw, contentEncoding, contentType }`.
 
 use std::cell::Cell;
 
@@ -46,7 +47,9 @@ pub fn encode(value: &Value) -> Result<Bytes, Error> {
     let (api_version, kind) = type_meta(value);
     let id = encodable(api_version, kind)?;
     let mut out = open(api_version, kind);
-    out.nested(2, |out| Writer::new(crate::builtin()).message(out, value.as_object(), id))?;
+    out.nested(2, |out| {
+        Writer::new(crate::builtin()).message(out, value.as_object(), id)
+    })?;
     Ok(close(out))
 }
 
@@ -56,7 +59,9 @@ pub fn encode_item(value: &Value) -> Result<Vec<u8>, Error> {
     let id = encodable(api_version, kind)?;
     let mut out = Buffer::default();
     // `metadata` is field 1 of every list, and `items` field 2.
-    out.nested(2, |out| Writer::new(crate::builtin()).message(out, value.as_object(), id))?;
+    out.nested(2, |out| {
+        Writer::new(crate::builtin()).message(out, value.as_object(), id)
+    })?;
     Ok(out.bytes)
 }
 
@@ -68,12 +73,17 @@ pub fn wrap(api_version: &str, kind: &str, message: &[u8]) -> Bytes {
     close(out)
 }
 
-/// Returns the bytes before and after the items of a list, so that it can be sent in pieces. `empty` is the list without items, and
-/// `items_length` is the length of all that [`encode_item`] makes of them.
+/// Returns the bytes before and after the items of a list, so that it can be sent in pieces.
+/// `empty` is the list without items, and `items_length` is the length of all that [`encode_item`]
+/// makes of them.
 pub fn list_envelope(empty: &Value, items_length: usize) -> Result<(Vec<u8>, Bytes), Error> {
     let (api_version, kind) = type_meta(empty);
     let mut metadata = Buffer::default();
-    Writer::new(crate::builtin()).message(&mut metadata, empty.as_object(), encodable(api_version, kind)?)?;
+    Writer::new(crate::builtin()).message(
+        &mut metadata,
+        empty.as_object(),
+        encodable(api_version, kind)?,
+    )?;
     let mut head = open(api_version, kind);
     head.tag(2, LENGTH);
     head.varint((metadata.bytes.len() + items_length) as u64);
@@ -81,8 +91,8 @@ pub fn list_envelope(empty: &Value, items_length: usize) -> Result<(Vec<u8>, Byt
     Ok((head.bytes, close(Buffer::default())))
 }
 
-/// One frame of a watch stream (`application/vnd.kubernetes.protobuf;stream=watch`): four bytes of length, then a
-/// bare `metav1.WatchEvent` around an enveloped object.
+/// One frame of a watch stream (`application/vnd.kubernetes.protobuf;stream=watch`): four bytes of
+/// length, then a bare `metav1.WatchEvent` around an enveloped object.
 pub fn encode_watch_event(kind: &str, object: &[u8]) -> Bytes {
     let mut out = Buffer::default();
     out.bytes.reserve(object.len() + 32);
@@ -109,17 +119,27 @@ fn type_meta(value: &Value) -> (&str, &str) {
 fn find(api_version: &str, kind: &str) -> Result<SchemaRef<'static>, Error> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let found = crate::builtin().kind(group, version, kind);
-    found.ok_or_else(|| Error::NoKind { version: api_version.to_owned(), kind: kind.to_owned() })
+    found.ok_or_else(|| Error::NoKind {
+        version: api_version.to_owned(),
+        kind: kind.to_owned(),
+    })
 }
 
 fn encodable(api_version: &str, kind: &str) -> Result<TypeId, Error> {
     let schema = find(api_version, kind)?;
-    let id = schema.type_id().filter(|id| schema.definitions().type_of(*id).has_protobuf);
-    id.ok_or_else(|| Error::NotEncodable { version: api_version.to_owned(), kind: kind.to_owned() })
+    let id = schema
+        .type_id()
+        .filter(|id| schema.definitions().type_of(*id).has_protobuf);
+    id.ok_or_else(|| Error::NotEncodable {
+        version: api_version.to_owned(),
+        kind: kind.to_owned(),
+    })
 }
 
 fn open(api_version: &str, kind: &str) -> Buffer {
-    let mut out = Buffer { bytes: Vec::with_capacity(512) };
+    let mut out = Buffer {
+        bytes: Vec::with_capacity(512),
+    };
     out.bytes.extend_from_slice(MAGIC);
     let mut type_meta = Buffer::default();
     type_meta.bytes_field(1, api_version.as_bytes());
@@ -145,7 +165,12 @@ struct Unknown<'b> {
 impl<'b> Unknown<'b> {
     fn read(bytes: &'b [u8]) -> Result<Unknown<'b>, Error> {
         let message = bytes.strip_prefix(MAGIC).ok_or(Error::NoMagic)?;
-        let mut unknown = Unknown { api_version: "", kind: "", raw: &[], content_type: &[] };
+        let mut unknown = Unknown {
+            api_version: "",
+            kind: "",
+            raw: &[],
+            content_type: &[],
+        };
         let mut parts = Parts::new(message);
         while let Some((number, part)) = parts.next()? {
             let Part::Length(bytes) = part else { continue };
@@ -164,7 +189,9 @@ impl<'b> Unknown<'b> {
                 }
                 2 => unknown.raw = bytes,
                 3 if !bytes.is_empty() => {
-                    return Err(Error::ContentEncoding(String::from_utf8_lossy(bytes).into_owned()));
+                    return Err(Error::ContentEncoding(
+                        String::from_utf8_lossy(bytes).into_owned(),
+                    ));
                 }
                 4 => unknown.content_type = bytes,
                 _ => {}
@@ -173,25 +200,49 @@ impl<'b> Unknown<'b> {
         Ok(unknown)
     }
 
-    fn decode(self, default: Option<SchemaRef<'static>>, depth: usize, parts: &Cell<usize>) -> Result<Value, Error> {
+    fn decode(
+        self,
+        default: Option<SchemaRef<'static>>,
+        depth: usize,
+        parts: &Cell<usize>,
+    ) -> Result<Value, Error> {
         let (api_version, kind, schema) = match (self.kind, default) {
             ("", Some(schema)) => {
                 let (group, version, kind) = schema.group_version_kind().unwrap_or_default();
-                let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+                let api_version = if group.is_empty() {
+                    version.to_owned()
+                } else {
+                    format!("{group}/{version}")
+                };
                 (api_version, kind.to_owned(), schema)
             }
-            (kind, _) => (self.api_version.to_owned(), kind.to_owned(), find(self.api_version, kind)?),
+            (kind, _) => (
+                self.api_version.to_owned(),
+                kind.to_owned(),
+                find(self.api_version, kind)?,
+            ),
         };
         if self.content_type.starts_with(b"application/json") {
-            let parsed = keelson_formats::json::parse_json(self.raw, &keelson_formats::json::Limits::default());
+            let parsed = keelson_formats::json::parse_json(
+                self.raw,
+                &keelson_formats::json::Limits::default(),
+            );
             return parsed
                 .map(|parsed| parsed.value)
-                .map_err(|error| Error::Field { field: "raw".to_owned(), problem: error.to_string() });
+                .map_err(|error| Error::Field {
+                    field: "raw".to_owned(),
+                    problem: error.to_string(),
+                });
         }
         let definitions = schema.definitions();
-        let id = schema.type_id().filter(|id| definitions.type_of(*id).has_protobuf);
+        let id = schema
+            .type_id()
+            .filter(|id| definitions.type_of(*id).has_protobuf);
         let Some(id) = id else {
-            return Err(Error::NotEncodable { version: api_version, kind });
+            return Err(Error::NotEncodable {
+                version: api_version,
+                kind,
+            });
         };
         let mut map = Map::new();
         map.insert("apiVersion".to_owned(), Value::String(api_version));

@@ -3,7 +3,9 @@
 /// A message that cannot be read, or a value that cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("provided data does not appear to be a protobuf message, expected prefix [107, 56, 115, 0]")]
+    #[error(
+        "provided data does not appear to be a protobuf message, expected prefix [107, 56, 115, 0]"
+    )]
     NoMagic,
     #[error("unexpected EOF")]
     UnexpectedEnd,

@@ -16,10 +16,12 @@ use crate::{Definitions, Field, FieldFlags, NodeId, Shape, TypeId};
 
 /// Nesting of messages, as of JSON.
 const MAX_DEPTH: usize = 120;
-/// Fields and items of one request; a small message can stand for a large object, so bytes alone are no bound.
+/// Fields and items of one request; a small message can stand for a large object, so bytes alone
+/// are no bound.
 const MAX_PARTS: usize = 400_000;
 
-/// Reads an object that lies in an envelope of its own within another, at this depth, and counts its parts.
+/// Reads an object that lies in an envelope of its own within another, at this depth, and counts
+/// its parts.
 pub(super) type Nested = fn(&[u8], usize, &Cell<usize>) -> Result<Value, Error>;
 
 pub(super) struct Reader<'d> {
@@ -31,12 +33,20 @@ pub(super) struct Reader<'d> {
 
 impl<'d> Reader<'d> {
     pub fn new(definitions: &'d Definitions, nested: Nested, parts: &'d Cell<usize>) -> Reader<'d> {
-        Reader { definitions, nested, parts }
+        Reader {
+            definitions,
+            nested,
+            parts,
+        }
     }
 
     fn count(&self, parts: usize) -> Result<(), Error> {
         self.parts.set(self.parts.get() + parts);
-        if self.parts.get() > MAX_PARTS { Err(Error::TooManyParts { limit: MAX_PARTS }) } else { Ok(()) }
+        if self.parts.get() > MAX_PARTS {
+            Err(Error::TooManyParts { limit: MAX_PARTS })
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads a message of a type into `map`, which may hold apiVersion and kind already.
@@ -53,7 +63,8 @@ impl<'d> Reader<'d> {
         self.count(map.len() - sent)
     }
 
-    /// The fields of a message, without what Go adds to the whole: an embedded struct shares its owner's object.
+    /// The fields of a message, without what Go adds to the whole: an embedded struct shares its
+    /// owner's object.
     fn embedded(
         &mut self,
         message: &[u8],
@@ -70,7 +81,10 @@ impl<'d> Reader<'d> {
         while let Some((number, part)) = parts.next()? {
             self.count(1)?;
             // Unknown numbers are skipped: a newer client may know more.
-            let Ok(index) = fields.binary_search_by_key(&number, |field| u32::from(field.number)) else { continue };
+            let Ok(index) = fields.binary_search_by_key(&number, |field| u32::from(field.number))
+            else {
+                continue;
+            };
             let field = &fields[index];
             if number == 0 {
                 return Err(Error::WireType(part.wire_type()));
@@ -98,7 +112,9 @@ impl<'d> Reader<'d> {
         match node.shape {
             Shape::List if !node.wrapped => {
                 let slot = map.entry(name).or_insert_with(|| Value::Array(Vec::new()));
-                let Value::Array(items) = slot else { return Ok(()) };
+                let Value::Array(items) = slot else {
+                    return Ok(());
+                };
                 let item = NodeId(node.inner);
                 match part {
                     Part::Length(packed) if self.is_varint(item) => {
@@ -113,7 +129,8 @@ impl<'d> Reader<'d> {
                 }
             }
             Shape::Map => {
-                let (key, value) = self.map_entry(self.length(part, field)?, NodeId(node.inner), field, depth)?;
+                let (key, value) =
+                    self.map_entry(self.length(part, field)?, NodeId(node.inner), field, depth)?;
                 let slot = map.entry(name).or_insert_with(|| Value::Object(Map::new()));
                 if let Value::Object(entries) = slot {
                     entries.insert(key, value);
@@ -132,7 +149,10 @@ impl<'d> Reader<'d> {
     }
 
     fn is_varint(&self, id: NodeId) -> bool {
-        matches!(self.definitions.node(id).shape, Shape::Boolean | Shape::Integer32 | Shape::Integer64)
+        matches!(
+            self.definitions.node(id).shape,
+            Shape::Boolean | Shape::Integer32 | Shape::Integer64
+        )
     }
 
     fn map_entry(
@@ -154,12 +174,20 @@ impl<'d> Reader<'d> {
         }
         let value = match value {
             Some(value) => value,
-            None => self.value(Part::Length(&[]), inner, field, depth + 1).unwrap_or(Value::Null),
+            None => self
+                .value(Part::Length(&[]), inner, field, depth + 1)
+                .unwrap_or(Value::Null),
         };
         Ok((key, value))
     }
 
-    fn value(&mut self, part: Part<'_>, id: NodeId, field: &Field, depth: usize) -> Result<Value, Error> {
+    fn value(
+        &mut self,
+        part: Part<'_>,
+        id: NodeId,
+        field: &Field,
+        depth: usize,
+    ) -> Result<Value, Error> {
         let definitions = self.definitions;
         let node = definitions.node(id);
         Ok(match node.shape {
@@ -175,7 +203,12 @@ impl<'d> Reader<'d> {
             Shape::Bytes => Value::String(STANDARD.encode(self.length(part, field)?)),
             Shape::Object => {
                 let mut map = Map::new();
-                self.message(self.length(part, field)?, TypeId(node.inner), &mut map, depth + 1)?;
+                self.message(
+                    self.length(part, field)?,
+                    TypeId(node.inner),
+                    &mut map,
+                    depth + 1,
+                )?;
                 Value::Object(map)
             }
             Shape::List => {
@@ -194,8 +227,15 @@ impl<'d> Reader<'d> {
             Shape::Map => return Err(self.wrong(part, field)),
             Shape::Quantity => {
                 let text = self.member(part, field, 1)?.map(text).unwrap_or_default();
-                let value = Value::String(if text.is_empty() { "0".to_owned() } else { text });
-                Value::String(keelson_formats::quantity::canonical(&value).map_err(|error| self.problem(field, error))?)
+                let value = Value::String(if text.is_empty() {
+                    "0".to_owned()
+                } else {
+                    text
+                });
+                Value::String(
+                    keelson_formats::quantity::canonical(&value)
+                        .map_err(|error| self.problem(field, error))?,
+                )
             }
             Shape::IntOrString => self.int_or_string(self.length(part, field)?, field)?,
             Shape::Duration => {
@@ -208,7 +248,9 @@ impl<'d> Reader<'d> {
                 }
                 Value::String(durations::text(Duration::from_nanos(nanos)))
             }
-            Shape::Time | Shape::MicroTime => self.time(self.length(part, field)?, node.shape, field)?,
+            Shape::Time | Shape::MicroTime => {
+                self.time(self.length(part, field)?, node.shape, field)?
+            }
             Shape::RawObject => match self.member(part, field, 1)? {
                 None | Some([]) => Value::Null,
                 Some(raw) if raw.starts_with(MAGIC) => (self.nested)(raw, depth + 1, self.parts)?,
@@ -224,9 +266,19 @@ impl<'d> Reader<'d> {
         })
     }
 
-    fn props_union(&mut self, message: &[u8], id: NodeId, field: &Field, depth: usize) -> Result<Value, Error> {
+    fn props_union(
+        &mut self,
+        message: &[u8],
+        id: NodeId,
+        field: &Field,
+        depth: usize,
+    ) -> Result<Value, Error> {
         let node = *self.definitions.node(id);
-        let (schema_number, other_number) = if node.shape == Shape::PropsOrBool { (2, 1) } else { (1, 2) };
+        let (schema_number, other_number) = if node.shape == Shape::PropsOrBool {
+            (2, 1)
+        } else {
+            (1, 2)
+        };
         let mut props = None;
         let mut list = Vec::new();
         let mut allows = false;
@@ -238,7 +290,9 @@ impl<'d> Reader<'d> {
             } else if number == other_number {
                 match node.shape {
                     Shape::PropsOrBool => allows = self.varint(part, field)? != 0,
-                    Shape::PropsOrArray => list.push(self.value(part, NodeId(node.inner), field, depth + 1)?),
+                    Shape::PropsOrArray => {
+                        list.push(self.value(part, NodeId(node.inner), field, depth + 1)?)
+                    }
                     _ => list.push(Value::String(text(self.length(part, field)?))),
                 }
             }
@@ -261,7 +315,11 @@ impl<'d> Reader<'d> {
                 _ => {}
             }
         }
-        Ok(if is_string { Value::String(string) } else { Value::from(number) })
+        Ok(if is_string {
+            Value::String(string)
+        } else {
+            Value::from(number)
+        })
     }
 
     fn time(&mut self, message: &[u8], shape: Shape, field: &Field) -> Result<Value, Error> {
@@ -277,7 +335,8 @@ impl<'d> Reader<'d> {
                 _ => {}
             }
         }
-        let timestamp = Timestamp::new(seconds, nanos).map_err(|error| self.problem(field, error))?;
+        let timestamp =
+            Timestamp::new(seconds, nanos).map_err(|error| self.problem(field, error))?;
         Ok(Value::String(match shape {
             Shape::Time => keelson_objects::time::seconds(timestamp),
             _ => keelson_objects::time::micro(timestamp),
@@ -285,7 +344,12 @@ impl<'d> Reader<'d> {
     }
 
     /// The one member of a message that only wraps bytes.
-    fn member<'b>(&self, part: Part<'b>, field: &Field, wanted: u32) -> Result<Option<&'b [u8]>, Error> {
+    fn member<'b>(
+        &self,
+        part: Part<'b>,
+        field: &Field,
+        wanted: u32,
+    ) -> Result<Option<&'b [u8]>, Error> {
         let mut found = None;
         let mut parts = Parts::new(self.length(part, field)?);
         while let Some((number, part)) = parts.next()? {
@@ -297,8 +361,8 @@ impl<'d> Reader<'d> {
     }
 
     fn json(&self, raw: &[u8], field: &Field) -> Result<Value, Error> {
-        let parsed =
-            keelson_formats::json::parse_json(raw, &Limits::default()).map_err(|error| self.problem(field, error))?;
+        let parsed = keelson_formats::json::parse_json(raw, &Limits::default())
+            .map_err(|error| self.problem(field, error))?;
         Ok(parsed.value)
     }
 
@@ -319,11 +383,17 @@ impl<'d> Reader<'d> {
     }
 
     fn wrong(&self, part: Part<'_>, field: &Field) -> Error {
-        Error::WrongWireType { wire: part.wire_type(), field: self.definitions.text(field.name).to_owned() }
+        Error::WrongWireType {
+            wire: part.wire_type(),
+            field: self.definitions.text(field.name).to_owned(),
+        }
     }
 
     fn problem(&self, field: &Field, problem: impl std::fmt::Display) -> Error {
-        Error::Field { field: self.definitions.text(field.name).to_owned(), problem: problem.to_string() }
+        Error::Field {
+            field: self.definitions.text(field.name).to_owned(),
+            problem: problem.to_string(),
+        }
     }
 }
 

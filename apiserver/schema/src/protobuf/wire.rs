@@ -52,7 +52,8 @@ impl<'b> Parts<'b> {
             VARINT => Part::Varint(take_varint(&mut self.rest)?),
             FIXED64 => Part::Fixed64(u64::from_le_bytes(self.take_array()?)),
             LENGTH => {
-                let length = usize::try_from(take_varint(&mut self.rest)?).map_err(|_| Error::Overflow)?;
+                let length =
+                    usize::try_from(take_varint(&mut self.rest)?).map_err(|_| Error::Overflow)?;
                 Part::Length(self.take(length)?)
             }
             FIXED32 => Part::Fixed32(u32::from_le_bytes(self.take_array()?)),
@@ -62,7 +63,10 @@ impl<'b> Parts<'b> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'b [u8], Error> {
-        let (taken, rest) = self.rest.split_at_checked(length).ok_or(Error::UnexpectedEnd)?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(length)
+            .ok_or(Error::UnexpectedEnd)?;
         self.rest = rest;
         Ok(taken)
     }
@@ -119,9 +123,13 @@ impl Buffer {
         self.bytes.extend_from_slice(value);
     }
 
-    /// Writes a nested message in place. Its length is known only afterwards: one byte is kept for it, which nearly
-    /// all messages of an object fit, and a longer length moves what was written.
-    pub fn nested<E>(&mut self, number: u16, write: impl FnOnce(&mut Buffer) -> Result<(), E>) -> Result<(), E> {
+    /// Writes a nested message in place. Its length is known only afterwards: one byte is kept for
+    /// it, which nearly all messages of an object fit, and a longer length moves what was written.
+    pub fn nested<E>(
+        &mut self,
+        number: u16,
+        write: impl FnOnce(&mut Buffer) -> Result<(), E>,
+    ) -> Result<(), E> {
         self.tag(number, LENGTH);
         let start = self.bytes.len();
         self.bytes.push(0);

@@ -1,5 +1,6 @@
-//! From a JSON value to the message that upstream's generated code would write for it: what Go keeps by value is
-//! written even when it is zero, what it keeps by pointer only when it is there, maps in the order of their keys.
+//! From a JSON value to the message that upstream's generated code would write for it: what Go
+//! keeps by value is written even when it is zero, what it keeps by pointer only when it is there,
+//! maps in the order of their keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +21,12 @@ impl<'d> Writer<'d> {
     }
 
     /// The fields of a type; without a map, all that Go writes of its zero value.
-    pub fn message(&self, out: &mut Buffer, map: Option<&Map<String, Value>>, id: TypeId) -> Result<(), Error> {
+    pub fn message(
+        &self,
+        out: &mut Buffer,
+        map: Option<&Map<String, Value>>,
+        id: TypeId,
+    ) -> Result<(), Error> {
         for field in self.definitions.fields_of(id) {
             if field.number == 0 {
                 // TypeMeta: the envelope has it.
@@ -43,7 +49,11 @@ impl<'d> Writer<'d> {
 
     fn has_any(&self, map: Option<&Map<String, Value>>, id: TypeId) -> bool {
         let fields = self.definitions.fields_of(id);
-        map.is_some_and(|map| fields.iter().any(|field| map.contains_key(self.definitions.text(field.name))))
+        map.is_some_and(|map| {
+            fields
+                .iter()
+                .any(|field| map.contains_key(self.definitions.text(field.name)))
+        })
     }
 
     fn zero(&self, out: &mut Buffer, field: &Field) -> Result<(), Error> {
@@ -53,14 +63,20 @@ impl<'d> Writer<'d> {
         let node = self.definitions.node(field.node);
         match node.shape {
             Shape::String => out.bytes_field(field.number, b""),
-            Shape::Boolean | Shape::Integer32 | Shape::Integer64 => out.varint_field(field.number, 0),
+            Shape::Boolean | Shape::Integer32 | Shape::Integer64 => {
+                out.varint_field(field.number, 0)
+            }
             Shape::Number => self.double(out, field.number, 0.0),
-            Shape::Object => out.nested(field.number, |out| self.message(out, None, TypeId(node.inner)))?,
+            Shape::Object => out.nested(field.number, |out| {
+                self.message(out, None, TypeId(node.inner))
+            })?,
             Shape::Quantity => out.nested(field.number, |out| quantity(out, "0"))?,
             Shape::Duration | Shape::Time | Shape::MicroTime | Shape::RawObject | Shape::Json => {
                 out.bytes_field(field.number, b"");
             }
-            Shape::IntOrString => self.value(out, field.number, field.node, field, &Value::from(0))?,
+            Shape::IntOrString => {
+                self.value(out, field.number, field.node, field, &Value::from(0))?
+            }
             Shape::List if node.wrapped => {}
             Shape::List | Shape::Map | Shape::Bytes | Shape::FieldsV1 => {}
             Shape::PropsOrArray | Shape::PropsOrBool | Shape::PropsOrStringArray => {}
@@ -72,7 +88,9 @@ impl<'d> Writer<'d> {
         let node = self.definitions.node(field.node);
         match (node.shape, value) {
             (Shape::List, Value::Array(items)) if !node.wrapped => {
-                items.iter().try_for_each(|item| self.value(out, field.number, NodeId(node.inner), field, item))
+                items.iter().try_for_each(|item| {
+                    self.value(out, field.number, NodeId(node.inner), field, item)
+                })
             }
             (Shape::Map, Value::Object(entries)) => {
                 let mut sorted: Vec<_> = entries.iter().collect();
@@ -88,19 +106,41 @@ impl<'d> Writer<'d> {
         }
     }
 
-    fn value(&self, out: &mut Buffer, number: u16, id: NodeId, field: &Field, value: &Value) -> Result<(), Error> {
+    fn value(
+        &self,
+        out: &mut Buffer,
+        number: u16,
+        id: NodeId,
+        field: &Field,
+        value: &Value,
+    ) -> Result<(), Error> {
         let node = self.definitions.node(id);
-        let mismatch = || self.problem(field, format!("a value of another type: {}", kind_of(value)));
+        let mismatch = || {
+            self.problem(
+                field,
+                format!("a value of another type: {}", kind_of(value)),
+            )
+        };
         match node.shape {
-            Shape::String => out.bytes_field(number, value.as_str().ok_or_else(mismatch)?.as_bytes()),
-            Shape::Boolean => out.varint_field(number, u64::from(value.as_bool().ok_or_else(mismatch)?)),
+            Shape::String => {
+                out.bytes_field(number, value.as_str().ok_or_else(mismatch)?.as_bytes())
+            }
+            Shape::Boolean => {
+                out.varint_field(number, u64::from(value.as_bool().ok_or_else(mismatch)?))
+            }
             Shape::Integer32 | Shape::Integer64 => {
                 out.varint_field(number, value.as_i64().ok_or_else(mismatch)? as u64);
             }
             Shape::Number => self.double(out, number, value.as_f64().ok_or_else(mismatch)?),
             Shape::Bytes => {
-                let text: String = value.as_str().ok_or_else(mismatch)?.split(['\r', '\n']).collect();
-                let bytes = STANDARD.decode(text).map_err(|error| self.problem(field, error))?;
+                let text: String = value
+                    .as_str()
+                    .ok_or_else(mismatch)?
+                    .split(['\r', '\n'])
+                    .collect();
+                let bytes = STANDARD
+                    .decode(text)
+                    .map_err(|error| self.problem(field, error))?;
                 out.bytes_field(number, &bytes);
             }
             Shape::Object => {
@@ -113,13 +153,15 @@ impl<'d> Writer<'d> {
             Shape::List => {
                 let items = value.as_array().ok_or_else(mismatch)?;
                 out.nested(number, |out| {
-                    items.iter().try_for_each(|item| self.value(out, 1, NodeId(node.inner), field, item))
+                    items
+                        .iter()
+                        .try_for_each(|item| self.value(out, 1, NodeId(node.inner), field, item))
                 })?;
             }
             Shape::Map => return Err(mismatch()),
             Shape::Quantity => {
-                let canonical =
-                    keelson_formats::quantity::canonical(value).map_err(|error| self.problem(field, error))?;
+                let canonical = keelson_formats::quantity::canonical(value)
+                    .map_err(|error| self.problem(field, error))?;
                 out.nested(number, |out| quantity(out, &canonical))?;
             }
             Shape::IntOrString => out.nested(number, |out| {
@@ -134,7 +176,9 @@ impl<'d> Writer<'d> {
             })?,
             Shape::Duration => {
                 let duration = durations::parse(value.as_str().ok_or_else(mismatch)?);
-                let nanos = duration.map_err(|error| self.problem(field, error))?.as_nanos();
+                let nanos = duration
+                    .map_err(|error| self.problem(field, error))?
+                    .as_nanos();
                 out.nested(number, |out| {
                     out.varint_field(1, u64::try_from(nanos).unwrap_or(u64::MAX));
                     Ok::<_, Error>(())
@@ -143,11 +187,16 @@ impl<'d> Writer<'d> {
             Shape::Time | Shape::MicroTime if value.is_null() => out.bytes_field(number, b""),
             Shape::Time | Shape::MicroTime => {
                 let text = value.as_str().ok_or_else(mismatch)?;
-                let time = keelson_objects::time::parse(text).ok_or_else(|| self.problem(field, "not a time"))?;
+                let time = keelson_objects::time::parse(text)
+                    .ok_or_else(|| self.problem(field, "not a time"))?;
                 out.nested(number, |out| {
                     out.varint_field(1, time.as_second() as u64);
                     // The API's precision ends at seconds and microseconds.
-                    let nanos = if node.shape == Shape::Time { 0 } else { time.subsec_nanosecond() / 1000 * 1000 };
+                    let nanos = if node.shape == Shape::Time {
+                        0
+                    } else {
+                        time.subsec_nanosecond() / 1000 * 1000
+                    };
                     out.varint_field(2, i64::from(nanos) as u64);
                     Ok::<_, Error>(())
                 })?;
@@ -166,7 +215,13 @@ impl<'d> Writer<'d> {
         Ok(())
     }
 
-    fn props_union(&self, out: &mut Buffer, id: NodeId, field: &Field, value: &Value) -> Result<(), Error> {
+    fn props_union(
+        &self,
+        out: &mut Buffer,
+        id: NodeId,
+        field: &Field,
+        value: &Value,
+    ) -> Result<(), Error> {
         let node = self.definitions.node(id);
         let props = NodeId(node.inner);
         match (node.shape, value) {
@@ -178,11 +233,13 @@ impl<'d> Writer<'d> {
                 out.varint_field(1, 1);
                 self.value(out, 2, props, field, value)
             }
-            (Shape::PropsOrArray, Value::Array(items)) => {
-                items.iter().try_for_each(|item| self.value(out, 2, props, field, item))
-            }
+            (Shape::PropsOrArray, Value::Array(items)) => items
+                .iter()
+                .try_for_each(|item| self.value(out, 2, props, field, item)),
             (Shape::PropsOrStringArray, Value::Array(items)) => items.iter().try_for_each(|item| {
-                let text = item.as_str().ok_or_else(|| self.problem(field, "not a string"))?;
+                let text = item
+                    .as_str()
+                    .ok_or_else(|| self.problem(field, "not a string"))?;
                 out.bytes_field(2, text.as_bytes());
                 Ok(())
             }),
@@ -196,7 +253,10 @@ impl<'d> Writer<'d> {
     }
 
     fn problem(&self, field: &Field, problem: impl std::fmt::Display) -> Error {
-        Error::Field { field: self.definitions.text(field.name).to_owned(), problem: problem.to_string() }
+        Error::Field {
+            field: self.definitions.text(field.name).to_owned(),
+            problem: problem.to_string(),
+        }
     }
 }
 

@@ -13,7 +13,9 @@ static CREDIT_CARD: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 fn digits_of(text: &str) -> String {
-    text.chars().filter(|character| !character.is_whitespace() && *character != '-').collect()
+    text.chars()
+        .filter(|character| !character.is_whitespace() && *character != '-')
+        .collect()
 }
 
 pub(super) fn is_isbn10(text: &str) -> bool {
@@ -25,15 +27,24 @@ pub(super) fn is_isbn10(text: &str) -> bool {
     };
     let digits: Option<Vec<u32>> = text.bytes().enumerate().map(value).collect();
     digits.is_some_and(|digits| {
-        let sum: u32 = digits.iter().zip(1..).map(|(digit, weight)| digit * weight).sum();
+        let sum: u32 = digits
+            .iter()
+            .zip(1..)
+            .map(|(digit, weight)| digit * weight)
+            .sum();
         digits.len() == 10 && sum.is_multiple_of(11)
     })
 }
 
 pub(super) fn is_isbn13(text: &str) -> bool {
     let text = digits_of(text);
-    let digits = text.bytes().map(|digit| u32::from(digit.wrapping_sub(b'0')));
-    let sum: u32 = digits.zip([1, 3].into_iter().cycle()).map(|(digit, weight)| digit * weight).sum();
+    let digits = text
+        .bytes()
+        .map(|digit| u32::from(digit.wrapping_sub(b'0')));
+    let sum: u32 = digits
+        .zip([1, 3].into_iter().cycle())
+        .map(|(digit, weight)| digit * weight)
+        .sum();
     text.len() == 13 && text.bytes().all(|byte| byte.is_ascii_digit()) && sum.is_multiple_of(10)
 }
 

@@ -10,8 +10,12 @@ impl Schema {
         match value {
             Value::Object(members) => {
                 for (name, schema) in self.properties() {
-                    let Some(default) = &schema.default else { continue };
-                    let is_missing = members.get(name).is_none_or(|value| value.is_null() && !schema.nullable);
+                    let Some(default) = &schema.default else {
+                        continue;
+                    };
+                    let is_missing = members
+                        .get(name)
+                        .is_none_or(|value| value.is_null() && !schema.nullable);
                     if is_missing {
                         members.insert(name.to_owned(), Value::clone(default));
                     }
@@ -34,7 +38,11 @@ impl Schema {
     }
 
     fn default_item(&self, value: &mut Value) {
-        if let Some(default) = self.default.as_ref().filter(|_| value.is_null() && !self.nullable) {
+        if let Some(default) = self
+            .default
+            .as_ref()
+            .filter(|_| value.is_null() && !self.nullable)
+        {
             *value = Value::clone(default);
         }
         self.fill_in(value);

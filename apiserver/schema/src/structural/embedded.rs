@@ -16,14 +16,24 @@ impl Schema {
     pub fn embedded(&self, object: &Value) -> Vec<Embedded> {
         let mut found = Vec::new();
         if self.embeds {
-            self.find_embedded(object, &Embedded { pointer: String::new(), field: String::new() }, &mut found);
+            self.find_embedded(
+                object,
+                &Embedded {
+                    pointer: String::new(),
+                    field: String::new(),
+                },
+                &mut found,
+            );
         }
         found
     }
 
     fn find_embedded(&self, value: &Value, at: &Embedded, found: &mut Vec<Embedded>) {
         if self.is_embedded && value.is_object() {
-            found.push(Embedded { pointer: at.pointer.clone(), field: at.field.clone() });
+            found.push(Embedded {
+                pointer: at.pointer.clone(),
+                field: at.field.clone(),
+            });
         }
         if !self.embeds {
             return;
@@ -31,7 +41,9 @@ impl Schema {
         match value {
             Value::Object(members) => {
                 for (name, value) in members {
-                    let Some(schema) = self.member(name) else { continue };
+                    let Some(schema) = self.member(name) else {
+                        continue;
+                    };
                     let dot = if at.field.is_empty() { "" } else { "." };
                     let escaped = name.replace('~', "~0").replace('/', "~1");
                     let at = Embedded {

@@ -12,7 +12,8 @@ const LIMIT: usize = 200;
 pub(super) struct Findings {
     /// Each text once. The field of an error about a whole object is empty.
     pub errors: Vec<FieldError>,
-    /// How many rules were looked at. Where no alternative fits, the errors of that with most are told.
+    /// How many rules were looked at. Where no alternative fits, the errors of that with most are
+    /// told.
     pub weight: usize,
 }
 
@@ -38,13 +39,20 @@ fn at(path: &Path<'_>) -> field::Path {
 }
 
 /// `spec.replicas: Invalid value: 11: spec.replicas in body should be less than or equal to 10`
-pub(super) fn invalid(path: &Path<'_>, value: impl Into<Value>, rule: impl std::fmt::Display) -> FieldError {
+pub(super) fn invalid(
+    path: &Path<'_>,
+    value: impl Into<Value>,
+    rule: impl std::fmt::Display,
+) -> FieldError {
     FieldError::invalid(&at(path), value, format!("{path} in body {rule}"))
 }
 
 /// A value that is not what it should be; `found` says what it is.
 pub(super) fn mistyped(path: &Path<'_>, wanted: &str, found: &str) -> FieldError {
-    let detail = format!("{path} in body must be of type {wanted}: {}", field::quote(found));
+    let detail = format!(
+        "{path} in body must be of type {wanted}: {}",
+        field::quote(found)
+    );
     FieldError::type_invalid(&at(path), found, detail)
 }
 
@@ -66,8 +74,14 @@ pub(super) fn too_long(path: &Path<'_>, most: i64) -> FieldError {
 }
 
 pub(super) fn not_allowed(path: &Path<'_>, value: &Value, allowed: &[Value]) -> FieldError {
-    let allowed: Vec<String> =
-        allowed.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned)).collect();
+    let allowed: Vec<String> = allowed
+        .iter()
+        .map(|value| {
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+        })
+        .collect();
     FieldError::not_supported(&at(path), value.clone(), &allowed)
 }
 

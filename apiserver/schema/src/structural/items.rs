@@ -1,4 +1,5 @@
-//! Sets without duplicates, and lists whose items are told apart by keys (`x-kubernetes-list-type`).
+//! Sets without duplicates, and lists whose items are told apart by keys
+//! (`x-kubernetes-list-type`).
 
 use std::collections::HashMap;
 
@@ -30,8 +31,9 @@ impl Schema {
             Value::Array(items) => {
                 match &self.list {
                     ListType::Atomic => {}
-                    ListType::Set => repeated(items, Value::to_string)
-                        .for_each(|(index, item)| findings.add(duplicate(&Path::Index(path, index), item.clone()))),
+                    ListType::Set => repeated(items, Value::to_string).for_each(|(index, item)| {
+                        findings.add(duplicate(&Path::Index(path, index), item.clone()))
+                    }),
                     ListType::Map(keys) => check_keys(keys, items, path, findings),
                 }
                 let Some(schema) = &self.items else { return };
@@ -45,14 +47,27 @@ impl Schema {
 }
 
 fn check_keys(keys: &[Box<str>], items: &[Value], path: &Path<'_>, findings: &mut Findings) {
-    if let Some((index, item)) = items.iter().enumerate().find(|(_, item)| !item.is_object() && !item.is_null()) {
+    if let Some((index, item)) = items
+        .iter()
+        .enumerate()
+        .find(|(_, item)| !item.is_object() && !item.is_null())
+    {
         let path = keelson_objects::field::Path::new(Path::Index(path, index).to_string());
-        findings.add(FieldError::invalid(&path, item.clone(), "must be an object for an array of list-type map"));
+        findings.add(FieldError::invalid(
+            &path,
+            item.clone(),
+            "must be an object for an array of list-type map",
+        ));
         return;
     }
     for (index, item) in repeated(items, |item| name(keys, item)) {
-        let given = keys.iter().filter_map(|key| Some((key.to_string(), item.get(&**key)?.clone())));
-        findings.add(duplicate(&Path::Index(path, index), Value::Object(given.collect::<Map<_, _>>())));
+        let given = keys
+            .iter()
+            .filter_map(|key| Some((key.to_string(), item.get(&**key)?.clone())));
+        findings.add(duplicate(
+            &Path::Index(path, index),
+            Value::Object(given.collect::<Map<_, _>>()),
+        ));
     }
 }
 

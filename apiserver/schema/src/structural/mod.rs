@@ -1,8 +1,9 @@
 //! Structural schemas: what the objects of a custom kind look like, as its definition says.
 //!
-//! A [`Schema`] is read from the definition's `openAPIV3Schema`. By it an object loses unknown fields ([`Schema::prune`]) and
-//! gets defaults ([`Schema::fill_in`]), and is validated in upstream's words ([`Schema::validate`]). Prose is left where it is:
-//! published documents take it from the definition.
+//! A [`Schema`] is read from the definition's `openAPIV3Schema`. By it an object loses unknown
+//! fields ([`Schema::prune`]) and gets defaults ([`Schema::fill_in`]), and is validated in
+//! upstream's words ([`Schema::validate`]). Prose is left where it is: published documents take it
+//! from the definition.
 
 mod check_digits;
 mod default;

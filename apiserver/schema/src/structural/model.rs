@@ -80,7 +80,8 @@ pub struct Schema {
     pub expressions: Option<Box<Value>>,
 }
 
-/// What values must fulfil beyond their structure. Lengths and numbers of items are counted as JSON Schema does.
+/// What values must fulfil beyond their structure. Lengths and numbers of items are counted as JSON
+/// Schema does.
 #[derive(Debug, Default)]
 pub struct Rules {
     /// Only one that is known for the type.
@@ -119,25 +120,35 @@ pub struct Pattern {
 
 impl Pattern {
     pub(super) fn new(text: &str) -> Pattern {
-        Pattern { text: text.into(), compiled: OnceLock::new() }
+        Pattern {
+            text: text.into(),
+            compiled: OnceLock::new(),
+        }
     }
 
     /// One that cannot be compiled matches nothing.
     pub fn matches(&self, text: &str) -> bool {
-        let compiled = self.compiled.get_or_init(|| go_regex::compile(&self.text).ok());
+        let compiled = self
+            .compiled
+            .get_or_init(|| go_regex::compile(&self.text).ok());
         compiled.as_ref().is_some_and(|regex| regex.is_match(text))
     }
 }
 
 impl Schema {
     pub fn property(&self, name: &str) -> Option<&Schema> {
-        let index = self.properties.binary_search_by(|(known, _)| (**known).cmp(name)).ok()?;
+        let index = self
+            .properties
+            .binary_search_by(|(known, _)| (**known).cmp(name))
+            .ok()?;
         Some(&self.properties[index].1)
     }
 
     /// Sorted by name.
     pub fn properties(&self) -> impl Iterator<Item = (&str, &Schema)> {
-        self.properties.iter().map(|(name, schema)| (&**name, schema))
+        self.properties
+            .iter()
+            .map(|(name, schema)| (&**name, schema))
     }
 
     /// The schema of the values under free keys.

@@ -11,12 +11,18 @@ pub const METADATA: [&str; 3] = ["apiVersion", "kind", "metadata"];
 const MAX_REPORTED_FIELDS: usize = 100;
 
 impl Schema {
-    /// Takes unknown fields out of a whole object, and nulls where there may be none. The result names up to 100, sorted, as
-    /// `spec.parts[0].typo`.
+    /// Takes unknown fields out of a whole object, and nulls where there may be none. The result
+    /// names up to 100, sorted, as `spec.parts[0].typo`.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         let mut pruner = Pruner::default();
         if let Value::Object(members) = object {
-            pruner.members(members, Some(self), true, self.preserves_unknown, &Path::Root);
+            pruner.members(
+                members,
+                Some(self),
+                true,
+                self.preserves_unknown,
+                &Path::Root,
+            );
         }
         pruner.unknown.sort_unstable();
         pruner.unknown
@@ -66,7 +72,8 @@ impl Pruner {
         keeps: bool,
         path: &Path<'_>,
     ) {
-        let is_free = schema.is_some_and(|schema| matches!(schema.additional, Additional::Allowed(_)));
+        let is_free =
+            schema.is_some_and(|schema| matches!(schema.additional, Additional::Allowed(_)));
         members.retain(|name, value| {
             if is_whole && METADATA.contains(&name.as_str()) {
                 return true;

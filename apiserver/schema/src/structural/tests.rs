@@ -50,11 +50,15 @@ fn mistakes_are_told_in_known_words() {
         (json!({}), vec!["spec.size: Required value"]),
         (
             json!({"size": 11}),
-            vec!["spec.size: Invalid value: 11: spec.size in body should be less than or equal to 10"],
+            vec![
+                "spec.size: Invalid value: 11: spec.size in body should be less than or equal to 10",
+            ],
         ),
         (
             json!({"size": "1"}),
-            vec![r#"spec.size: Invalid value: "string": spec.size in body must be of type integer: "string""#],
+            vec![
+                r#"spec.size: Invalid value: "string": spec.size in body must be of type integer: "string""#,
+            ],
         ),
         (
             json!({"size": 1, "color": "green"}),
@@ -64,8 +68,14 @@ fn mistakes_are_told_in_known_words() {
             json!({"size": 1, "name": "A"}),
             vec![r#"spec.name: Invalid value: "A": spec.name in body should match '^[a-z]+$'"#],
         ),
-        (json!({"size": 1, "name": "abcdef"}), vec!["spec.name: Too long: may not be more than 5 bytes"]),
-        (json!({"size": 1, "port": 80, "since": "2026-01-01T00:00:00Z"}), vec![]),
+        (
+            json!({"size": 1, "name": "abcdef"}),
+            vec!["spec.name: Too long: may not be more than 5 bytes"],
+        ),
+        (
+            json!({"size": 1, "port": 80, "since": "2026-01-01T00:00:00Z"}),
+            vec![],
+        ),
         (json!({"size": 1, "port": "http"}), vec![]),
         (
             json!({"size": 1, "since": "yesterday"}),
@@ -73,14 +83,19 @@ fn mistakes_are_told_in_known_words() {
                 r#"spec.since: Invalid value: "yesterday": spec.since in body must be of type date-time: "yesterday""#,
             ],
         ),
-        (json!({"size": 1, "parts": [{"id": "a"}, {}]}), vec!["spec.parts[1].id: Required value"]),
+        (
+            json!({"size": 1, "parts": [{"id": "a"}, {}]}),
+            vec!["spec.parts[1].id: Required value"],
+        ),
         (
             json!({"size": 1, "parts": [{"id": "a"}, {"id": "b"}, {"id": "c"}, {"id": "d"}]}),
             vec!["spec.parts: Too many: 4: must have at most 3 items"],
         ),
         (
             json!({"size": 1, "labels": {"a": 1}}),
-            vec![r#"spec.labels.a: Invalid value: "integer": spec.labels.a in body must be of type string: "integer""#],
+            vec![
+                r#"spec.labels.a: Invalid value: "integer": spec.labels.a in body must be of type string: "integer""#,
+            ],
         ),
     ];
     for (spec, expected) in table {
@@ -115,7 +130,14 @@ fn unknown_fields_go_and_defaults_come() {
     });
     assert_eq!(
         schema.prune(&mut object),
-        ["extra", "spec.free.known.c", "spec.parts[0].other", "spec.template.spec.y", "spec.template.z", "spec.typo"]
+        [
+            "extra",
+            "spec.free.known.c",
+            "spec.parts[0].other",
+            "spec.template.spec.y",
+            "spec.template.z",
+            "spec.typo"
+        ]
     );
     schema.fill_in(&mut object);
     assert_eq!(
@@ -129,7 +151,10 @@ fn unknown_fields_go_and_defaults_come() {
     );
     let embedded = schema.embedded(&object);
     assert_eq!(embedded.len(), 1);
-    assert_eq!((&*embedded[0].pointer, &*embedded[0].field), ("/spec/template", "spec.template"));
+    assert_eq!(
+        (&*embedded[0].pointer, &*embedded[0].field),
+        ("/spec/template", "spec.template")
+    );
 }
 
 #[test]
@@ -138,8 +163,18 @@ fn nothing_stands_twice_in_sets_and_maps() {
         "tags": ["a", "b", "a", "a"],
         "parts": [{"id": "x"}, {"id": "y"}, {"id": "x", "count": 2}],
     }});
-    let errors: Vec<String> = widget().check_lists(&object).iter().map(ToString::to_string).collect();
-    assert_eq!(errors, [r#"spec.tags[2]: Duplicate value: "a""#, r#"spec.parts[2]: Duplicate value: {"id":"x"}"#]);
+    let errors: Vec<String> = widget()
+        .check_lists(&object)
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    assert_eq!(
+        errors,
+        [
+            r#"spec.tags[2]: Duplicate value: "a""#,
+            r#"spec.parts[2]: Duplicate value: {"id":"x"}"#
+        ]
+    );
 }
 
 #[test]
@@ -199,7 +234,10 @@ mod never_panics {
                 prop::collection::vec(inner.clone(), 0..4).prop_map(Value::from),
                 prop::collection::vec((words.clone(), inner), 0..6).prop_map(|members| {
                     Value::Object(
-                        members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>(),
+                        members
+                            .into_iter()
+                            .map(|(name, value)| (name.to_owned(), value))
+                            .collect::<Map<_, _>>(),
                     )
                 }),
             ]

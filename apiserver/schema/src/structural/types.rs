@@ -10,7 +10,11 @@ use super::model::Schema;
 impl Schema {
     /// As messages name it; empty where the schema does not say.
     fn type_names(&self) -> &'static str {
-        if self.int_or_string { "integer,string" } else { self.of.name() }
+        if self.int_or_string {
+            "integer,string"
+        } else {
+            self.of.name()
+        }
     }
 
     fn names_type(&self, name: &str) -> bool {
@@ -18,7 +22,10 @@ impl Schema {
     }
 
     pub(super) fn format(&self) -> &str {
-        self.rules.as_ref().and_then(|rules| rules.format.as_deref()).unwrap_or_default()
+        self.rules
+            .as_ref()
+            .and_then(|rules| rules.format.as_deref())
+            .unwrap_or_default()
     }
 
     pub(super) fn check_type(&self, value: &Value, path: &Path<'_>) -> Option<FieldError> {
@@ -28,7 +35,8 @@ impl Schema {
         }
         let (found, width) = match value {
             Value::Null => {
-                return (!wanted.is_empty() && !self.nullable).then(|| mistyped(path, wanted, "null"));
+                return (!wanted.is_empty() && !self.nullable)
+                    .then(|| mistyped(path, wanted, "null"));
             }
             Value::Bool(_) => ("boolean", ""),
             Value::String(_) => ("string", ""),

@@ -1,7 +1,8 @@
 //! Validates an object against its schema, with the messages of upstream's validators.
 //!
-//! Clients and people know the texts, so they are upstream's to the letter, also where a better one could be thought of. The
-//! errors of an object come in the order of its schema, which upstream leaves to chance.
+//! Clients and people know the texts, so they are upstream's to the letter, also where a better one
+//! could be thought of. The errors of an object come in the order of its schema, which upstream
+//! leaves to chance.
 
 use keelson_formats::path::Path;
 use keelson_objects::field::FieldError;
@@ -13,8 +14,8 @@ use super::model::{Additional, Rules, Schema};
 use super::old::OldItems;
 
 impl Schema {
-    /// What is wrong with the value. `old` is what an update replaces: what was wrong in it already may stay. `field` is where the
-    /// value lies in its object, empty for an object itself.
+    /// What is wrong with the value. `old` is what an update replaces: what was wrong in it already
+    /// may stay. `field` is where the value lies in its object, empty for an object itself.
     pub fn validate(&self, value: &Value, old: Option<&Value>, field: &str) -> Vec<FieldError> {
         let findings = self.check_changed(value, old, &Path::Root);
         let placed = |mut error: FieldError| {
@@ -39,7 +40,10 @@ impl Schema {
     }
 
     fn check(&self, value: &Value, old: Option<&Value>, path: &Path<'_>) -> Findings {
-        let mut findings = Findings { weight: 1, ..Findings::default() };
+        let mut findings = Findings {
+            weight: 1,
+            ..Findings::default()
+        };
         if let Some(error) = self.check_type(value, path) {
             findings.add(error);
         }
@@ -73,17 +77,30 @@ impl Schema {
     }
 
     fn check_items(&self, items: &[Value], old: Option<&Value>, path: &Path<'_>) -> Findings {
-        let mut findings = Findings { weight: 1, ..Findings::default() };
+        let mut findings = Findings {
+            weight: 1,
+            ..Findings::default()
+        };
         if let Some(schema) = &self.items {
             let known = OldItems::new(self, old);
             for (index, item) in items.iter().enumerate() {
-                findings.merge(schema.check_changed(item, known.find(item), &Path::Index(path, index)));
+                findings.merge(schema.check_changed(
+                    item,
+                    known.find(item),
+                    &Path::Index(path, index),
+                ));
             }
         }
-        let Some(rules) = &self.rules else { return findings };
+        let Some(rules) = &self.rules else {
+            return findings;
+        };
         let count = items.len() as i64;
         if let Some(least) = rules.item_count.least.filter(|least| count < *least) {
-            findings.add(invalid(path, count, format!("should have at least {least} items")));
+            findings.add(invalid(
+                path,
+                count,
+                format!("should have at least {least} items"),
+            ));
         }
         if let Some(most) = rules.item_count.most.filter(|most| count > *most) {
             findings.add(too_many(path, items.len(), most));
@@ -91,13 +108,22 @@ impl Schema {
         findings
     }
 
-    fn check_members(&self, members: &Map<String, Value>, old: Option<&Value>, path: &Path<'_>) -> Findings {
+    fn check_members(
+        &self,
+        members: &Map<String, Value>,
+        old: Option<&Value>,
+        path: &Path<'_>,
+    ) -> Findings {
         let mut findings = Findings::default();
         let rules = self.rules.as_deref();
         let count = members.len() as i64;
         let range = rules.map(|rules| rules.property_count).unwrap_or_default();
         if let Some(least) = range.least.filter(|least| count < *least) {
-            findings.add(invalid(path, count, format!("should have at least {least} properties")));
+            findings.add(invalid(
+                path,
+                count,
+                format!("should have at least {least} properties"),
+            ));
         }
         if let Some(most) = range.most.filter(|most| count > *most) {
             findings.add(too_many(path, members.len(), most));
@@ -107,7 +133,9 @@ impl Schema {
             let was = old.and_then(|old| old.get(name));
             match (self.property(name), &self.additional) {
                 (Some(schema), _) => findings.merge(schema.check_changed(value, was, &here)),
-                (None, Additional::Like(schema)) => findings.merge(schema.check_changed(value, was, &here)),
+                (None, Additional::Like(schema)) => {
+                    findings.merge(schema.check_changed(value, was, &here))
+                }
                 (None, Additional::Allowed(false)) => {
                     let text = format!("{here} in body is a forbidden property");
                     findings.add(FieldError::invalid(
@@ -136,23 +164,42 @@ impl Rules {
             return Some(too_long(path, most));
         }
         if let Some(least) = self.length.least.filter(|least| length < *least) {
-            return Some(invalid(path, text, format!("should be at least {least} chars long")));
+            return Some(invalid(
+                path,
+                text,
+                format!("should be at least {least} chars long"),
+            ));
         }
-        let pattern = self.pattern.as_ref().filter(|pattern| !pattern.matches(text))?;
-        Some(invalid(path, text, format!("should match '{}'", pattern.text)))
+        let pattern = self
+            .pattern
+            .as_ref()
+            .filter(|pattern| !pattern.matches(text))?;
+        Some(invalid(
+            path,
+            text,
+            format!("should match '{}'", pattern.text),
+        ))
     }
 
     /// anyOf, oneOf, allOf and not.
     fn check_alternatives(&self, value: &Value, old: Option<&Value>, path: &Path<'_>) -> Findings {
-        let mut findings = Findings { weight: 1, ..Findings::default() };
+        let mut findings = Findings {
+            weight: 1,
+            ..Findings::default()
+        };
         let validated = |schemas: &[Schema]| -> Vec<Findings> {
-            schemas.iter().map(|schema| schema.check(value, old, path)).collect()
+            schemas
+                .iter()
+                .map(|schema| schema.check(value, old, path))
+                .collect()
         };
         let whole = keelson_objects::field::quote(&path.to_string());
         if !self.any_of.is_empty() {
             let validated = validated(&self.any_of);
             if !validated.iter().any(Findings::is_valid) {
-                findings.add(about(format!("{whole} must validate at least one schema (anyOf)")));
+                findings.add(about(format!(
+                    "{whole} must validate at least one schema (anyOf)"
+                )));
                 findings.merge(closest(validated));
             }
         }
@@ -172,24 +219,40 @@ impl Rules {
         }
         if !self.all_of.is_empty() {
             let validated = validated(&self.all_of);
-            let valid = validated.iter().filter(|findings| findings.is_valid()).count();
+            let valid = validated
+                .iter()
+                .filter(|findings| findings.is_valid())
+                .count();
             let count = validated.len();
             validated.into_iter().for_each(|each| findings.merge(each));
             if valid < count {
                 let none = if valid == 0 { ". None validated" } else { "" };
-                findings.add(about(format!("{whole} must validate all the schemas (allOf){none}")));
+                findings.add(about(format!(
+                    "{whole} must validate all the schemas (allOf){none}"
+                )));
             }
         }
-        if self.not.as_ref().is_some_and(|schema| schema.check(value, old, path).is_valid()) {
+        if self
+            .not
+            .as_ref()
+            .is_some_and(|schema| schema.check(value, old, path).is_valid())
+        {
             findings.add(about(format!("{whole} must not validate the schema (not)")));
         }
         findings
     }
 }
 
-/// Returns the findings of the alternative that comes closest when none matches. The first one wins a tie.
+/// Returns the findings of the alternative that comes closest when none matches. The first one wins
+/// a tie.
 fn closest(validated: Vec<Findings>) -> Findings {
-    let best = validated.into_iter().reduce(|best, next| if next.weight > best.weight { next } else { best });
+    let best = validated.into_iter().reduce(|best, next| {
+        if next.weight > best.weight {
+            next
+        } else {
+            best
+        }
+    });
     best.unwrap_or_default()
 }
 
@@ -197,7 +260,9 @@ fn closest(validated: Vec<Findings>) -> Findings {
 fn is_same(allowed: &Value, value: &Value) -> bool {
     match (allowed, value) {
         (Value::Null, _) => false,
-        (Value::Number(left), Value::Number(right)) => left == right || left.as_f64() == right.as_f64(),
+        (Value::Number(left), Value::Number(right)) => {
+            left == right || left.as_f64() == right.as_f64()
+        }
         _ => allowed == value,
     }
 }

@@ -1,6 +1,9 @@
-//! Properties of decoding and of the transcoder, over objects of every built-in kind made at random by schema.
+//! Properties of decoding and of the transcoder, over objects of every built-in kind made at random
+//! by schema.
 
-use apiserver_schema::{FieldValidation, SchemaRef, Shape, Source, as_served, builtin, decode, default, protobuf};
+use apiserver_schema::{
+    FieldValidation, SchemaRef, Shape, Source, as_served, builtin, decode, default, protobuf,
+};
 use keelson_formats::json::parse_json;
 use proptest::prelude::*;
 use rand::rngs::StdRng;
@@ -20,32 +23,46 @@ fn any_value(schema: SchemaRef<'_>, random: &mut StdRng, depth: u32) -> Value {
             Value::Object(map)
         }
         Shape::Map => {
-            let Some(values) = schema.additional_properties() else { return json!({}) };
+            let Some(values) = schema.additional_properties() else {
+                return json!({});
+            };
             (0..random.random_range(0..3))
                 .map(|index| (format!("k{index}"), any_value(values, random, depth + 1)))
                 .collect()
         }
         Shape::List => {
-            let Some(items) = schema.items() else { return json!([]) };
-            (0..random.random_range(0..3)).map(|_| any_value(items, random, depth + 1)).collect()
+            let Some(items) = schema.items() else {
+                return json!([]);
+            };
+            (0..random.random_range(0..3))
+                .map(|_| any_value(items, random, depth + 1))
+                .collect()
         }
         Shape::String => {
-            json!((0..random.random_range(0..4)).map(|_| random.random_range('a'..='ü')).collect::<String>())
+            json!(
+                (0..random.random_range(0..4))
+                    .map(|_| random.random_range('a'..='ü'))
+                    .collect::<String>()
+            )
         }
         Shape::Bytes => json!(["", "AA==", "aGVsbG8="][random.random_range(0..3)]),
         Shape::Boolean => json!(random.random::<bool>()),
         Shape::Integer32 => json!(random.random::<i32>() >> random.random_range(0..31)),
         Shape::Integer64 => json!(random.random::<i64>() >> random.random_range(0..63)),
         Shape::Number => json!(random.random::<f64>()),
-        Shape::IntOrString => {
-            [json!(random.random::<i32>()), json!("25%"), json!("")][random.random_range(0..3)].clone()
+        Shape::IntOrString => [json!(random.random::<i32>()), json!("25%"), json!("")]
+            [random.random_range(0..3)]
+        .clone(),
+        Shape::Quantity => {
+            json!(["1", "100m", "2500Mi", "0", "1.5", "-3k"][random.random_range(0..6)])
         }
-        Shape::Quantity => json!(["1", "100m", "2500Mi", "0", "1.5", "-3k"][random.random_range(0..6)]),
         Shape::Duration => json!("1m30s"),
         Shape::Time => json!("2026-01-02T03:04:05Z"),
         Shape::MicroTime => json!("2026-01-02T03:04:05.000006Z"),
         Shape::RawObject | Shape::FieldsV1 => json!({"f:metadata": {"f:labels": {}}}),
-        Shape::Json => [json!(1.5), json!("x"), json!({"a": [1]})][random.random_range(0..3)].clone(),
+        Shape::Json => {
+            [json!(1.5), json!("x"), json!({"a": [1]})][random.random_range(0..3)].clone()
+        }
         Shape::PropsOrBool => json!(random.random::<bool>()),
         Shape::PropsOrArray => json!([{"type": "string"}]),
         Shape::PropsOrStringArray => json!(["a"]),
@@ -55,7 +72,10 @@ fn any_value(schema: SchemaRef<'_>, random: &mut StdRng, depth: u32) -> Value {
 fn any_object(seed: u64) -> (SchemaRef<'static>, Value) {
     let mut random = StdRng::seed_from_u64(seed);
     // A watch event is no object: it has a kind, but does not carry it.
-    let kinds: Vec<_> = builtin().kinds().filter(|kind| kind.property("kind").is_some()).collect();
+    let kinds: Vec<_> = builtin()
+        .kinds()
+        .filter(|kind| kind.property("kind").is_some())
+        .collect();
     let schema = kinds[random.random_range(0..kinds.len())];
     let (group, version, kind) = schema.group_version_kind().expect("a kind");
     let mut value = any_value(schema, &mut random, 0);
@@ -70,12 +90,17 @@ fn any_object(seed: u64) -> (SchemaRef<'static>, Value) {
 }
 
 fn from_the_store(value: &Value, schema: SchemaRef<'_>) -> Value {
-    serde_json::from_slice(&as_served(value.to_string().as_bytes(), schema, Source::Store).expect("JSON"))
-        .expect("JSON")
+    serde_json::from_slice(
+        &as_served(value.to_string().as_bytes(), schema, Source::Store).expect("JSON"),
+    )
+    .expect("JSON")
 }
 
 fn api_version_and_kind(value: &Value) -> (&str, &str) {
-    (value["apiVersion"].as_str().unwrap_or_default(), value["kind"].as_str().unwrap_or_default())
+    (
+        value["apiVersion"].as_str().unwrap_or_default(),
+        value["kind"].as_str().unwrap_or_default(),
+    )
 }
 
 proptest! {
@@ -136,13 +161,14 @@ proptest! {
 #[test]
 fn lists_and_watch_frames_are_assembled_from_parts() {
     let pod = |name: &str| {
-        let mut value =
-            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": []}});
+        let mut value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": []}});
         let schema = builtin().kind("", "v1", "Pod").expect("a built-in kind");
         decode(&mut value, schema, FieldValidation::Strict).expect("a valid pod");
         value
     };
-    let items = ["a", "b"].map(|name| protobuf::encode_item(&pod(name)).expect("a pod")).concat();
+    let items = ["a", "b"]
+        .map(|name| protobuf::encode_item(&pod(name)).expect("a pod"))
+        .concat();
     let metadata = json!({"resourceVersion": "7", "continue": "x"});
     let empty = json!({"apiVersion": "v1", "kind": "PodList", "metadata": metadata, "items": []});
     let (head, tail) = protobuf::list_envelope(&empty, items.len()).expect("a list");
@@ -157,7 +183,10 @@ fn lists_and_watch_frames_are_assembled_from_parts() {
 
     let object = protobuf::encode(&pod("a")).expect("a pod");
     let frame = protobuf::encode_watch_event("ADDED", &object);
-    assert_eq!(u32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]) as usize, frame.len() - 4);
+    assert_eq!(
+        u32::from_be_bytes([frame[0], frame[1], frame[2], frame[3]]) as usize,
+        frame.len() - 4
+    );
     let event = protobuf::wrap("v1", "WatchEvent", &frame[4..]);
     let event = protobuf::decode(&event).expect("a watch event");
     assert_eq!(event["type"], "ADDED");

@@ -1,4 +1,5 @@
-//! ConversionReview: how a definition's webhook is asked for objects in another version, and what of its response is believed.
+//! ConversionReview: how a definition's webhook is asked for objects in another version, and what
+//! of its response is believed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -25,19 +26,36 @@ const V1: &str = "apiextensions.k8s.io/v1";
 const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
 
 /// Gives the kinds of a definition its webhook, if it has one.
-pub fn connect(cluster: &Cluster, definition: &Definition, source: &Arc<Source>, served: &mut [Kind]) {
+pub fn connect(
+    cluster: &Cluster,
+    definition: &Definition,
+    source: &Arc<Source>,
+    served: &mut [Kind],
+) {
     let conversion = &definition.spec.conversion;
     if conversion.strategy != "Webhook" {
         return;
     }
-    let preferred =
-        conversion.webhook.strings("conversionReviewVersions").find(|name| matches!(*name, "v1" | "v1beta1"));
-    let versions = definition.spec.versions.iter().map(|version| kinds::kind(definition, version, source));
+    let preferred = conversion
+        .webhook
+        .strings("conversionReviewVersions")
+        .find(|name| matches!(*name, "v1" | "v1beta1"));
+    let versions = definition
+        .spec
+        .versions
+        .iter()
+        .map(|version| kinds::kind(definition, version, source));
     let converter: Arc<dyn Converter> = Arc::new(ByWebhook {
         cluster: Arc::downgrade(&cluster.0),
         webhook: Webhook::new(conversion.webhook.sub("clientConfig")),
-        review: if preferred == Some("v1beta1") { V1BETA1 } else { V1 },
-        forms: versions.filter_map(|kind| Some((kind.api_version(), kind.form?))).collect(),
+        review: if preferred == Some("v1beta1") {
+            V1BETA1
+        } else {
+            V1
+        },
+        forms: versions
+            .filter_map(|kind| Some((kind.api_version(), kind.form?)))
+            .collect(),
     });
     for form in served.iter_mut().filter_map(|kind| kind.form.as_mut()) {
         form.converter = Some(converter.clone());
@@ -56,7 +74,11 @@ struct ByWebhook {
 
 #[async_trait]
 impl Converter for ByWebhook {
-    async fn convert(&self, mut objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError> {
+    async fn convert(
+        &self,
+        mut objects: Vec<Value>,
+        api_version: &str,
+    ) -> Result<Vec<Value>, StatusError> {
         for object in &mut objects {
             let schema = self.form(meta::api_version(object))?.schema();
             schema.prune(object);
@@ -69,18 +91,37 @@ impl Converter for ByWebhook {
         self.forms.get(api_version).map(Form::schema)
     }
 
-    async fn convert_parts(&self, objects: Vec<Value>, api_version: &str) -> Result<Vec<Value>, StatusError> {
-        let Some(first) = objects.first() else { return Ok(objects) };
-        let about = format!("conversion webhook for {}, Kind={}", meta::api_version(first), meta::kind(first));
-        let mut converted =
-            self.ask(&objects, api_version).await.map_err(|why| failure(format!("{about} failed: {why}")))?;
+    async fn convert_parts(
+        &self,
+        objects: Vec<Value>,
+        api_version: &str,
+    ) -> Result<Vec<Value>, StatusError> {
+        let Some(first) = objects.first() else {
+            return Ok(objects);
+        };
+        let about = format!(
+            "conversion webhook for {}, Kind={}",
+            meta::api_version(first),
+            meta::kind(first)
+        );
+        let mut converted = self
+            .ask(&objects, api_version)
+            .await
+            .map_err(|why| failure(format!("{about} failed: {why}")))?;
         if converted.len() != objects.len() {
-            return Err(failure(format!("{about} returned {} objects, expected {}", converted.len(), objects.len())));
+            return Err(failure(format!(
+                "{about} returned {} objects, expected {}",
+                converted.len(),
+                objects.len()
+            )));
         }
         let schema = self.form(api_version)?.schema();
         for (index, (object, original)) in converted.iter_mut().zip(&objects).enumerate() {
-            accept(object, original, api_version)
-                .map_err(|why| failure(format!("{about} returned invalid converted object at index {index}: {why}")))?;
+            accept(object, original, api_version).map_err(|why| {
+                failure(format!(
+                    "{about} returned invalid converted object at index {index}: {why}"
+                ))
+            })?;
             schema.prune(object);
         }
         Ok(converted)
@@ -89,7 +130,11 @@ impl Converter for ByWebhook {
 
 impl ByWebhook {
     fn form(&self, api_version: &str) -> Result<&Form, StatusError> {
-        let unknown = || failure(format!("request to convert CR from an invalid group/version: {api_version}"));
+        let unknown = || {
+            failure(format!(
+                "request to convert CR from an invalid group/version: {api_version}"
+            ))
+        };
         self.forms.get(api_version).ok_or_else(unknown)
     }
 
@@ -104,9 +149,10 @@ impl ByWebhook {
             .post(&cluster, USER_AGENT, review.to_string().into(), TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
-        let mut reply =
-            Webhook::parse(&reply).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
-        // For v1beta1, upstream never required that the response has the right `apiVersion` and `kind`, or names its request.
+        let mut reply = Webhook::parse(&reply)
+            .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
+        // For v1beta1, upstream never required that the response has the right `apiVersion` and
+        // `kind`, or names its request.
         let is_strict = self.review == V1;
         let (version, kind) = (reply.text("apiVersion"), reply.text("kind"));
         if is_strict && (version, kind) != (V1, "ConversionReview") {
@@ -114,14 +160,29 @@ impl ByWebhook {
                 "expected webhook response of {V1}, Kind=ConversionReview, got {version}, Kind={kind}"
             ));
         }
-        let mut response = reply.remove_field("response").filter(Value::is_object).ok_or("no response provided")?;
+        let mut response = reply
+            .remove_field("response")
+            .filter(Value::is_object)
+            .ok_or("no response provided")?;
         if is_strict && response.text("uid") != uid {
-            return Err(format!("expected response.uid={uid:?}, got {:?}", response.text("uid")));
+            return Err(format!(
+                "expected response.uid={uid:?}, got {:?}",
+                response.text("uid")
+            ));
         }
-        let converted = response.items_mut("convertedObjects").iter_mut().map(Value::take).collect();
-        match (response.sub("result").text("status"), response.sub("result").text("message")) {
+        let converted = response
+            .items_mut("convertedObjects")
+            .iter_mut()
+            .map(Value::take)
+            .collect();
+        match (
+            response.sub("result").text("status"),
+            response.sub("result").text("message"),
+        ) {
             ("Success", _) => Ok(converted),
-            (status, "") => Err(format!("response.result.status was '{status}', not 'Success'")),
+            (status, "") => Err(format!(
+                "response.result.status was '{status}', not 'Success'"
+            )),
             (_, message) => Err(message.to_owned()),
         }
     }
@@ -129,16 +190,25 @@ impl ByWebhook {
 
 /// It must be the same object. Of its metadata a webhook has a say in labels and annotations only.
 fn accept(object: &mut Value, original: &Value, api_version: &str) -> Result<(), String> {
-    for (what, field, expected) in [("groupVersion", "apiVersion", api_version), ("kind", "kind", meta::kind(original))]
-    {
+    for (what, field, expected) in [
+        ("groupVersion", "apiVersion", api_version),
+        ("kind", "kind", meta::kind(original)),
+    ] {
         if object.text(field) != expected {
-            return Err(format!("invalid {what} (expected {expected}, received {})", object.text(field)));
+            return Err(format!(
+                "invalid {what} (expected {expected}, received {})",
+                object.text(field)
+            ));
         }
     }
     let (given, mut metadata) = (object.sub("metadata"), original.sub("metadata").clone());
     for (what, field) in [("name", "name"), ("namespace", "namespace"), ("UID", "uid")] {
         if given.text(field) != metadata.text(field) {
-            return Err(format!("must have the same {what}: {} != {}", metadata.text(field), given.text(field)));
+            return Err(format!(
+                "must have the same {what}: {} != {}",
+                metadata.text(field),
+                given.text(field)
+            ));
         }
     }
     let mut errors = Errors::new();
@@ -147,7 +217,11 @@ fn accept(object: &mut Value, original: &Value, api_version: &str) -> Result<(),
         if texts == metadata.sub(field) {
             continue;
         }
-        if !texts.is_null() && !texts.as_object().is_some_and(|texts| texts.values().all(Value::is_string)) {
+        if !texts.is_null()
+            && !texts
+                .as_object()
+                .is_some_and(|texts| texts.values().all(Value::is_string))
+        {
             return Err(format!("metadata.{field} must be a map of strings"));
         }
         let check = if field == "labels" {
@@ -159,7 +233,10 @@ fn accept(object: &mut Value, original: &Value, api_version: &str) -> Result<(),
         metadata.put(field, texts.clone());
     }
     object.put("metadata", metadata);
-    errors.into_vec().first().map_or(Ok(()), |error| Err(error.to_string()))
+    errors
+        .into_vec()
+        .first()
+        .map_or(Ok(()), |error| Err(error.to_string()))
 }
 
 /// Upstream tells it without a preface.

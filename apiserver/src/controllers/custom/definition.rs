@@ -1,4 +1,5 @@
-//! What the server reads of a CustomResourceDefinition. Its schemas, which are most of it, are passed over.
+//! What the server reads of a CustomResourceDefinition. Its schemas, which are most of it, are
+//! passed over.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -141,11 +142,20 @@ impl Definition {
             #[serde(default)]
             status: Option<Status>,
         }
-        let Whole { metadata, spec, status } = serde_json::from_slice(json)?;
+        let Whole {
+            metadata,
+            spec,
+            status,
+        } = serde_json::from_slice(json)?;
         let status = status.unwrap_or_default();
         let mut digest = DefaultHasher::new();
         (&metadata.uid, spec.get(), &status.accepted_names).hash(&mut digest);
-        let mut definition = Definition { metadata, spec: serde_json::from_str(spec.get())?, status, digest: 0 };
+        let mut definition = Definition {
+            metadata,
+            spec: serde_json::from_str(spec.get())?,
+            status,
+            digest: 0,
+        };
         definition.is_served().hash(&mut digest);
         definition.digest = digest.finish();
         Ok(definition)
@@ -153,29 +163,48 @@ impl Definition {
 
     /// Stands for one that cannot be read.
     pub fn unreadable(name: &str) -> Definition {
-        let metadata = Metadata { name: name.to_owned(), ..Metadata::default() };
-        Definition { metadata, spec: Spec::default(), status: Status::default(), digest: 0 }
+        let metadata = Metadata {
+            name: name.to_owned(),
+            ..Metadata::default()
+        };
+        Definition {
+            metadata,
+            spec: Spec::default(),
+            status: Status::default(),
+            digest: 0,
+        }
     }
 
     /// It has names to be served by.
     pub fn is_served(&self) -> bool {
         let names = &self.status.accepted_names;
-        let has_names =
-            [&names.plural, &names.singular, &names.kind, &names.list_kind].iter().all(|name| !name.is_empty());
+        let has_names = [
+            &names.plural,
+            &names.singular,
+            &names.kind,
+            &names.list_kind,
+        ]
+        .iter()
+        .all(|name| !name.is_empty());
         has_names && (self.is("NamesAccepted") || self.is("Established"))
     }
 
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
-        self.status.conditions.iter().find(|condition| condition.kind == kind)
+        self.status
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == kind)
     }
 
     pub fn is(&self, condition: &str) -> bool {
-        self.condition(condition).is_some_and(|condition| condition.status == "True")
+        self.condition(condition)
+            .is_some_and(|condition| condition.status == "True")
     }
 
     /// Somebody has deleted it, and its objects have to go first.
     pub fn awaits_cleanup(&self) -> bool {
-        self.metadata.deletion_timestamp.is_some() && self.metadata.finalizers.iter().any(|name| name == CLEANUP)
+        self.metadata.deletion_timestamp.is_some()
+            && self.metadata.finalizers.iter().any(|name| name == CLEANUP)
     }
 
     pub fn storage_version(&self) -> &str {

@@ -29,7 +29,10 @@ pub struct Known {
 
 impl Follower {
     pub fn new(kind: Arc<Kind>) -> Follower {
-        Follower { kind, known: HashMap::new() }
+        Follower {
+            kind,
+            known: HashMap::new(),
+        }
     }
 
     pub fn known(&self) -> impl Iterator<Item = &Arc<Known>> {
@@ -49,10 +52,16 @@ impl Follower {
                 Some(known) if known.revision == entry.revision() => known,
                 before => {
                     let known = read(cluster, entry, before.as_deref());
-                    let is_same = before.as_ref().is_some_and(|before| same_kinds(&before.kinds, &known.kinds));
+                    let is_same = before
+                        .as_ref()
+                        .is_some_and(|before| same_kinds(&before.kinds, &known.kinds));
                     if !is_same {
                         new.extend(known.kinds.iter().cloned());
-                        old.extend(before.iter().flat_map(|before| before.kinds.iter().cloned()));
+                        old.extend(
+                            before
+                                .iter()
+                                .flat_map(|before| before.kinds.iter().cloned()),
+                        );
                     }
                     is_changed |= !is_same | close(&known);
                     Arc::new(known)
@@ -71,15 +80,25 @@ impl Follower {
 
     /// Ordered by group and name.
     fn served(&self) -> Vec<Arc<Kind>> {
-        let mut served: Vec<Arc<Kind>> = self.known.values().flat_map(|known| known.kinds.iter().cloned()).collect();
+        let mut served: Vec<Arc<Kind>> = self
+            .known
+            .values()
+            .flat_map(|known| known.kinds.iter().cloned())
+            .collect();
         // Versions of one resource stay in the order of preference.
-        served.sort_by(|left, right| (&left.group, &left.resource).cmp(&(&right.group, &right.resource)));
+        served.sort_by(|left, right| {
+            (&left.group, &left.resource).cmp(&(&right.group, &right.resource))
+        });
         served
     }
 }
 
 fn same_kinds(left: &[Arc<Kind>], right: &[Arc<Kind>]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).all(|(left, right)| Arc::ptr_eq(left, right))
+    left.len() == right.len()
+        && left
+            .iter()
+            .zip(right)
+            .all(|(left, right)| Arc::ptr_eq(left, right))
 }
 
 /// What was made of the last state stays, as long as the definition defines the same.
@@ -92,13 +111,26 @@ fn read(cluster: &Cluster, entry: &Arc<Entry>, before: Option<&Known>) -> Known 
     let json = move || shared.to_json();
     if let Some(before) = before.filter(|before| before.source.digest == definition.digest) {
         before.source.renew(json);
-        return Known { revision, definition, source: before.source.clone(), kinds: before.kinds.clone() };
+        return Known {
+            revision,
+            definition,
+            source: before.source.clone(),
+            kinds: before.kinds.clone(),
+        };
     }
     let source = Arc::new(Source::new(json, definition.digest));
     let mut kinds = kinds::of(&definition, &source);
     conversion::connect(cluster, &definition, &source, &mut kinds);
-    let kinds = kinds.into_iter().map(|kind| cluster.registry().number(kind)).collect();
-    Known { revision, definition, source, kinds }
+    let kinds = kinds
+        .into_iter()
+        .map(|kind| cluster.registry().number(kind))
+        .collect();
+    Known {
+        revision,
+        definition,
+        source,
+        kinds,
+    }
 }
 
 /// Whether a kind has begun to go with this state of its definition.

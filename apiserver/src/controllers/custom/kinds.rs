@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use apiserver_expressions::rules::Rules;
 use apiserver_registry::tables::cells;
-use apiserver_registry::{Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text};
+use apiserver_registry::{
+    Cell, Column, Form, Kind, ScaleFields, SelectableField, Source, Subresource, Text,
+};
 use keelson_objects::versions;
 
 use super::definition::{Definition, PrinterColumn, Version};
@@ -16,22 +18,41 @@ pub fn of(definition: &Definition, source: &Arc<Source>) -> Vec<Kind> {
         return Vec::new();
     }
 
-    let mut served: Vec<&Version> = definition.spec.versions.iter().filter(|version| version.served).collect();
+    let mut served: Vec<&Version> = definition
+        .spec
+        .versions
+        .iter()
+        .filter(|version| version.served)
+        .collect();
     served.sort_by(|left, right| versions::by_preference(&left.name, &right.name));
-    served.into_iter().map(|version| kind(definition, version, source)).collect()
+    served
+        .into_iter()
+        .map(|version| kind(definition, version, source))
+        .collect()
 }
 
 /// The kind in which objects are stored, served or not.
 pub fn of_storage(definition: &Definition, source: &Arc<Source>) -> Option<Kind> {
-    let version = definition.spec.versions.iter().find(|version| version.storage)?;
-    definition.is_served().then(|| kind(definition, version, source))
+    let version = definition
+        .spec
+        .versions
+        .iter()
+        .find(|version| version.storage)?;
+    definition
+        .is_served()
+        .then(|| kind(definition, version, source))
 }
 
 /// One version, served or not.
 pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) -> Kind {
     let (group, names) = (&definition.spec.group, &definition.status.accepted_names);
     let texts = |list: &[String]| list.iter().cloned().map(Text::from).collect();
-    let mut kind = Kind::new(group.clone(), version.name.clone(), names.kind.clone(), names.plural.clone());
+    let mut kind = Kind::new(
+        group.clone(),
+        version.name.clone(),
+        names.kind.clone(),
+        names.plural.clone(),
+    );
     if definition.spec.scope == "Cluster" {
         kind = kind.cluster_scoped();
     }
@@ -42,7 +63,11 @@ pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) ->
     kind.storage_prefix = format!("/registry/{group}/{}/", names.plural).into();
     kind.generation = true;
     kind.columns = columns(&version.additional_printer_columns);
-    kind.selectable_fields = version.selectable_fields.iter().map(|field| selectable_field(&field.json_path)).collect();
+    kind.selectable_fields = version
+        .selectable_fields
+        .iter()
+        .map(|field| selectable_field(&field.json_path))
+        .collect();
     if version.subresources.status.is_some() {
         kind = kind.subresource(Subresource::status());
     }
@@ -54,8 +79,15 @@ pub fn kind(definition: &Definition, version: &Version, source: &Arc<Source>) ->
         }));
     }
     kind.deprecation = deprecation(definition, version).map(Text::from);
-    kind.form = Some(Form::new(source.clone(), &kind, definition.storage_version()));
-    kind.strategy(Instances { scale: version.subresources.scale.clone(), rules: Rules::default() })
+    kind.form = Some(Form::new(
+        source.clone(),
+        &kind,
+        definition.storage_version(),
+    ));
+    kind.strategy(Instances {
+        scale: version.subresources.scale.clone(),
+        rules: Rules::default(),
+    })
 }
 
 fn without_dot(path: &str) -> Text {
@@ -63,7 +95,10 @@ fn without_dot(path: &str) -> Text {
 }
 
 fn selectable_field(path: &str) -> SelectableField {
-    SelectableField { name: without_dot(path), read: |_| String::new() }
+    SelectableField {
+        name: without_dot(path),
+        read: |_| String::new(),
+    }
 }
 
 fn columns(columns: &[PrinterColumn]) -> Vec<Column> {
@@ -75,13 +110,19 @@ fn columns(columns: &[PrinterColumn]) -> Vec<Column> {
         kind: column.kind.clone().into(),
         format: column.format.clone().into(),
         description: match column.description.as_str() {
-            "" => format!("Custom resource definition column (in JSONPath format): {}", column.json_path).into(),
+            "" => format!(
+                "Custom resource definition column (in JSONPath format): {}",
+                column.json_path
+            )
+            .into(),
             text => text.to_owned().into(),
         },
         priority: column.priority,
         cell: Cell::JsonPath(column.json_path.clone().into()),
     };
-    std::iter::once(cells::name_column()).chain(columns.iter().map(column)).collect()
+    std::iter::once(cells::name_column())
+        .chain(columns.iter().map(column))
+        .collect()
 }
 
 /// What users of a deprecated version are told: the definition's own words, or where to go.
@@ -94,12 +135,19 @@ fn deprecation(definition: &Definition, version: &Version) -> Option<String> {
     }
     let (group, kind) = (&definition.spec.group, &definition.spec.names.kind);
     let is_better = |other: &&Version| {
-        other.served && !other.deprecated && versions::by_preference(&other.name, &version.name).is_lt()
+        other.served
+            && !other.deprecated
+            && versions::by_preference(&other.name, &version.name).is_lt()
     };
     let better = definition.spec.versions.iter().filter(is_better);
     let best = better.min_by(|left, right| versions::by_preference(&left.name, &right.name));
-    let instead = best.map(|best| format!("; use {group}/{} {kind}", best.name)).unwrap_or_default();
-    Some(format!("{group}/{} {kind} is deprecated{instead}", version.name))
+    let instead = best
+        .map(|best| format!("; use {group}/{} {kind}", best.name))
+        .unwrap_or_default();
+    Some(format!(
+        "{group}/{} {kind} is deprecated{instead}",
+        version.name
+    ))
 }
 
 #[cfg(test)]
@@ -117,7 +165,10 @@ mod tests {
         }
         let json = definition.to_string();
         let definition = Definition::read(json.as_bytes()).unwrap();
-        of(&definition, &Arc::new(Source::new(move || json.clone().into(), definition.digest)))
+        of(
+            &definition,
+            &Arc::new(Source::new(move || json.clone().into(), definition.digest)),
+        )
     }
 
     fn widgets() -> Value {
@@ -144,12 +195,26 @@ mod tests {
     fn each_served_version_is_a_kind() {
         assert!(kinds(widgets(), false).is_empty());
         let kinds = kinds(widgets(), true);
-        let [v1, v1beta1] = &kinds[..] else { panic!("{kinds:?}") };
-        assert_eq!((v1.api_version(), v1beta1.api_version()), ("example.com/v1".into(), "example.com/v1beta1".into()));
-        assert_eq!((&*v1.storage_prefix, &*v1.short_names[0]), ("/registry/example.com/widgets/", "w"));
+        let [v1, v1beta1] = &kinds[..] else {
+            panic!("{kinds:?}")
+        };
+        assert_eq!(
+            (v1.api_version(), v1beta1.api_version()),
+            ("example.com/v1".into(), "example.com/v1beta1".into())
+        );
+        assert_eq!(
+            (&*v1.storage_prefix, &*v1.short_names[0]),
+            ("/registry/example.com/widgets/", "w")
+        );
         assert!(v1.has_status() && v1.find_subresource("scale").is_some() && !v1beta1.has_status());
         assert_eq!(v1.selectable_fields[0].name, "spec.color");
-        assert_eq!(v1.columns.iter().map(|column| &*column.name).collect::<Vec<_>>(), ["Name", "Color"]);
+        assert_eq!(
+            v1.columns
+                .iter()
+                .map(|column| &*column.name)
+                .collect::<Vec<_>>(),
+            ["Name", "Color"]
+        );
         assert_eq!(v1.deprecation, None);
         let text = "example.com/v1beta1 Widget is deprecated; use example.com/v1 Widget";
         assert_eq!(v1beta1.deprecation.as_deref(), Some(text));

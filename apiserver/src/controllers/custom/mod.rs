@@ -1,7 +1,8 @@
 //! Custom kinds: what becomes of CustomResourceDefinitions.
 //!
-//! Every server follows the definitions through its watch cache and serves what they define ([`follow`]). Each of them also gives
-//! names ([`names`]) and cleans up ([`cleanup`]); their writes depend on what was read, so it does not matter who is first.
+//! Every server follows the definitions through its watch cache and serves what they define
+//! ([`follow`]). Each of them also gives names ([`names`]) and cleans up ([`cleanup`]); their
+//! writes depend on what was read, so it does not matter who is first.
 
 mod cleanup;
 mod conversion;
@@ -24,13 +25,19 @@ use tokio::task::JoinSet;
 /// Before a status that could not be written is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The kinds of a definition that is not served, such as one from the history. They convert nothing.
+/// The kinds of a definition that is not served, such as one from the history. They convert
+/// nothing.
 pub(crate) fn kinds_of(json: &bytes::Bytes) -> Vec<apiserver_registry::Kind> {
-    let Ok(definition) = definition::Definition::read(json) else { return Vec::new() };
+    let Ok(definition) = definition::Definition::read(json) else {
+        return Vec::new();
+    };
     let json = json.clone();
     kinds::of(
         &definition,
-        &std::sync::Arc::new(apiserver_registry::Source::new(move || json.clone(), definition.digest)),
+        &std::sync::Arc::new(apiserver_registry::Source::new(
+            move || json.clone(),
+            definition.digest,
+        )),
     )
 }
 
@@ -45,10 +52,18 @@ pub struct Custom {
 impl Custom {
     /// Serves what is defined already.
     pub async fn start(cluster: Cluster) -> Custom {
-        let kind = cluster.registry().served_resource(GROUP, RESOURCE).expect("a built-in kind");
+        let kind = cluster
+            .registry()
+            .served_resource(GROUP, RESOURCE)
+            .expect("a built-in kind");
         let mut follower = Follower::new(kind);
         follower.follow(&cluster).await;
-        Custom { cluster, follower, cleaning: HashSet::new(), cleanups: JoinSet::new() }
+        Custom {
+            cluster,
+            follower,
+            cleaning: HashSet::new(),
+            cleanups: JoinSet::new(),
+        }
     }
 
     /// Follows the definitions until the future is dropped.
@@ -76,7 +91,8 @@ impl Custom {
             let metadata = &known.definition.metadata;
             if known.definition.awaits_cleanup() && self.cleaning.insert(metadata.uid.clone()) {
                 let kind = self.follower.kind.clone();
-                self.cleanups.spawn(cleanup::run(self.cluster.clone(), kind, known.clone()));
+                self.cleanups
+                    .spawn(cleanup::run(self.cluster.clone(), kind, known.clone()));
             }
         }
     }

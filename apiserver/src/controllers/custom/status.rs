@@ -22,14 +22,20 @@ pub async fn settle(cluster: &Cluster, follower: &Follower) -> bool {
     if !follower.known().any(|known| is_open(&known)) {
         return true;
     }
-    // Sort by revision, so that the earliest CustomResourceDefinition gets a contested name on every server.
+    // Sort by revision, so that the earliest CustomResourceDefinition gets a contested name on
+    // every server.
     let mut all: Vec<Arc<Known>> = follower.known().cloned().collect();
     all.sort_by_key(|known| known.revision);
-    let mut accepted: Vec<Names> = all.iter().map(|known| known.definition.status.accepted_names.clone()).collect();
+    let mut accepted: Vec<Names> = all
+        .iter()
+        .map(|known| known.definition.status.accepted_names.clone())
+        .collect();
     let mut is_settled = true;
     for (index, known) in all.iter().enumerate().filter(|(_, known)| is_open(known)) {
         let with_names = all.iter().map(|known| &known.definition).zip(&accepted);
-        let Some(naming) = names::plan(&known.definition, with_names) else { continue };
+        let Some(naming) = names::plan(&known.definition, with_names) else {
+            continue;
+        };
         match write(cluster, &follower.kind, &known.definition, &naming).await {
             Ok(()) => accepted[index] = naming.accepted,
             Err(error) if error.is_not_found() => {}
@@ -54,10 +60,21 @@ async fn write(
     let now = time::now_seconds();
     let written = cluster.modify(&request, kind, "", name, |object| {
         // Somebody asks for other names meanwhile: the next sync is of those.
-        if Names::deserialize(object.sub("spec").sub("names")).is_ok_and(|names| names == definition.spec.names) {
-            object.object("status").put("acceptedNames", json!(naming.accepted));
+        if Names::deserialize(object.sub("spec").sub("names"))
+            .is_ok_and(|names| names == definition.spec.names)
+        {
+            object
+                .object("status")
+                .put("acceptedNames", json!(naming.accepted));
             for condition in &naming.conditions {
-                set_condition(object, &condition.kind, &condition.status, &condition.reason, &condition.message, &now);
+                set_condition(
+                    object,
+                    &condition.kind,
+                    &condition.status,
+                    &condition.reason,
+                    &condition.message,
+                    &now,
+                );
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! Rules for the objects of custom kinds: their schema, and what upstream asks of every one of them.
+//! Rules for the objects of custom kinds: their schema, and what upstream asks of every one of
+//! them.
 
 use apiserver_expressions::rules::Rules;
 use apiserver_registry::{Context, Strategy, at};
@@ -28,12 +29,24 @@ impl Strategy for Instances {
         self.check(context, object, None)
     }
 
-    fn validate_whole_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
+    fn validate_whole_update(
+        &self,
+        context: &Context<'_>,
+        object: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
         self.check(context, object, Some(old))
     }
 
-    fn validate_status_update(&self, context: &Context<'_>, object: &Value, old: &Value) -> Vec<FieldError> {
-        let Some(schema) = schema(context) else { return Vec::new() };
+    fn validate_status_update(
+        &self,
+        context: &Context<'_>,
+        object: &Value,
+        old: &Value,
+    ) -> Vec<FieldError> {
+        let Some(schema) = schema(context) else {
+            return Vec::new();
+        };
         let mut errors = Errors::new();
         if let (Some(status), Some(of_status)) = (object.get("status"), schema.property("status")) {
             errors.extend(of_status.validate(status, old.get("status"), "status"));
@@ -45,12 +58,22 @@ impl Strategy for Instances {
 
     fn warnings(&self, context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<String> {
         let finalizers = |object: &Value| -> Vec<String> {
-            object.sub("metadata").strings("finalizers").map(str::to_owned).collect()
+            object
+                .sub("metadata")
+                .strings("finalizers")
+                .map(str::to_owned)
+                .collect()
         };
         let known = old.map(finalizers).unwrap_or_default();
-        let mut new: Vec<String> = finalizers(object).into_iter().filter(|name| !known.contains(name)).collect();
+        let mut new: Vec<String> = finalizers(object)
+            .into_iter()
+            .filter(|name| !known.contains(name))
+            .collect();
         new.sort();
-        let mut warnings: Vec<String> = new.iter().flat_map(|name| warnings_about_finalizer(name)).collect();
+        let mut warnings: Vec<String> = new
+            .iter()
+            .flat_map(|name| warnings_about_finalizer(name))
+            .collect();
         warnings.append(&mut context.remarks.lock());
         warnings
     }
@@ -70,7 +93,9 @@ fn lists(schema: &Schema, object: &Value, old: Option<&Value>) -> Vec<FieldError
 
 impl Instances {
     fn check(&self, context: &Context<'_>, object: &Value, old: Option<&Value>) -> Vec<FieldError> {
-        let Some(schema) = schema(context) else { return Vec::new() };
+        let Some(schema) = schema(context) else {
+            return Vec::new();
+        };
         let mut errors = Errors::new();
         errors.extend(schema.validate(object, old, ""));
         if let Some(scale) = &self.scale {
@@ -110,7 +135,12 @@ impl Instances {
             let detail = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                           complete validation";
             let (field, detail) = ("<nil>".to_owned(), detail.to_owned());
-            errors.push(FieldError { kind: ErrorKind::Invalid, field, bad_value: Some(Value::Null), detail });
+            errors.push(FieldError {
+                kind: ErrorKind::Invalid,
+                field,
+                bad_value: Some(Value::Null),
+                detail,
+            });
         }
         errors
     }
@@ -133,9 +163,15 @@ fn check_replicas(object: &Value, path: &str, errors: &mut Errors) {
     match value.as_i64() {
         None if value.is_null() => {}
         None => errors.invalid(&root, 0, mistyped(path, value, "int64")),
-        Some(replicas) if replicas < 0 => errors.invalid(&root, replicas, "should be a non-negative integer"),
+        Some(replicas) if replicas < 0 => {
+            errors.invalid(&root, replicas, "should be a non-negative integer")
+        }
         Some(replicas) if replicas > MAX_REPLICAS => {
-            errors.invalid(&root, replicas, format!("should be less than or equal to {MAX_REPLICAS}"));
+            errors.invalid(
+                &root,
+                replicas,
+                format!("should be less than or equal to {MAX_REPLICAS}"),
+            );
         }
         Some(_) => {}
     }
@@ -155,9 +191,16 @@ fn mistyped(path: &str, value: &Value, wanted: &str) -> String {
 
 fn warnings_about_finalizer(name: &str) -> Vec<String> {
     let tell = |message: &str| format!("metadata.finalizers: {name:?}: {message}");
-    let mut warnings: Vec<String> = names::qualified_name(name).iter().map(|message| tell(message)).collect();
+    let mut warnings: Vec<String> = names::qualified_name(name)
+        .iter()
+        .map(|message| tell(message))
+        .collect();
     if !name.contains('/') && !meta::is_standard_finalizer(name) {
-        let path = if name.contains('.') { " including a path (/)" } else { "" };
+        let path = if name.contains('.') {
+            " including a path (/)"
+        } else {
+            ""
+        };
         warnings.push(tell(&format!(
             "prefer a domain-qualified finalizer name{path} to avoid accidental conflicts with other finalizer writers"
         )));
@@ -176,8 +219,14 @@ mod tests {
         let table = [
             (json!({}), None),
             (json!({"spec": {"replicas": 3}}), None),
-            (json!({"spec": {"replicas": -1}}), Some("should be a non-negative integer")),
-            (json!({"spec": {"replicas": 3_000_000_000_i64}}), Some("should be less than or equal to 2147483647")),
+            (
+                json!({"spec": {"replicas": -1}}),
+                Some("should be a non-negative integer"),
+            ),
+            (
+                json!({"spec": {"replicas": 3_000_000_000_i64}}),
+                Some("should be less than or equal to 2147483647"),
+            ),
             (
                 json!({"spec": {"replicas": "x"}}),
                 Some(r#".spec.replicas accessor error: "x" is of the type string, expected int64"#),
@@ -186,14 +235,19 @@ mod tests {
         for (object, expected) in table {
             let mut errors = Errors::new();
             check_replicas(&object, ".spec.replicas", &mut errors);
-            assert_eq!(errors.into_vec().first().map(|error| error.detail.as_str()), expected, "{object}");
+            assert_eq!(
+                errors.into_vec().first().map(|error| error.detail.as_str()),
+                expected,
+                "{object}"
+            );
         }
     }
 
     #[test]
     fn finalizers_should_have_a_domain() {
         assert!(
-            warnings_about_finalizer("example.com/hold").is_empty() && warnings_about_finalizer("orphan").is_empty()
+            warnings_about_finalizer("example.com/hold").is_empty()
+                && warnings_about_finalizer("orphan").is_empty()
         );
         assert!(warnings_about_finalizer("hold.example.com")[0].contains("including a path (/)"));
     }

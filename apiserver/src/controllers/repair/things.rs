@@ -1,4 +1,5 @@
-//! The two sorts of things that Services hold, and what is said about mistakes: upstream's reasons and messages.
+//! The two sorts of things that Services hold, and what is said about mistakes: upstream's reasons
+//! and messages.
 
 use std::net::IpAddr;
 
@@ -29,7 +30,11 @@ impl Things for Addresses {
     const REPORTER: &'static str = "ipallocator-repair-controller";
 
     fn fits(&self, thing: &str) -> bool {
-        thing.parse().is_ok_and(|address| self.0.iter().any(|range| addresses::belongs(*range, address)))
+        thing.parse().is_ok_and(|address| {
+            self.0
+                .iter()
+                .any(|range| addresses::belongs(*range, address))
+        })
     }
 
     fn claim(thing: &str, holder: &Holder, now: &str) -> Value {
@@ -39,35 +44,66 @@ impl Things for Addresses {
     fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
         let family = |thing: &str| if thing.contains(':') { "IPv6" } else { "IPv4" };
         Some(match mistake {
-            Mistake::Outside { thing, .. } if thing.parse::<IpAddr>().is_err() => {
-                ("ClusterIPNotValid", format!("Cluster IP {thing} is not a valid IP; please recreate Service"))
-            }
+            Mistake::Outside { thing, .. } if thing.parse::<IpAddr>().is_err() => (
+                "ClusterIPNotValid",
+                format!("Cluster IP {thing} is not a valid IP; please recreate Service"),
+            ),
             Mistake::Outside { thing, .. } => {
                 let family = family(thing);
                 let location = "is not within any configured Service CIDR; please recreate service";
-                ("ClusterIPOutOfRange", format!("Cluster IP [{family}]: {thing} {location}"))
+                (
+                    "ClusterIPOutOfRange",
+                    format!("Cluster IP [{family}]: {thing} {location}"),
+                )
             }
             Mistake::Twice { thing, .. } => {
                 let family = family(thing);
-                let message =
-                    format!("Cluster IP [{family}]:{thing} was assigned to multiple services; please recreate service");
+                let message = format!(
+                    "Cluster IP [{family}]:{thing} was assigned to multiple services; please recreate service"
+                );
                 ("ClusterIPAlreadyAllocated", message)
             }
-            Mistake::Unclaimed { thing, claim: None, .. } => {
+            Mistake::Unclaimed {
+                thing, claim: None, ..
+            } => {
                 let family = family(thing);
-                ("ClusterIPNotAllocated", format!("Cluster IP [{family}]: {thing} is not allocated; repairing"))
+                (
+                    "ClusterIPNotAllocated",
+                    format!("Cluster IP [{family}]: {thing} is not allocated; repairing"),
+                )
             }
-            Mistake::Unclaimed { holder: Holder { namespace, name, .. }, thing, claim: Some(_) } => {
+            Mistake::Unclaimed {
+                holder: Holder {
+                    namespace, name, ..
+                },
+                thing,
+                claim: Some(_),
+            } => {
                 let (family, service) = (family(thing), format!("{namespace}/{name}"));
                 let message = "has a wrong reference; repairing";
-                ("ClusterIPNotAllocated", format!("the ClusterIP [{family}]: {thing} for Service {service} {message}"))
+                (
+                    "ClusterIPNotAllocated",
+                    format!("the ClusterIP [{family}]: {thing} for Service {service} {message}"),
+                )
             }
             Mistake::Leaked { claim, owner } => {
                 let (reason, what) = match owner {
-                    None => ("IPAddressNotAllocated", "appears to have leaked: cleaning up"),
-                    Some(_) => ("IPAddressWrongReference", "has a wrong reference; cleaning up"),
+                    None => (
+                        "IPAddressNotAllocated",
+                        "appears to have leaked: cleaning up",
+                    ),
+                    Some(_) => (
+                        "IPAddressWrongReference",
+                        "has a wrong reference; cleaning up",
+                    ),
                 };
-                (reason, format!("IPAddress: {} for Service {}/{} {what}", claim.thing, claim.namespace, claim.name))
+                (
+                    reason,
+                    format!(
+                        "IPAddress: {} for Service {}/{} {what}",
+                        claim.thing, claim.namespace, claim.name
+                    ),
+                )
             }
         })
     }
@@ -90,16 +126,22 @@ impl Things for NodePorts {
     fn words(&self, mistake: &Mistake<'_>) -> Option<(&'static str, String)> {
         match mistake {
             Mistake::Outside { thing, .. } => {
-                let location = format!("is not within the port range {}; please recreate service", self.0);
+                let location = format!(
+                    "is not within the port range {}; please recreate service",
+                    self.0
+                );
                 Some(("PortOutOfRange", format!("Port {thing} {location}")))
             }
             Mistake::Twice { thing, .. } => {
-                let message = format!("Port {thing} was assigned to multiple services; please recreate service");
+                let message = format!(
+                    "Port {thing} was assigned to multiple services; please recreate service"
+                );
                 Some(("PortAlreadyAllocated", message))
             }
-            Mistake::Unclaimed { thing, .. } => {
-                Some(("PortNotAllocated", format!("Port {thing} is not allocated; repairing")))
-            }
+            Mistake::Unclaimed { thing, .. } => Some((
+                "PortNotAllocated",
+                format!("Port {thing} is not allocated; repairing"),
+            )),
             Mistake::Leaked { .. } => None,
         }
     }

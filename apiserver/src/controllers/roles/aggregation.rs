@@ -1,6 +1,7 @@
 //! ClusterRoles with an aggregationRule: their rules are those of all roles that it selects.
 //!
-//! Every server does it after each change of a ClusterRole. They come to the same result, so the second writes nothing.
+//! Every server does it after each change of a ClusterRole. They come to the same result, so the
+//! second writes nothing.
 
 use std::time::Duration;
 
@@ -34,16 +35,21 @@ pub(super) async fn keep(cluster: &Cluster) {
 }
 
 pub(super) async fn run(cluster: &Cluster) {
-    let Some(kind) = cluster.registry().served_resource(GROUP, "clusterroles") else { return };
+    let Some(kind) = cluster.registry().served_resource(GROUP, "clusterroles") else {
+        return;
+    };
     for (name, rules) in plan(relevant(&cluster.cache().snapshot(&kind))) {
         let set = |role: &mut Value| {
             role["rules"] = rules.clone();
             Ok(())
         };
         let request = Request::to_create(&kind, "", &name, &Value::Null);
-        // A role that is gone meanwhile needs no rules; after anything else the next change brings another try.
+        // A role that is gone meanwhile needs no rules; after anything else the next change brings
+        // another try.
         match cluster.modify(&request, &kind, "", &name, set).await {
-            Err(error) if !error.is_not_found() => tracing::warn!(%error, name, "an aggregated role stays as it was"),
+            Err(error) if !error.is_not_found() => {
+                tracing::warn!(%error, name, "an aggregated role stays as it was")
+            }
             _ => {}
         }
     }
@@ -53,18 +59,33 @@ pub(super) async fn run(cluster: &Cluster) {
 fn relevant(roles: &Snapshot) -> Vec<Value> {
     const MARK: &[u8] = b"\"aggregationRule\"";
     let is_marked = |json: &[u8]| json.windows(MARK.len()).any(|window| window == MARK);
-    let wholes: Vec<Value> =
-        roles.iter().filter(|role| is_marked(&role.to_json())).filter_map(|role| role.value().ok()).collect();
+    let wholes: Vec<Value> = roles
+        .iter()
+        .filter(|role| is_marked(&role.to_json()))
+        .filter_map(|role| role.value().ok())
+        .collect();
     let selectors: Vec<Selector> = wholes.iter().flat_map(selectors).collect();
     let is_part = |name: &str| !wholes.iter().any(|whole| meta::name(whole) == name);
-    let parts = roles.iter().filter(|role| selectors.iter().any(|selector| selector.matches(role.as_ref())));
-    let parts: Vec<Value> = parts.filter(|role| is_part(role.name())).filter_map(|role| role.value().ok()).collect();
+    let parts = roles.iter().filter(|role| {
+        selectors
+            .iter()
+            .any(|selector| selector.matches(role.as_ref()))
+    });
+    let parts: Vec<Value> = parts
+        .filter(|role| is_part(role.name()))
+        .filter_map(|role| role.value().ok())
+        .collect();
     wholes.into_iter().chain(parts).collect()
 }
 
 fn selectors(role: &Value) -> Vec<Selector> {
-    let selectors = role.sub("aggregationRule").items("clusterRoleSelectors").iter();
-    selectors.filter_map(|selector| Selector::from_value(selector).ok()).collect()
+    let selectors = role
+        .sub("aggregationRule")
+        .items("clusterRoleSelectors")
+        .iter();
+    selectors
+        .filter_map(|selector| Selector::from_value(selector).ok())
+        .collect()
 }
 
 /// The roles whose rules are not what they should be, with the right ones.
@@ -90,14 +111,26 @@ fn plan(mut roles: Vec<Value>) -> Vec<(String, Value)> {
             break;
         }
     }
-    let changed = wholes.iter().filter(|(whole, _)| !same(roles[*whole].sub("rules"), before[*whole].sub("rules")));
-    changed.map(|(whole, _)| (meta::name(&roles[*whole]).to_owned(), roles[*whole].sub("rules").clone())).collect()
+    let changed = wholes
+        .iter()
+        .filter(|(whole, _)| !same(roles[*whole].sub("rules"), before[*whole].sub("rules")));
+    changed
+        .map(|(whole, _)| {
+            (
+                meta::name(&roles[*whole]).to_owned(),
+                roles[*whole].sub("rules").clone(),
+            )
+        })
+        .collect()
 }
 
 fn gathered(roles: &[Value], whole: usize, selectors: &[Selector]) -> Value {
     let mut rules: Vec<Value> = Vec::new();
     for selector in selectors {
-        let parts = roles.iter().enumerate().filter(|(index, role)| *index != whole && selector.matches(*role));
+        let parts = roles
+            .iter()
+            .enumerate()
+            .filter(|(index, role)| *index != whole && selector.matches(*role));
         for rule in parts.flat_map(|(_, role)| role.items("rules")) {
             if !rules.contains(rule) {
                 rules.push(rule.clone());
@@ -133,8 +166,10 @@ mod tests {
             part("others", "none"),
         ];
         let plan = plan(roles.clone());
-        let expected =
-            [("admin".to_owned(), json!([rule("secrets"), rule("pods")])), ("view".to_owned(), json!([rule("pods")]))];
+        let expected = [
+            ("admin".to_owned(), json!([rule("secrets"), rule("pods")])),
+            ("view".to_owned(), json!([rule("pods")])),
+        ];
         assert_eq!(plan, expected);
 
         let mut done = roles;

@@ -1,4 +1,5 @@
-//! Whether stored values can be decrypted, without a store or a server. `keelson backup verify` uses it.
+//! Whether stored values can be decrypted, without a store or a server. `keelson backup verify`
+//! uses it.
 
 use std::path::Path;
 
@@ -29,13 +30,17 @@ impl Check {
 
     pub async fn value(&self, key: &[u8], stored: Bytes) -> Finding {
         let plain = match self.0.providers(key) {
-            Some(_) if stored.starts_with(KMS) && self.0.health().is_err() => return Finding::Unchecked,
+            Some(_) if stored.starts_with(KMS) && self.0.health().is_err() => {
+                return Finding::Unchecked;
+            }
             Some(providers) => providers
                 .decrypt(key, &stored)
                 .await
                 .map(|decrypted| decrypted.value)
                 .map_err(|error| error.to_string()),
-            None => undecryptable(&stored).map(str::to_owned).map_or(Ok(stored), Err),
+            None => undecryptable(&stored)
+                .map(str::to_owned)
+                .map_or(Ok(stored), Err),
         };
         plain.map_or_else(Finding::Unreadable, Finding::Readable)
     }

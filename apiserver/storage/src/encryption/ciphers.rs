@@ -2,7 +2,8 @@
 
 use aws_lc_rs::aead::{self, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::cipher::{
-    self, DecryptionContext, EncryptionContext, PaddedBlockDecryptingKey, PaddedBlockEncryptingKey, UnboundCipherKey,
+    self, DecryptionContext, EncryptionContext, PaddedBlockDecryptingKey, PaddedBlockEncryptingKey,
+    UnboundCipherKey,
 };
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hkdf;
@@ -22,7 +23,8 @@ pub(super) enum Algorithm {
     AesCbc,
     /// Nonce (24 bytes), tag, ciphertext.
     Secretbox,
-    /// KMS v2: 32 random bytes, by which HKDF-SHA256 derives a key from the seed, then AES-GCM under that key.
+    /// KMS v2: 32 random bytes, by which HKDF-SHA256 derives a key from the seed, then AES-GCM
+    /// under that key.
     DerivedAesGcm,
 }
 
@@ -45,7 +47,13 @@ impl Algorithm {
     }
 
     /// Appends the encrypted value to `out`.
-    pub fn encrypt(self, secret: &[u8], key: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Unspecified> {
+    pub fn encrypt(
+        self,
+        secret: &[u8],
+        key: &[u8],
+        plain: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), Unspecified> {
         // Room for the longest nonces and tag, so that nothing is copied twice.
         out.reserve(plain.len() + 64);
         match self {
@@ -55,20 +63,29 @@ impl Algorithm {
                 let start = out.len();
                 out.extend_from_slice(plain);
                 let nonce = Nonce::assume_unique_for_key(nonce);
-                let tag = gcm(secret)?.seal_in_place_separate_tag(nonce, Aad::from(key), &mut out[start..])?;
+                let tag = gcm(secret)?.seal_in_place_separate_tag(
+                    nonce,
+                    Aad::from(key),
+                    &mut out[start..],
+                )?;
                 out.extend_from_slice(tag.as_ref());
             }
             Algorithm::AesCbc => {
                 let (iv, mut data) = (random::<CBC_IV>()?, plain.to_vec());
                 let context = EncryptionContext::Iv128(iv.into());
-                PaddedBlockEncryptingKey::cbc_pkcs7(aes(secret)?)?.less_safe_encrypt(&mut data, context)?;
+                PaddedBlockEncryptingKey::cbc_pkcs7(aes(secret)?)?
+                    .less_safe_encrypt(&mut data, context)?;
                 out.extend_from_slice(&iv);
                 out.append(&mut data);
             }
             Algorithm::Secretbox => {
                 let nonce: [u8; SECRETBOX_NONCE] = random()?;
                 out.extend_from_slice(&nonce);
-                out.append(&mut secretbox(secret)?.encrypt(&nonce.into(), plain).map_err(|_| Unspecified)?);
+                out.append(
+                    &mut secretbox(secret)?
+                        .encrypt(&nonce.into(), plain)
+                        .map_err(|_| Unspecified)?,
+                );
             }
             Algorithm::DerivedAesGcm => {
                 let info: [u8; HKDF_INFO] = random()?;
@@ -85,23 +102,36 @@ impl Algorithm {
             Algorithm::AesGcm => {
                 let (nonce, data) = stored.split_first_chunk::<NONCE_LEN>().ok_or(Unspecified)?;
                 let (nonce, mut data) = (Nonce::assume_unique_for_key(*nonce), data.to_vec());
-                let length = gcm(secret)?.open_in_place(nonce, Aad::from(key), &mut data)?.len();
+                let length = gcm(secret)?
+                    .open_in_place(nonce, Aad::from(key), &mut data)?
+                    .len();
                 data.truncate(length);
                 Ok(data)
             }
             Algorithm::AesCbc => {
                 let (iv, data) = stored.split_first_chunk::<CBC_IV>().ok_or(Unspecified)?;
                 let (context, mut data) = (DecryptionContext::Iv128((*iv).into()), data.to_vec());
-                let length = PaddedBlockDecryptingKey::cbc_pkcs7(aes(secret)?)?.decrypt(&mut data, context)?.len();
+                let length = PaddedBlockDecryptingKey::cbc_pkcs7(aes(secret)?)?
+                    .decrypt(&mut data, context)?
+                    .len();
                 data.truncate(length);
                 // CBC has no tag, and one wrong key in 256 gives a valid padding.
                 let is_object = data.starts_with(b"k8s\0")
-                    || data.starts_with(b"{") && serde_json::from_slice::<IgnoredAny>(&data).is_ok();
-                if is_object { Ok(data) } else { Err(Unspecified) }
+                    || data.starts_with(b"{")
+                        && serde_json::from_slice::<IgnoredAny>(&data).is_ok();
+                if is_object {
+                    Ok(data)
+                } else {
+                    Err(Unspecified)
+                }
             }
             Algorithm::Secretbox => {
-                let (nonce, data) = stored.split_first_chunk::<SECRETBOX_NONCE>().ok_or(Unspecified)?;
-                secretbox(secret)?.decrypt(&(*nonce).into(), data).map_err(|_| Unspecified)
+                let (nonce, data) = stored
+                    .split_first_chunk::<SECRETBOX_NONCE>()
+                    .ok_or(Unspecified)?;
+                secretbox(secret)?
+                    .decrypt(&(*nonce).into(), data)
+                    .map_err(|_| Unspecified)
             }
             Algorithm::DerivedAesGcm => {
                 let (info, data) = stored.split_first_chunk::<HKDF_INFO>().ok_or(Unspecified)?;
@@ -146,7 +176,9 @@ fn derive(seed: &[u8], info: &[u8]) -> Result<[u8; 32], Unspecified> {
         return Err(Unspecified);
     }
     let mut key = [0; 32];
-    hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, seed).expand(&[info], hkdf::HKDF_SHA256)?.fill(&mut key)?;
+    hkdf::Prk::new_less_safe(hkdf::HKDF_SHA256, seed)
+        .expand(&[info], hkdf::HKDF_SHA256)?
+        .fill(&mut key)?;
     Ok(key)
 }
 
@@ -157,20 +189,42 @@ mod tests {
     #[test]
     fn only_the_right_secret_opens_a_whole_value() {
         let plain = br#"{"metadata":{"name":"a value of more than one block"}}"#;
-        for algorithm in [Algorithm::AesGcm, Algorithm::AesCbc, Algorithm::Secretbox, Algorithm::DerivedAesGcm] {
+        for algorithm in [
+            Algorithm::AesGcm,
+            Algorithm::AesCbc,
+            Algorithm::Secretbox,
+            Algorithm::DerivedAesGcm,
+        ] {
             for length in algorithm.key_lengths() {
                 let (secret, mut stored) = (vec![0xff; *length], Vec::new());
-                algorithm.encrypt(&secret, b"/a", plain, &mut stored).expect("encrypted");
-                assert_eq!(algorithm.decrypt(&secret, b"/a", &stored).expect("decrypted"), plain);
+                algorithm
+                    .encrypt(&secret, b"/a", plain, &mut stored)
+                    .expect("encrypted");
+                assert_eq!(
+                    algorithm
+                        .decrypt(&secret, b"/a", &stored)
+                        .expect("decrypted"),
+                    plain
+                );
                 for number in 0..1000_u16 {
                     let wrong = number.to_be_bytes().repeat(length / 2);
-                    assert!(algorithm.decrypt(&wrong, b"/a", &stored).is_err(), "{algorithm:?} {number}");
+                    assert!(
+                        algorithm.decrypt(&wrong, b"/a", &stored).is_err(),
+                        "{algorithm:?} {number}"
+                    );
                 }
                 for end in 0..stored.len() {
-                    assert!(algorithm.decrypt(&secret, b"/a", &stored[..end]).is_err(), "{algorithm:?} cut at {end}");
+                    assert!(
+                        algorithm.decrypt(&secret, b"/a", &stored[..end]).is_err(),
+                        "{algorithm:?} cut at {end}"
+                    );
                 }
                 let is_bound = matches!(algorithm, Algorithm::AesGcm | Algorithm::DerivedAesGcm);
-                assert_eq!(algorithm.decrypt(&secret, b"/b", &stored).is_err(), is_bound, "{algorithm:?}");
+                assert_eq!(
+                    algorithm.decrypt(&secret, b"/b", &stored).is_err(),
+                    is_bound,
+                    "{algorithm:?}"
+                );
             }
         }
     }

@@ -1,4 +1,5 @@
-//! The EncryptionConfiguration file (`apiserver.config.k8s.io/v1`), validated as upstream's `validation_encryption.go` does.
+//! The EncryptionConfiguration file (`apiserver.config.k8s.io/v1`), validated as upstream's
+//! `validation_encryption.go` does.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,8 +18,10 @@ use super::ciphers::Algorithm;
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KMS_TIMEOUT: Duration = Duration::from_secs(3);
 /// As tolerant as Go's decoder.
-const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// A valid configuration.
 pub(super) struct Configuration {
@@ -42,8 +45,16 @@ pub(super) struct Pattern {
 
 pub(super) enum ProviderConfig {
     Identity,
-    Key { algorithm: Algorithm, name: String, secret: Vec<u8> },
-    Kms { name: String, socket: String, timeout: Duration },
+    Key {
+        algorithm: Algorithm,
+        name: String,
+        secret: Vec<u8>,
+    },
+    Kms {
+        name: String,
+        socket: String,
+        timeout: Duration,
+    },
 }
 
 #[derive(Deserialize)]
@@ -101,24 +112,33 @@ struct FileKms {
 
 impl Pattern {
     pub fn new(group: &str, resource: &str) -> Pattern {
-        Pattern { group: group.to_owned(), resource: resource.to_owned() }
+        Pattern {
+            group: group.to_owned(),
+            resource: resource.to_owned(),
+        }
     }
 
     fn parse(text: &str) -> Result<Pattern, &'static str> {
         let (resource, group) = text.split_once('.').unwrap_or((text, ""));
         match (resource, group) {
-            _ if text.to_lowercase() != text => Err("resource name should not contain capital letters"),
-            _ if text == "*" => {
-                Err("use '*.' to encrypt all the resources from core API group or *.* to encrypt all resources")
+            _ if text.to_lowercase() != text => {
+                Err("resource name should not contain capital letters")
             }
+            _ if text == "*" => Err(
+                "use '*.' to encrypt all the resources from core API group or *.* to encrypt all resources",
+            ),
             ("apiserveripinfo" | "serviceipallocations" | "servicenodeportallocations", "") => {
                 Err("resources which do not have REST API/s cannot be encrypted")
             }
             (_, "events.k8s.io") => Err(
                 "'*.events.k8s.io' objects are stored using the 'events' API group in etcd. Use 'events' instead in the config file",
             ),
-            (_, "extensions") => Err("'extensions' group has been removed and cannot be used for encryption"),
-            (_, "*") if resource != "*" => Err("encrypting the same resource across groups is not supported"),
+            (_, "extensions") => {
+                Err("'extensions' group has been removed and cannot be used for encryption")
+            }
+            (_, "*") if resource != "*" => {
+                Err("encrypting the same resource across groups is not supported")
+            }
             _ => Ok(Pattern::new(group, resource)),
         }
     }
@@ -131,19 +151,26 @@ impl Pattern {
 
 impl Configuration {
     pub fn read(path: &Path) -> Result<Configuration, Error> {
-        Configuration::parse(&config_file::read_text(path)?).map_err(|problem| Error::in_file(path, problem))
+        Configuration::parse(&config_file::read_text(path)?)
+            .map_err(|problem| Error::in_file(path, problem))
     }
 
     /// None if the file still has this hash.
     pub(super) fn read_if_changed(path: &Path, hash: &str) -> Result<Option<Configuration>, Error> {
         let is_unchanged = hash_of(&config_file::read_text(path)?) == hash;
-        (!is_unchanged).then(|| Configuration::read(path)).transpose()
+        (!is_unchanged)
+            .then(|| Configuration::read(path))
+            .transpose()
     }
 
     pub fn parse(text: &str) -> Result<Configuration, String> {
         let file: File = config_file::from_yaml(text)?;
-        if file.api_version != API_VERSION || !matches!(&*file.kind, "EncryptionConfiguration" | "EncryptionConfig") {
-            return Err(format!("expected apiVersion {API_VERSION} and kind EncryptionConfiguration"));
+        if file.api_version != API_VERSION
+            || !matches!(&*file.kind, "EncryptionConfiguration" | "EncryptionConfig")
+        {
+            return Err(format!(
+                "expected apiVersion {API_VERSION} and kind EncryptionConfiguration"
+            ));
         }
         if file.resources.is_empty() {
             return Err("resources: Required value: at least one resources is required".to_owned());
@@ -154,14 +181,24 @@ impl Configuration {
             let resources = patterns(&section.resources, &sections, &format!("{field}.resources"))?;
             let mut providers = Vec::new();
             for (index, provider) in section.providers.iter().enumerate() {
-                providers.extend(provider.validate(&format!("{field}.providers[{index}]"), &mut kms_names)?);
+                providers.extend(
+                    provider.validate(&format!("{field}.providers[{index}]"), &mut kms_names)?,
+                );
             }
             if providers.is_empty() {
-                return Err(format!("{field}.providers: Required value: at least one provider is required"));
+                return Err(format!(
+                    "{field}.providers: Required value: at least one provider is required"
+                ));
             }
-            sections.push(Section { resources, providers });
+            sections.push(Section {
+                resources,
+                providers,
+            });
         }
-        Ok(Configuration { sections, hash: hash_of(text) })
+        Ok(Configuration {
+            sections,
+            hash: hash_of(text),
+        })
     }
 }
 
@@ -171,22 +208,36 @@ fn hash_of(text: &str) -> String {
 
 fn patterns(names: &[String], earlier: &[Section], field: &str) -> Result<Vec<Pattern>, String> {
     if names.is_empty() {
-        return Err(format!("{field}: Required value: at least one resource is required"));
+        return Err(format!(
+            "{field}: Required value: at least one resource is required"
+        ));
     }
     let mut patterns: Vec<Pattern> = Vec::new();
     for (index, name) in names.iter().enumerate() {
         let invalid = |why: &str| format!("{field}[{index}]: Invalid value: {name:?}: {why}");
         let pattern = Pattern::parse(name).map_err(invalid)?;
         if patterns.contains(&pattern) {
-            return Err(invalid("the same resource cannot be specified multiple times"));
+            return Err(invalid(
+                "the same resource cannot be specified multiple times",
+            ));
         }
-        if patterns.iter().any(|other| other.masks(&pattern) || pattern.masks(other)) {
+        if patterns
+            .iter()
+            .any(|other| other.masks(&pattern) || pattern.masks(other))
+        {
             return Err(invalid(
                 "using overlapping resources such as 'secrets' and '*.' in the same resource list is not allowed as they will be masked",
             ));
         }
-        if let Some(mask) = earlier.iter().flat_map(|section| &section.resources).find(|other| other.masks(&pattern)) {
-            return Err(format!("resource {name:?} is masked by earlier rule \"*.{}\"", mask.group));
+        if let Some(mask) = earlier
+            .iter()
+            .flat_map(|section| &section.resources)
+            .find(|other| other.masks(&pattern))
+        {
+            return Err(format!(
+                "resource {name:?} is masked by earlier rule \"*.{}\"",
+                mask.group
+            ));
         }
         patterns.push(pattern);
     }
@@ -194,15 +245,26 @@ fn patterns(names: &[String], earlier: &[Section], field: &str) -> Result<Vec<Pa
 }
 
 impl FileProvider {
-    fn validate(&self, field: &str, kms_names: &mut BTreeSet<String>) -> Result<Vec<ProviderConfig>, String> {
-        match (&self.identity, &self.aesgcm, &self.aescbc, &self.secretbox, &self.kms) {
+    fn validate(
+        &self,
+        field: &str,
+        kms_names: &mut BTreeSet<String>,
+    ) -> Result<Vec<ProviderConfig>, String> {
+        match (
+            &self.identity,
+            &self.aesgcm,
+            &self.aescbc,
+            &self.secretbox,
+            &self.kms,
+        ) {
             (Some(_), None, None, None, None) => Ok(vec![ProviderConfig::Identity]),
             (None, Some(keys), None, None, None) => keys.validate(Algorithm::AesGcm, field),
             (None, None, Some(keys), None, None) => keys.validate(Algorithm::AesCbc, field),
             (None, None, None, Some(keys), None) => keys.validate(Algorithm::Secretbox, field),
-            (None, None, None, None, Some(kms)) => {
-                Ok(vec![kms.validate(kms_names).map_err(|problem| format!("{field}.kms.{problem}"))?])
-            }
+            (None, None, None, None, Some(kms)) => Ok(vec![
+                kms.validate(kms_names)
+                    .map_err(|problem| format!("{field}.kms.{problem}"))?,
+            ]),
             (None, None, None, None, None) => Err(format!(
                 "{field}: provider does not contain any of the expected providers: KMS, AESGCM, AESCBC, Secretbox, Identity"
             )),
@@ -217,22 +279,33 @@ impl FileKeys {
     fn validate(&self, algorithm: Algorithm, field: &str) -> Result<Vec<ProviderConfig>, String> {
         let field = format!("{field}.{}.keys", algorithm.name());
         if self.keys.is_empty() {
-            return Err(format!("{field}: Required value: at least one keys is required"));
+            return Err(format!(
+                "{field}: Required value: at least one keys is required"
+            ));
         }
         let mut keys = Vec::new();
         for (index, key) in self.keys.iter().enumerate() {
             if key.name.is_empty() {
-                return Err(format!("{field}[{index}].name: Required value: name is a mandatory field for a key"));
+                return Err(format!(
+                    "{field}[{index}].name: Required value: name is a mandatory field for a key"
+                ));
             }
-            let invalid = |why: &str| format!("{field}[{index}].secret: Invalid value: \"REDACTED\": {why}");
+            let invalid =
+                |why: &str| format!("{field}[{index}].secret: Invalid value: \"REDACTED\": {why}");
             let secret = BASE64.decode(key.secret.replace(['\r', '\n'], ""));
             let secret = secret.map_err(|_| invalid("secrets must be base64 encoded"))?;
             let (length, expected) = (secret.len(), algorithm.key_lengths());
             if !expected.contains(&length) {
-                let why = format!("secret is not of the expected length, got {length}, expected one of {expected:?}");
+                let why = format!(
+                    "secret is not of the expected length, got {length}, expected one of {expected:?}"
+                );
                 return Err(invalid(&why));
             }
-            keys.push(ProviderConfig::Key { algorithm, name: key.name.clone(), secret });
+            keys.push(ProviderConfig::Key {
+                algorithm,
+                name: key.name.clone(),
+                secret,
+            });
         }
         Ok(keys)
     }
@@ -242,29 +315,53 @@ impl FileKms {
     fn validate(&self, names: &mut BTreeSet<String>) -> Result<ProviderConfig, String> {
         let name = self.name.clone();
         if self.api_version != "v2" {
-            return Err("apiVersion: only v2 is supported; KMS v1, the default, is deprecated".to_owned());
+            return Err(
+                "apiVersion: only v2 is supported; KMS v1, the default, is deprecated".to_owned(),
+            );
         }
         if name.is_empty() {
-            return Err("name: Required value: name is a mandatory field for a provider".to_owned());
+            return Err(
+                "name: Required value: name is a mandatory field for a provider".to_owned(),
+            );
         }
         if name.contains(':') {
-            return Err(format!("name: invalid KMS provider name {name}, must not contain ':'"));
+            return Err(format!(
+                "name: invalid KMS provider name {name}, must not contain ':'"
+            ));
         }
         if !names.insert(name.clone()) {
-            return Err(format!("name: duplicate KMS provider name {name}, names must be unique"));
+            return Err(format!(
+                "name: duplicate KMS provider name {name}, names must be unique"
+            ));
         }
         if self.cachesize.is_some() {
             return Err("cachesize: cachesize is not supported in v2".to_owned());
         }
-        let Some(path) = self.endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/')) else {
-            return Err(format!("endpoint: Invalid value: {:?}: expected unix:///PATH", self.endpoint));
+        let Some(path) = self
+            .endpoint
+            .strip_prefix("unix://")
+            .filter(|path| path.starts_with('/'))
+        else {
+            return Err(format!(
+                "endpoint: Invalid value: {:?}: expected unix:///PATH",
+                self.endpoint
+            ));
         };
         // `unix:///@name` is a socket in Linux's abstract namespace.
-        let socket = path.strip_prefix("/@").map_or_else(|| path.to_owned(), |name| format!("\0{name}"));
-        let timeout = self.timeout.as_deref().map_or(Ok(KMS_TIMEOUT), keelson_formats::durations::parse);
+        let socket = path
+            .strip_prefix("/@")
+            .map_or_else(|| path.to_owned(), |name| format!("\0{name}"));
+        let timeout = self
+            .timeout
+            .as_deref()
+            .map_or(Ok(KMS_TIMEOUT), keelson_formats::durations::parse);
         let timeout = timeout.ok().filter(|timeout| !timeout.is_zero());
         let timeout = timeout.ok_or("timeout: timeout should be a positive value, such as 3s")?;
-        Ok(ProviderConfig::Kms { name, socket, timeout })
+        Ok(ProviderConfig::Kms {
+            name,
+            socket,
+            timeout,
+        })
     }
 }
 
@@ -278,12 +375,16 @@ mod tests {
     const KMS: &str = "apiVersion: v2, name: a, endpoint: 'unix:///a'";
 
     fn file(sections: &str) -> String {
-        format!("apiVersion: {API_VERSION}\nkind: EncryptionConfiguration\nresources: [{sections}]\n")
+        format!(
+            "apiVersion: {API_VERSION}\nkind: EncryptionConfiguration\nresources: [{sections}]\n"
+        )
     }
 
     #[test]
     fn mistakes_are_named_and_no_secret_is_shown() {
-        let of = |resources: &str| format!("{{resources: [{resources}], providers: [{{identity: {{}}}}]}}");
+        let of = |resources: &str| {
+            format!("{{resources: [{resources}], providers: [{{identity: {{}}}}]}}")
+        };
         let by = |providers: &str| format!("{{resources: [secrets], providers: [{providers}]}}");
         for (sections, words) in [
             (String::new(), "at least one resources"),
@@ -294,20 +395,46 @@ mod tests {
             (of("events.events.k8s.io"), "Use 'events' instead"),
             (of("secrets, 'secrets.'"), "multiple times"),
             (of("secrets, '*.'"), "overlapping"),
-            (format!("{}, {}", of("'*.*'"), of("secrets")), r#"resource "secrets" is masked by earlier rule "*.*""#),
+            (
+                format!("{}, {}", of("'*.*'"), of("secrets")),
+                r#"resource "secrets" is masked by earlier rule "*.*""#,
+            ),
             (by(""), "at least one provider"),
             (by("{}"), "does not contain any"),
-            (by(&format!("{{aesgcm: {KEY}, identity: {{}}}}")), "more than one provider"),
+            (
+                by(&format!("{{aesgcm: {KEY}, identity: {{}}}}")),
+                "more than one provider",
+            ),
             (by(&format!("{{aesgmc: {KEY}}}")), "unknown field `aesgmc`"),
-            (by(&format!("{{secretbox: {KEY}}}")), "secretbox.keys[0].secret: Invalid value: \"REDACTED\""),
-            (by("{aescbc: {keys: [{name: a, secret: 'c2Vj!'}]}}"), "must be base64"),
+            (
+                by(&format!("{{secretbox: {KEY}}}")),
+                "secretbox.keys[0].secret: Invalid value: \"REDACTED\"",
+            ),
+            (
+                by("{aescbc: {keys: [{name: a, secret: 'c2Vj!'}]}}"),
+                "must be base64",
+            ),
             (by("{kms: {name: a, endpoint: 'unix:///a'}}"), "only v2"),
-            (by("{kms: {apiVersion: v2, name: a, endpoint: 'tcp://a'}}"), "expected unix:///PATH"),
-            (by(&format!("{{kms: {{{KMS}, timeout: 0s}}}}")), "positive value"),
-            (by(&format!("{{kms: {{{KMS}}}}}, {{kms: {{{KMS}}}}}")), "duplicate KMS provider name"),
+            (
+                by("{kms: {apiVersion: v2, name: a, endpoint: 'tcp://a'}}"),
+                "expected unix:///PATH",
+            ),
+            (
+                by(&format!("{{kms: {{{KMS}, timeout: 0s}}}}")),
+                "positive value",
+            ),
+            (
+                by(&format!("{{kms: {{{KMS}}}}}, {{kms: {{{KMS}}}}}")),
+                "duplicate KMS provider name",
+            ),
         ] {
-            let problem = Configuration::parse(&file(&sections)).err().unwrap_or_default();
-            assert!(problem.contains(words) && !problem.contains("c2Vj"), "{sections}: {problem}");
+            let problem = Configuration::parse(&file(&sections))
+                .err()
+                .unwrap_or_default();
+            assert!(
+                problem.contains(words) && !problem.contains("c2Vj"),
+                "{sections}: {problem}"
+            );
         }
     }
 

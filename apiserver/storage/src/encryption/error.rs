@@ -6,7 +6,9 @@ use std::time::Duration;
 /// It is `Clone`, because a KMS plugin's last failure is kept and reported to each caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("no matching prefix found: the value is not encrypted, and the providers do not include identity")]
+    #[error(
+        "no matching prefix found: the value is not encrypted, and the providers do not include identity"
+    )]
     NotEncrypted,
     #[error("no matching prefix found: no provider has the key for {prefix:?}")]
     UnknownKey { prefix: String },
@@ -30,9 +32,16 @@ pub enum Error {
     #[error("cannot connect to {socket:?}: {cause}")]
     Connect { socket: String, cause: String },
     #[error("{method} failed with {code:?}: {message}")]
-    Call { method: &'static str, code: tonic::Code, message: String },
+    Call {
+        method: &'static str,
+        code: tonic::Code,
+        message: String,
+    },
     #[error("{method} timed out after {timeout:?}")]
-    TimedOut { method: &'static str, timeout: Duration },
+    TimedOut {
+        method: &'static str,
+        timeout: Duration,
+    },
     #[error("got unexpected healthz status: {0}")]
     Healthz(String),
     #[error("expected KMSv2 API version v2, got {0}")]
@@ -40,5 +49,9 @@ pub enum Error {
     #[error("Status and Encrypt name different keys")]
     KeyChanged,
     #[error("{what} is {length} bytes, expected {} to {}", allowed.start(), allowed.end())]
-    Size { what: &'static str, length: usize, allowed: RangeInclusive<usize> },
+    Size {
+        what: &'static str,
+        length: usize,
+        allowed: RangeInclusive<usize>,
+    },
 }

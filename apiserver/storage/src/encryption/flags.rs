@@ -10,8 +10,13 @@ use super::configuration::Configuration;
 #[group(id = "encryption-at-rest")]
 #[command(next_help_heading = "Encryption at rest")]
 pub struct Flags {
-    /// EncryptionConfiguration that says which resources are encrypted in the store, and with which keys
-    #[arg(long, value_name = "FILE", overrides_with = "encryption_provider_config")]
+    /// EncryptionConfiguration that says which resources are encrypted in the store, and with which
+    /// keys
+    #[arg(
+        long,
+        value_name = "FILE",
+        overrides_with = "encryption_provider_config"
+    )]
     encryption_provider_config: Option<PathBuf>,
 
     /// Apply changes of that file without a restart
@@ -40,7 +45,10 @@ impl Flags {
     pub fn load(&self) -> Result<Config, Error> {
         let reloads = self.encryption_provider_config_automatic_reload;
         match &self.encryption_provider_config {
-            Some(path) => Ok(Config { file: Some((path.clone(), Configuration::read(path)?)), reloads }),
+            Some(path) => Ok(Config {
+                file: Some((path.clone(), Configuration::read(path)?)),
+                reloads,
+            }),
             None if reloads => Err(Error::in_flag(
                 "--encryption-provider-config-automatic-reload",
                 "it must be set with --encryption-provider-config",

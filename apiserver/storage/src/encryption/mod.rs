@@ -1,7 +1,8 @@
 //! Encryption at rest: upstream's EncryptionConfiguration, and its stored formats byte for byte.
 //!
-//! [`configuration`] reads the file, [`rules`] finds the [`providers`] of a store key, and [`ciphers`] and [`kms`] do the work.
-//! Only [`Store`](crate::Store) calls this module, so everything above it sees plain values.
+//! [`configuration`] reads the file, [`rules`] finds the [`providers`] of a store key, and
+//! [`ciphers`] and [`kms`] do the work. Only [`Store`](crate::Store) calls this module, so
+//! everything above it sees plain values.
 
 pub mod agreement;
 pub mod check;
@@ -35,9 +36,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Encryption(Option<Arc<ArcSwap<Rules>>>);
 
 impl Encryption {
-    /// Returns when the KMS plugins have been tried once. One that is down keeps the server from being ready, not from starting.
-    pub async fn start(config: flags::Config, resources: Vec<StoredResource>, process: &Process) -> Encryption {
-        let Some((path, configuration)) = config.file else { return Encryption::default() };
+    /// Returns when the KMS plugins have been tried once. One that is down keeps the server from
+    /// being ready, not from starting.
+    pub async fn start(
+        config: flags::Config,
+        resources: Vec<StoredResource>,
+        process: &Process,
+    ) -> Encryption {
+        let Some((path, configuration)) = config.file else {
+            return Encryption::default();
+        };
         let rules = Arc::new(Rules::new(&configuration, &resources));
         rules.start_plugins().await;
         let help = "The hash of the EncryptionConfiguration under which all writes are made";
@@ -45,7 +53,11 @@ impl Encryption {
             path,
             resources,
             rules: Arc::new(ArcSwap::new(rules)),
-            loaded: process.metrics.register("encryption_config_controller_last_config_info", help, Family::default()),
+            loaded: process.metrics.register(
+                "encryption_config_controller_last_config_info",
+                help,
+                Family::default(),
+            ),
             health: process.health.check("kms-providers"),
         };
         controller.publish(&configuration.hash);
@@ -53,12 +65,14 @@ impl Encryption {
         let encryption = Encryption(Some(controller.rules.clone()));
         let (mut hash, reloads) = (configuration.hash, config.reloads);
         keelson_process::spawn(async move {
-            keelson_process::supervised!("encryption-config", controller.run(&mut hash, reloads)).await
+            keelson_process::supervised!("encryption-config", controller.run(&mut hash, reloads))
+                .await
         });
         encryption
     }
 
-    /// A writer holds them until its transaction is over, by which a reload knows when the old keys are written with no more.
+    /// A writer holds them until its transaction is over, by which a reload knows when the old keys
+    /// are written with no more.
     pub(crate) fn rules(&self) -> Option<Arc<Rules>> {
         self.0.as_ref().map(|rules| rules.load_full())
     }
@@ -84,20 +98,27 @@ impl Controller {
             }
             let error = self.reload(hash).await.err();
             if error.is_some() && error != logged {
-                tracing::error!(error, "the previous encryption configuration stays in force");
+                tracing::error!(
+                    error,
+                    "the previous encryption configuration stays in force"
+                );
             }
             logged = error;
         }
     }
 
     async fn reload(&self, hash: &mut String) -> Result<(), String> {
-        let changed = Configuration::read_if_changed(&self.path, hash).map_err(|error| error.to_string())?;
-        let Some(configuration) = changed else { return Ok(()) };
+        let changed =
+            Configuration::read_if_changed(&self.path, hash).map_err(|error| error.to_string())?;
+        let Some(configuration) = changed else {
+            return Ok(());
+        };
         let rules = Arc::new(Rules::new(&configuration, &self.resources));
         rules.start_plugins().await;
         rules.health().map_err(|error| error.to_string())?;
         let previous = self.rules.swap(rules);
-        // Whoever sees the new hash may drop the old key, so no write under it may still be on its way.
+        // Whoever sees the new hash may drop the old key, so no write under it may still be on its
+        // way.
         while Arc::strong_count(&previous) > 1 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -109,7 +130,9 @@ impl Controller {
 
     fn publish(&self, hash: &str) {
         self.loaded.clear();
-        self.loaded.get_or_create(&[("hash", hash.to_owned())]).set(1);
+        self.loaded
+            .get_or_create(&[("hash", hash.to_owned())])
+            .set(1);
     }
 
     fn report_health(&self) {
@@ -123,11 +146,16 @@ impl Controller {
 /// Begins as an encrypted value does, so that one comparison tells both from an object.
 pub(crate) const MARKER: &str = "k8s:enc:undecryptable:";
 
-/// Why a value that came from [`Store`](super::Store) is no object, if that is because of its encryption.
+/// Why a value that came from [`Store`](super::Store) is no object, if that is because of its
+/// encryption.
 pub fn undecryptable(value: &[u8]) -> Option<&str> {
     if !value.starts_with(ENCRYPTED.as_bytes()) {
         return None;
     }
-    let reason = value.strip_prefix(MARKER.as_bytes()).and_then(|reason| std::str::from_utf8(reason).ok());
-    Some(reason.unwrap_or("the value is encrypted, and --encryption-provider-config does not name its resource"))
+    let reason = value
+        .strip_prefix(MARKER.as_bytes())
+        .and_then(|reason| std::str::from_utf8(reason).ok());
+    Some(reason.unwrap_or(
+        "the value is encrypted, and --encryption-provider-config does not name its resource",
+    ))
 }

@@ -1,4 +1,5 @@
-//! The providers of one resource. The first one writes; a stored value is read by whichever its prefix names.
+//! The providers of one resource. The first one writes; a stored value is read by whichever its
+//! prefix names.
 
 use std::sync::Arc;
 
@@ -16,8 +17,15 @@ const SHOWN_BYTES: usize = 128;
 
 pub(super) enum Provider {
     Identity,
-    Key { prefix: String, algorithm: Algorithm, secret: Vec<u8> },
-    Kms { prefix: String, kms: Arc<Kms> },
+    Key {
+        prefix: String,
+        algorithm: Algorithm,
+        secret: Vec<u8>,
+    },
+    Kms {
+        prefix: String,
+        kms: Arc<Kms>,
+    },
 }
 
 /// Never empty.
@@ -34,12 +42,20 @@ impl Provider {
     pub fn new(config: &ProviderConfig) -> Provider {
         match config {
             ProviderConfig::Identity => Provider::Identity,
-            ProviderConfig::Key { algorithm, name, secret } => Provider::Key {
+            ProviderConfig::Key {
+                algorithm,
+                name,
+                secret,
+            } => Provider::Key {
                 prefix: format!("{ENCRYPTED}{}:v1:{name}:", algorithm.name()),
                 algorithm: *algorithm,
                 secret: secret.clone(),
             },
-            ProviderConfig::Kms { name, socket, timeout } => Provider::Kms {
+            ProviderConfig::Kms {
+                name,
+                socket,
+                timeout,
+            } => Provider::Kms {
                 prefix: format!("{ENCRYPTED}kms:v2:{name}:"),
                 kms: Arc::new(Kms::new(name, socket, *timeout)),
             },
@@ -50,16 +66,30 @@ impl Provider {
     async fn decrypt(&self, key: &[u8], stored: &Bytes) -> Option<Result<Decrypted, Error>> {
         Some(match self {
             Provider::Identity if stored.starts_with(ENCRYPTED.as_bytes()) => return None,
-            Provider::Identity => Ok(Decrypted { value: stored.clone(), is_stale: false }),
-            Provider::Key { prefix, algorithm, secret } => {
-                match algorithm.decrypt(secret, key, stored.strip_prefix(prefix.as_bytes())?) {
-                    Ok(value) => Ok(Decrypted { value: value.into(), is_stale: false }),
-                    Err(_) => Err(Error::WrongKey { prefix: prefix.clone() }),
-                }
-            }
+            Provider::Identity => Ok(Decrypted {
+                value: stored.clone(),
+                is_stale: false,
+            }),
+            Provider::Key {
+                prefix,
+                algorithm,
+                secret,
+            } => match algorithm.decrypt(secret, key, stored.strip_prefix(prefix.as_bytes())?) {
+                Ok(value) => Ok(Decrypted {
+                    value: value.into(),
+                    is_stale: false,
+                }),
+                Err(_) => Err(Error::WrongKey {
+                    prefix: prefix.clone(),
+                }),
+            },
             Provider::Kms { prefix, kms } => {
-                let decrypted = Box::pin(kms.decrypt(key, stored.strip_prefix(prefix.as_bytes())?)).await;
-                decrypted.map(|(value, is_stale)| Decrypted { value: value.into(), is_stale })
+                let decrypted =
+                    Box::pin(kms.decrypt(key, stored.strip_prefix(prefix.as_bytes())?)).await;
+                decrypted.map(|(value, is_stale)| Decrypted {
+                    value: value.into(),
+                    is_stale,
+                })
             }
         })
     }
@@ -75,9 +105,15 @@ impl Providers {
         let mut stored = Vec::new();
         match &*self.0[0] {
             Provider::Identity => return Ok(plain.clone()),
-            Provider::Key { prefix, algorithm, secret } => {
+            Provider::Key {
+                prefix,
+                algorithm,
+                secret,
+            } => {
                 stored.extend_from_slice(prefix.as_bytes());
-                algorithm.encrypt(secret, key, plain, &mut stored).map_err(|_| Error::Cipher)?;
+                algorithm
+                    .encrypt(secret, key, plain, &mut stored)
+                    .map_err(|_| Error::Cipher)?;
             }
             Provider::Kms { prefix, kms } => {
                 stored.extend_from_slice(prefix.as_bytes());
@@ -92,7 +128,10 @@ impl Providers {
         for (index, provider) in self.0.iter().enumerate() {
             match provider.decrypt(key, stored).await {
                 Some(Ok(Decrypted { value, is_stale })) => {
-                    return Ok(Decrypted { value, is_stale: is_stale || index > 0 });
+                    return Ok(Decrypted {
+                        value,
+                        is_stale: is_stale || index > 0,
+                    });
                 }
                 // Two keys may have one name.
                 Some(Err(reason)) => failure = Some(reason),
@@ -109,5 +148,7 @@ fn no_matching_prefix(stored: &[u8]) -> Error {
     }
     let parts = stored[..stored.len().min(SHOWN_BYTES)].split_inclusive(|byte| *byte == b':');
     let prefix: Vec<u8> = parts.take(5).flatten().copied().collect();
-    Error::UnknownKey { prefix: String::from_utf8_lossy(&prefix).into_owned() }
+    Error::UnknownKey {
+        prefix: String::from_utf8_lossy(&prefix).into_owned(),
+    }
 }

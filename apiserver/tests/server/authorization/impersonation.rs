@@ -27,46 +27,121 @@ async fn constrained_impersonation_takes_the_identity_and_the_action() {
     let cluster = Cluster::start().await;
     let (mut admin, mut nobody) = (admin(&cluster).await, cluster.rest(NOBODY).await);
     for user in ["jo", ROBOT] {
-        grant(&mut admin, user, json!([{"verbs": ["list"], "apiGroups": [""], "resources": ["pods", "configmaps"]}]))
-            .await;
+        grant(
+            &mut admin,
+            user,
+            json!([{"verbs": ["list"], "apiGroups": [""], "resources": ["pods", "configmaps"]}]),
+        )
+        .await;
     }
-    let users = identities("impersonate:user-info", &["users", "groups"], &["jo", "dev", "system:masters", ROBOT]);
-    grant(&mut admin, "nobody", json!([users, on_pods("impersonate-on:user-info:list")])).await;
+    let users = identities(
+        "impersonate:user-info",
+        &["users", "groups"],
+        &["jo", "dev", "system:masters", ROBOT],
+    );
+    grant(
+        &mut admin,
+        "nobody",
+        json!([users, on_pods("impersonate-on:user-info:list")]),
+    )
+    .await;
 
-    assert_eq!(get_as(&mut nobody, "jo", &[("impersonate-group", "dev")], PODS).await.0, 200);
+    assert_eq!(
+        get_as(&mut nobody, "jo", &[("impersonate-group", "dev")], PODS)
+            .await
+            .0,
+        200
+    );
     let table = [
-        ("jo", &[][..], MAPS, "User \"nobody\" cannot impersonate-on:user-info:list resource \"configmaps\""),
-        ("jo", &[], "/api/v1/pods?watch=true", "cannot impersonate-on:user-info:watch"),
-        ("jo", &[("impersonate-group", "ops")], PODS, "cannot impersonate:user-info resource \"groups\""),
-        ("jo", &[("impersonate-group", "system:masters")], PODS, "impersonating the system:masters group is not"),
-        ("jo", &[("impersonate-extra-scope", "a")], PODS, "impersonating an invalid key in extra is not allowed"),
+        (
+            "jo",
+            &[][..],
+            MAPS,
+            "User \"nobody\" cannot impersonate-on:user-info:list resource \"configmaps\"",
+        ),
+        (
+            "jo",
+            &[],
+            "/api/v1/pods?watch=true",
+            "cannot impersonate-on:user-info:watch",
+        ),
+        (
+            "jo",
+            &[("impersonate-group", "ops")],
+            PODS,
+            "cannot impersonate:user-info resource \"groups\"",
+        ),
+        (
+            "jo",
+            &[("impersonate-group", "system:masters")],
+            PODS,
+            "impersonating the system:masters group is not",
+        ),
+        (
+            "jo",
+            &[("impersonate-extra-scope", "a")],
+            PODS,
+            "impersonating an invalid key in extra is not allowed",
+        ),
         ("jim", &[], PODS, "cannot impersonate resource \"users\""),
-        (ROBOT, &[], PODS, "cannot impersonate resource \"serviceaccounts\""),
+        (
+            ROBOT,
+            &[],
+            PODS,
+            "cannot impersonate resource \"serviceaccounts\"",
+        ),
     ];
     for (user, more, path, why) in table {
         assert_forbidden(get_as(&mut nobody, user, more, path).await, why);
     }
-    let accounts = identities("impersonate:serviceaccount", &["serviceaccounts"], &["robot"]);
-    grant(&mut admin, "nobody", json!([accounts, on_pods("impersonate-on:serviceaccount:list")])).await;
+    let accounts = identities(
+        "impersonate:serviceaccount",
+        &["serviceaccounts"],
+        &["robot"],
+    );
+    grant(
+        &mut admin,
+        "nobody",
+        json!([accounts, on_pods("impersonate-on:serviceaccount:list")]),
+    )
+    .await;
     assert_eq!(get_as(&mut nobody, ROBOT, &[], PODS).await.0, 200);
-    assert_eq!(get_as(&mut nobody, ROBOT, &[("impersonate-group", "dev")], PODS).await.0, 403);
+    assert_eq!(
+        get_as(&mut nobody, ROBOT, &[("impersonate-group", "dev")], PODS)
+            .await
+            .0,
+        403
+    );
 
     // A pod acts as the node that it runs on, and as no other.
     admin.create("/api/v1/nodes", named("n1")).await;
-    admin.create(PODS, pod("agent", json!({"nodeName": "n1"}))).await;
-    let request = json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "agent"}}});
-    let issued = admin.create(&format!("{DEFAULT}/serviceaccounts/default/token"), request).await;
+    admin
+        .create(PODS, pod("agent", json!({"nodeName": "n1"})))
+        .await;
+    let request =
+        json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "agent"}}});
+    let issued = admin
+        .create(&format!("{DEFAULT}/serviceaccounts/default/token"), request)
+        .await;
     let rules = json!([
         identities("impersonate:associated-node", &["nodes"], &[]),
         on_pods("impersonate-on:associated-node:list")
     ]);
     grant(&mut admin, "system:serviceaccount:default:default", rules).await;
-    let mut agent = cluster.rest(issued["status"]["token"].as_str().expect("a token")).await;
+    let mut agent = cluster
+        .rest(issued["status"]["token"].as_str().expect("a token"))
+        .await;
     assert_eq!(get_as(&mut agent, "system:node:n1", &[], PODS).await.0, 200);
-    assert_eq!(get_as(&mut agent, "system:node:n1", &[], "/api/v1/nodes").await.0, 403);
+    assert_eq!(
+        get_as(&mut agent, "system:node:n1", &[], "/api/v1/nodes")
+            .await
+            .0,
+        403
+    );
     assert_eq!(get_as(&mut agent, "system:node:n2", &[], PODS).await.0, 403);
 
-    // The right to impersonate accounts does not reach users whose names only begin like an account's.
+    // The right to impersonate accounts does not reach users whose names only begin like an
+    // account's.
     grant(
         &mut admin,
         "nobody",
@@ -74,8 +149,20 @@ async fn constrained_impersonation_takes_the_identity_and_the_action() {
     )
     .await;
     assert_eq!(get_as(&mut nobody, ROBOT, &[], MAPS).await.0, 200);
-    for name in ["default:", "default:a:b", "default:UPPER", ":robot", "a.b:robot"] {
-        let response = get_as(&mut nobody, &format!("system:serviceaccount:{name}"), &[], "/api").await;
+    for name in [
+        "default:",
+        "default:a:b",
+        "default:UPPER",
+        ":robot",
+        "a.b:robot",
+    ] {
+        let response = get_as(
+            &mut nobody,
+            &format!("system:serviceaccount:{name}"),
+            &[],
+            "/api",
+        )
+        .await;
         assert_forbidden(response, "cannot impersonate resource \"users\"");
     }
 }

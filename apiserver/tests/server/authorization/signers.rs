@@ -20,14 +20,20 @@ fn rights(resource: &str, verb: &str, signer: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_requests_only_what_its_pod_mounts_and_only_that_signer_responds() {
     let cluster = Cluster::start().await;
-    write_identity(cluster.directory.path(), "n1", "system:node:n1", "system:nodes");
+    write_identity(
+        cluster.directory.path(),
+        "n1",
+        "system:node:n1",
+        "system:nodes",
+    );
     let (mut admin, mut node) = (admin(&cluster).await, cluster.with_certificate("n1").await);
     let uid = |object: Value| object["metadata"]["uid"].clone();
-    let source =
-        |name| json!({"podCertificate": {"signerName": format!("a.io/{name}"), "keyType": "ED25519", "keyPath": name}});
+    let source = |name| json!({"podCertificate": {"signerName": format!("a.io/{name}"), "keyType": "ED25519", "keyPath": name}});
     let on = |node| json!({"nodeName": node, "volumes": [{"name": "v", "projected": {"sources": [source("x"), source("y")]}}]});
     admin.create(PODS, pod("far", on("n2"))).await;
-    let stub = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap();
+    let stub = CertificateParams::default()
+        .serialize_request(&KeyPair::generate().unwrap())
+        .unwrap();
     let spec = json!({"signerName": "a.io/x", "stubPKCS10Request": STANDARD.encode(stub.der()),
         "podName": "web", "podUID": uid(admin.create(PODS, pod("web", on("n1"))).await),
         "nodeName": "n1", "nodeUID": uid(node.create("/api/v1/nodes", named("n1")).await),
@@ -42,28 +48,64 @@ async fn a_node_requests_only_what_its_pod_mounts_and_only_that_signer_responds(
     for (field, value, code, why) in [
         ("nodeName", "n2", 403, "not the requesting node"),
         ("podName", "far", 403, "is not running on node"),
-        ("serviceAccountName", "admin", 403, "does not have the service account"),
+        (
+            "serviceAccountName",
+            "admin",
+            403,
+            "does not have the service account",
+        ),
         ("podUID", "1", 403, "spec.podUID"),
         ("nodeUID", "1", 403, "spec.nodeUID"),
         ("serviceAccountUID", "1", 403, "spec.serviceAccountUID"),
         ("signerName", "a.io/z", 403, "has no podCertificate source"),
-        ("stubPKCS10Request", &STANDARD.encode(forged), 422, "invalid signature"),
+        (
+            "stubPKCS10Request",
+            &STANDARD.encode(forged),
+            422,
+            "invalid signature",
+        ),
     ] {
-        assert_refused(node.json(Method::POST, REQUESTS, request("wrong", field, value)).await, code, why);
+        assert_refused(
+            node.json(Method::POST, REQUESTS, request("wrong", field, value))
+                .await,
+            code,
+            why,
+        );
     }
     for name in ["x", "y"] {
-        node.create(REQUESTS, request(name, "signerName", &format!("a.io/{name}"))).await;
+        node.create(
+            REQUESTS,
+            request(name, "signerName", &format!("a.io/{name}")),
+        )
+        .await;
     }
     for (selected, code) in [("n1", 200), ("n2", 403)] {
-        assert_eq!(get(&mut node, &format!("{REQUESTS}?fieldSelector=spec.nodeName={selected}")).await.0, code);
+        assert_eq!(
+            get(
+                &mut node,
+                &format!("{REQUESTS}?fieldSelector=spec.nodeName={selected}")
+            )
+            .await
+            .0,
+            code
+        );
     }
 
-    grant(&mut admin, "nobody", rights("podcertificaterequests/status", "sign", "a.io/x")).await;
+    grant(
+        &mut admin,
+        "nobody",
+        rights("podcertificaterequests/status", "sign", "a.io/x"),
+    )
+    .await;
     let mut signer = cluster.rest(NOBODY).await;
     let denial = json!({"status": {"conditions": [{"type": "Denied", "status": "True", "reason": "No", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     let [own, other] = ["x", "y"].map(|name| format!("{REQUESTS}/{name}/status"));
     assert_eq!(node.json(Method::PATCH, &own, denial.clone()).await.0, 403);
-    assert_refused(signer.json(Method::PATCH, &other, denial.clone()).await, 422, "is not permitted to \"sign\"");
+    assert_refused(
+        signer.json(Method::PATCH, &other, denial.clone()).await,
+        422,
+        "is not permitted to \"sign\"",
+    );
     patch(&mut signer, &own, denial).await;
 }
 
@@ -77,22 +119,75 @@ async fn a_bundle_holds_authorities_and_takes_the_right_to_attest() {
         parameters.self_signed(&key).unwrap().pem()
     });
     let bundle = |name: &str, signer: &str, pem: &str| json!({"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": pem}});
-    grant(&mut admin, "nobody", rights("clustertrustbundles", "attest", "a.io/*")).await;
+    grant(
+        &mut admin,
+        "nobody",
+        rights("clustertrustbundles", "attest", "a.io/*"),
+    )
+    .await;
     let mut user = cluster.rest(NOBODY).await;
     for (wrong, code, why) in [
-        (bundle("b.io:x:1", "b.io/x", &authority), 403, "not permitted to attest"),
-        (bundle("b.io:x:1", "a.io/x", &authority), 422, "must be named with prefix a.io:x:"),
-        (bundle("b.io:x:1", "", &authority), 422, "without signer name"),
-        (bundle("plain", "", &leaf), 422, "does not have the CA bit set"),
-        (bundle("plain", "", &key.serialize_pem()), 422, "bad block type: PRIVATE KEY"),
-        (bundle("plain", "", &authority.repeat(2)), 422, "duplicate trust anchor"),
-        (bundle("plain", "", "text"), 422, "at least one trust anchor"),
+        (
+            bundle("b.io:x:1", "b.io/x", &authority),
+            403,
+            "not permitted to attest",
+        ),
+        (
+            bundle("b.io:x:1", "a.io/x", &authority),
+            422,
+            "must be named with prefix a.io:x:",
+        ),
+        (
+            bundle("b.io:x:1", "", &authority),
+            422,
+            "without signer name",
+        ),
+        (
+            bundle("plain", "", &leaf),
+            422,
+            "does not have the CA bit set",
+        ),
+        (
+            bundle("plain", "", &key.serialize_pem()),
+            422,
+            "bad block type: PRIVATE KEY",
+        ),
+        (
+            bundle("plain", "", &authority.repeat(2)),
+            422,
+            "duplicate trust anchor",
+        ),
+        (
+            bundle("plain", "", "text"),
+            422,
+            "at least one trust anchor",
+        ),
     ] {
         assert_refused(user.json(Method::POST, BUNDLES, wrong).await, code, why);
     }
-    user.create(BUNDLES, bundle("a.io:x:1", "a.io/x", &authority)).await;
-    admin.create(BUNDLES, bundle("b.io:x:1", "b.io/x", &authority)).await;
+    user.create(BUNDLES, bundle("a.io:x:1", "a.io/x", &authority))
+        .await;
+    admin
+        .create(BUNDLES, bundle("b.io:x:1", "b.io/x", &authority))
+        .await;
     let foreign = format!("{BUNDLES}/b.io:x:1");
-    assert_forbidden(user.json(Method::PATCH, &foreign, json!({"metadata": {"labels": {"a": "b"}}})).await, "attest");
-    assert_refused(user.json(Method::PATCH, &foreign, json!({"spec": {"signerName": null}})).await, 422, "immutable");
+    assert_forbidden(
+        user.json(
+            Method::PATCH,
+            &foreign,
+            json!({"metadata": {"labels": {"a": "b"}}}),
+        )
+        .await,
+        "attest",
+    );
+    assert_refused(
+        user.json(
+            Method::PATCH,
+            &foreign,
+            json!({"spec": {"signerName": null}}),
+        )
+        .await,
+        422,
+        "immutable",
+    );
 }

@@ -1,4 +1,5 @@
-//! What the tests of authorization and admission share: users, roles, and a webhook that keeps what it was sent.
+//! What the tests of authorization and admission share: users, roles, and a webhook that keeps what
+//! it was sent.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -17,7 +18,11 @@ pub const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Writes a file as an editor on Windows would, and returns its path.
 pub fn write(directory: &Path, name: &str, text: &str) -> String {
     let (path, draft) = (directory.join(name), directory.join("draft"));
-    std::fs::write(&draft, format!("\u{feff}# A comment.\n\n{text}\n\n").replace('\n', "\r\n")).expect("written");
+    std::fs::write(
+        &draft,
+        format!("\u{feff}# A comment.\n\n{text}\n\n").replace('\n', "\r\n"),
+    )
+    .expect("written");
     std::fs::rename(draft, &path).expect("renamed");
     path.to_string_lossy().into_owned()
 }
@@ -26,14 +31,20 @@ pub fn write(directory: &Path, name: &str, text: &str) -> String {
 pub fn add_users(directory: &Path, names: &[&str]) {
     let file = directory.join("tokens.csv");
     let mut text = std::fs::read_to_string(&file).expect("a token file");
-    text.extend(names.iter().map(|name| format!("{name},{name},uid-{name},dev\n")));
+    text.extend(
+        names
+            .iter()
+            .map(|name| format!("{name},{name},uid-{name},dev\n")),
+    );
     std::fs::write(file, text).expect("written");
 }
 
 /// The admin's client, with the ServiceAccount that pods need.
 pub async fn admin(cluster: &Cluster) -> Rest {
     let mut admin = cluster.rest(ADMIN).await;
-    admin.create(&format!("{DEFAULT}/serviceaccounts"), named("default")).await;
+    admin
+        .create(&format!("{DEFAULT}/serviceaccounts"), named("default"))
+        .await;
     admin
 }
 
@@ -53,21 +64,32 @@ pub fn pod(name: &str, fields: Value) -> Value {
 /// A CertificateSigningRequest called `a`, for a common name that is no node's.
 pub fn signing_request(signer: &str) -> Value {
     let key = rcgen::KeyPair::generate().expect("a key");
-    let pem = rcgen::CertificateParams::default().serialize_request(&key).and_then(|request| request.pem());
+    let pem = rcgen::CertificateParams::default()
+        .serialize_request(&key)
+        .and_then(|request| request.pem());
     let request = BASE64_STANDARD.encode(pem.expect("a request"));
     json!({"metadata": {"name": "a"}, "spec": {"request": request, "signerName": signer, "usages": ["client auth"]}})
 }
 
-/// A ValidatingAdmissionPolicy called `a` on creating a core resource, with these fields in its spec, and its binding.
+/// A ValidatingAdmissionPolicy called `a` on creating a core resource, with these fields in its
+/// spec, and its binding.
 pub async fn admission_policy(admin: &mut Rest, resource: &str, mut spec: Value, action: &str) {
     const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": [resource]});
     spec["matchConstraints"] = json!({"resourceRules": [rule]});
     admin
-        .create(&format!("{GROUP}/validatingadmissionpolicies"), json!({"metadata": {"name": "a"}, "spec": spec}))
+        .create(
+            &format!("{GROUP}/validatingadmissionpolicies"),
+            json!({"metadata": {"name": "a"}, "spec": spec}),
+        )
         .await;
     let binding = json!({"metadata": {"name": "a"}, "spec": {"policyName": "a", "validationActions": [action]}});
-    admin.create(&format!("{GROUP}/validatingadmissionpolicybindings"), binding).await;
+    admin
+        .create(
+            &format!("{GROUP}/validatingadmissionpolicybindings"),
+            binding,
+        )
+        .await;
     catch_up(admin).await;
 }
 
@@ -87,7 +109,9 @@ pub async fn grant(admin: &mut Rest, user: &str, rules: Value) {
     let name = admin.create(&format!("{RBAC}/clusterroles"), role).await["metadata"]["name"].take();
     let binding = json!({"metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": name},
         "subjects": [{"kind": "User", "name": user}]});
-    admin.create(&format!("{RBAC}/clusterrolebindings"), binding).await;
+    admin
+        .create(&format!("{RBAC}/clusterrolebindings"), binding)
+        .await;
     catch_up(admin).await;
 }
 
@@ -99,7 +123,10 @@ pub async fn catch_up(admin: &mut Rest) {
 #[track_caller]
 pub fn assert_refused((code, status): (u16, Value), expected_code: u16, part: &str) {
     let message = status["message"].as_str().unwrap_or_default();
-    assert!(code == expected_code && message.contains(part), "expected {expected_code} {part:?}, got {code} {status}");
+    assert!(
+        code == expected_code && message.contains(part),
+        "expected {expected_code} {part:?}, got {code} {status}"
+    );
 }
 
 #[track_caller]
@@ -114,14 +141,20 @@ pub struct Webhook {
 
 impl Webhook {
     /// `decide` gets a review's spec and returns its status. For null the webhook fails with 400.
-    pub async fn start(cluster: &Cluster, decide: impl Fn(&Value) -> Value + Send + Sync + 'static) -> Webhook {
+    pub async fn start(
+        cluster: &Cluster,
+        decide: impl Fn(&Value) -> Value + Send + Sync + 'static,
+    ) -> Webhook {
         let reviews = Arc::<Mutex<Vec<Value>>>::default();
         let log = reviews.clone();
         let address = listen(cluster, move |_, mut review| {
             log.lock().expect("a log").push(review.clone());
             review["status"] = decide(&review["spec"]);
             let code = if review["status"].is_null() { 400 } else { 200 };
-            Response::builder().status(code).body(review.to_string()).ok()
+            Response::builder()
+                .status(code)
+                .body(review.to_string())
+                .ok()
         });
         let text = format!(
             "apiVersion: v1
@@ -144,7 +177,10 @@ contexts:
   name: webhook",
             address.await
         );
-        Webhook { kubeconfig: write(cluster.directory.path(), "webhook.kubeconfig", &text), reviews }
+        Webhook {
+            kubeconfig: write(cluster.directory.path(), "webhook.kubeconfig", &text),
+            reviews,
+        }
     }
 
     /// What it was sent since the last call.
@@ -153,7 +189,8 @@ contexts:
     }
 }
 
-/// Registers an admission webhook for one core resource and its subresources. `respond` gets the request.
+/// Registers an admission webhook for one core resource and its subresources. `respond` gets the
+/// request.
 pub async fn admission_webhook(
     cluster: &Cluster,
     admin: &mut Rest,
@@ -165,12 +202,17 @@ pub async fn admission_webhook(
         review["response"]["uid"] = review["request"]["uid"].clone();
         Some(Response::new(review.to_string()))
     });
-    let ca = BASE64_STANDARD.encode(std::fs::read(cluster.directory.path().join("ca.crt")).expect("a CA"));
-    let rule =
-        json!({"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": [format!("{resource}/*")]});
+    let ca = BASE64_STANDARD
+        .encode(std::fs::read(cluster.directory.path().join("ca.crt")).expect("a CA"));
+    let rule = json!({"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": [format!("{resource}/*")]});
     let hook = json!({"name": "test.example.com", "clientConfig": {"url": format!("https://{}/", address.await), "caBundle": ca},
         "rules": [rule], "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30});
     let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-    admin.create(&path, json!({"metadata": {"name": "test"}, "webhooks": [hook]})).await;
+    admin
+        .create(
+            &path,
+            json!({"metadata": {"name": "test"}, "webhooks": [hook]}),
+        )
+        .await;
     catch_up(admin).await;
 }

@@ -61,7 +61,8 @@ pub fn serve(socket: &Path, state: Arc<Mutex<State>>) {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let state = state.clone();
-            let service = hyper::service::service_fn(move |request| respond(request, state.clone()));
+            let service =
+                hyper::service::service_fn(move |request| respond(request, state.clone()));
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
             tokio::spawn(server.serve_connection(TokioIo::new(stream), service));
         }
@@ -73,30 +74,59 @@ async fn respond(
     state: Arc<Mutex<State>>,
 ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = !>>, hyper::Error> {
     let path = request.uri().path().to_owned();
-    let request = DecryptRequest::decode(request.collect().await?.to_bytes().slice(5..)).expect("a message");
+    let request =
+        DecryptRequest::decode(request.collect().await?.to_bytes().slice(5..)).expect("a message");
     let message = call(&path, request, &mut state.lock());
     let status = HeaderValue::from_static(if message.is_some() { "0" } else { "14" });
-    let frame = message.map(|message| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
+    let frame =
+        message.map(|message| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
     let trailers = HeaderMap::from_iter([("grpc-status".parse().expect("a name"), status)]);
-    let body = Full::new(Bytes::from(frame.unwrap_or_default())).with_trailers(async { Some(Ok(trailers)) });
-    Ok(Response::builder().header("content-type", "application/grpc").body(body).expect("a response"))
+    let body = Full::new(Bytes::from(frame.unwrap_or_default()))
+        .with_trailers(async { Some(Ok(trailers)) });
+    Ok(Response::builder()
+        .header("content-type", "application/grpc")
+        .body(body)
+        .expect("a response"))
 }
 
 fn call(path: &str, request: DecryptRequest, state: &mut State) -> Option<Vec<u8>> {
     let key_id = format!("key-{}", state.rotations + 1);
-    let xor = |key_id: &str| request.data.iter().map(|byte| byte ^ (key_id.as_bytes()[4] - b'1' + 0x5a)).collect();
+    let xor = |key_id: &str| {
+        request
+            .data
+            .iter()
+            .map(|byte| byte ^ (key_id.as_bytes()[4] - b'1' + 0x5a))
+            .collect()
+    };
     Some(match path.strip_prefix("/v2.KeyManagementService/")? {
         "Status" => {
             let healthz = if state.is_unhealthy { "sealed" } else { "ok" };
-            StatusResponse { version: "v2".into(), healthz: healthz.into(), key_id }.encode_to_vec()
+            StatusResponse {
+                version: "v2".into(),
+                healthz: healthz.into(),
+                key_id,
+            }
+            .encode_to_vec()
         }
         "Encrypt" => {
             state.encrypt_calls += 1;
             let annotations = [(ANNOTATION.to_owned(), key_id.clone().into_bytes())].into();
-            EncryptResponse { ciphertext: xor(&key_id), key_id, annotations }.encode_to_vec()
+            EncryptResponse {
+                ciphertext: xor(&key_id),
+                key_id,
+                annotations,
+            }
+            .encode_to_vec()
         }
-        "Decrypt" if !state.refuses_to_decrypt && request.annotations.get(ANNOTATION)? == request.key_id.as_bytes() => {
-            DecryptRequest { data: xor(&request.key_id), ..Default::default() }.encode_to_vec()
+        "Decrypt"
+            if !state.refuses_to_decrypt
+                && request.annotations.get(ANNOTATION)? == request.key_id.as_bytes() =>
+        {
+            DecryptRequest {
+                data: xor(&request.key_id),
+                ..Default::default()
+            }
+            .encode_to_vec()
         }
         _ => return None,
     })

@@ -8,13 +8,20 @@ use crate::quantity_of;
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn class(spec: &Value) -> &'static str {
-    let containers = spec.items("containers").iter().chain(spec.items("initContainers"));
+    let containers = spec
+        .items("containers")
+        .iter()
+        .chain(spec.items("initContainers"));
     QosClass::of(demands(spec), containers.map(demands)).as_str()
 }
 
 fn demands(holder: &Value) -> [Demand; 2] {
-    let amount = |list, name| quantity_of(holder.at(&["resources", list, name])).unwrap_or_default();
-    QosClass::RESOURCES.map(|name| Demand { request: amount("requests", name), limit: amount("limits", name) })
+    let amount =
+        |list, name| quantity_of(holder.at(&["resources", list, name])).unwrap_or_default();
+    QosClass::RESOURCES.map(|name| Demand {
+        request: amount("requests", name),
+        limit: amount("limits", name),
+    })
 }
 
 #[cfg(test)]
@@ -29,11 +36,21 @@ mod tests {
             (json!([{"resources": {}}]), "BestEffort"),
             (json!([{"resources": full}]), "Guaranteed"),
             (json!([{"resources": full}, {"resources": {}}]), "Burstable"),
-            (json!([{"resources": {"requests": {"cpu": "1"}}}]), "Burstable"),
-            (json!([{"resources": {"requests": {"cpu": "0"}}}]), "BestEffort"),
+            (
+                json!([{"resources": {"requests": {"cpu": "1"}}}]),
+                "Burstable",
+            ),
+            (
+                json!([{"resources": {"requests": {"cpu": "0"}}}]),
+                "BestEffort",
+            ),
         ];
         for (containers, expected) in table {
-            assert_eq!(class(&json!({"containers": containers})), expected, "{containers}");
+            assert_eq!(
+                class(&json!({"containers": containers})),
+                expected,
+                "{containers}"
+            );
         }
     }
 }

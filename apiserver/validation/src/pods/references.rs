@@ -1,5 +1,5 @@
-//! The API objects that a pod names. The node authorizer and admission share this one list, so that a field which gives access to
-//! a Secret cannot be known to one and not to the other.
+//! The API objects that a pod names. The node authorizer and admission share this one list, so that
+//! a field which gives access to a Secret cannot be known to one and not to the other.
 
 use std::borrow::Cow;
 
@@ -33,10 +33,22 @@ pub fn secrets(spec: &Value) -> Vec<Reference<'_>> {
     let mut found = Vec::new();
     for volume in spec.items("volumes") {
         // Other types of volumes name the Secret that opens them in one of these three ways.
-        for source in volume.as_object().into_iter().flat_map(|volume| volume.values()) {
+        for source in volume
+            .as_object()
+            .into_iter()
+            .flat_map(|volume| volume.values())
+        {
             add(&mut found, source.text("secretName"), Origin::Volume);
-            add(&mut found, source.sub("secretRef").text("name"), Origin::Volume);
-            add(&mut found, source.sub("nodePublishSecretRef").text("name"), Origin::Volume);
+            add(
+                &mut found,
+                source.sub("secretRef").text("name"),
+                Origin::Volume,
+            );
+            add(
+                &mut found,
+                source.sub("nodePublishSecretRef").text("name"),
+                Origin::Volume,
+            );
         }
         add_projected(&mut found, volume, "secret");
     }
@@ -50,7 +62,11 @@ pub fn secrets(spec: &Value) -> Vec<Reference<'_>> {
 pub fn config_maps(spec: &Value) -> Vec<Reference<'_>> {
     let mut found = Vec::new();
     for volume in spec.items("volumes") {
-        add(&mut found, volume.sub("configMap").text("name"), Origin::Volume);
+        add(
+            &mut found,
+            volume.sub("configMap").text("name"),
+            Origin::Volume,
+        );
         add_projected(&mut found, volume, "configMap");
     }
     add_environment(&mut found, spec, "configMapKeyRef", "configMapRef");
@@ -62,7 +78,10 @@ pub fn claim<'a>(pod: &Value, volume: &'a Value) -> Option<Cow<'a, str>> {
     if volume.present("ephemeral") {
         return Some(format!("{}-{}", meta::name(pod), volume.text("name")).into());
     }
-    volume.at(&["persistentVolumeClaim", "claimName"]).as_str().map(Cow::Borrowed)
+    volume
+        .at(&["persistentVolumeClaim", "claimName"])
+        .as_str()
+        .map(Cow::Borrowed)
 }
 
 fn add<'a>(found: &mut Vec<Reference<'a>>, name: &'a str, origin: Origin<'a>) {
@@ -77,10 +96,19 @@ fn add_projected<'a>(found: &mut Vec<Reference<'a>>, volume: &'a Value, field: &
     }
 }
 
-fn add_environment<'a>(found: &mut Vec<Reference<'a>>, spec: &'a Value, of_one_key: &str, of_all_keys: &str) {
+fn add_environment<'a>(
+    found: &mut Vec<Reference<'a>>,
+    spec: &'a Value,
+    of_one_key: &str,
+    of_all_keys: &str,
+) {
     for list in CONTAINER_LISTS {
         for container in spec.items(list) {
-            let origin = |variable| Origin::Environment { list, container: container.text("name"), variable };
+            let origin = |variable| Origin::Environment {
+                list,
+                container: container.text("name"),
+                variable,
+            };
             for variable in container.items("env") {
                 let name = variable.sub("valueFrom").sub(of_one_key).text("name");
                 add(found, name, origin(Some(variable.text("name"))));

@@ -1,4 +1,5 @@
-//! The rules of tolerations, wherever they are written: in a pod, a RuntimeClass or a namespace's annotation.
+//! The rules of tolerations, wherever they are written: in a pod, a RuntimeClass or a namespace's
+//! annotation.
 
 use serde_json::Value;
 
@@ -22,7 +23,11 @@ pub fn validate_tolerations(tolerations: &[Value], path: &Path, errors: &mut Err
             );
         }
         if toleration.present("tolerationSeconds") && effect != "NoExecute" {
-            errors.invalid(&path.child("effect"), effect, "effect must be 'NoExecute' when `tolerationSeconds` is set");
+            errors.invalid(
+                &path.child("effect"),
+                effect,
+                "effect must be 'NoExecute' when `tolerationSeconds` is set",
+            );
         }
         match operator {
             "" | "Equal" => {
@@ -33,7 +38,11 @@ pub fn validate_tolerations(tolerations: &[Value], path: &Path, errors: &mut Err
             }
             "Exists" => {
                 if !value.is_empty() {
-                    errors.invalid(&path.child("operator"), value, "value must be empty when `operator` is 'Exists'");
+                    errors.invalid(
+                        &path.child("operator"),
+                        value,
+                        "value must be empty when `operator` is 'Exists'",
+                    );
                 }
             }
             other => errors.not_supported(&path.child("operator"), other, &["Equal", "Exists"]),

@@ -1,4 +1,5 @@
-//! Replaces the fenced pods of a node whose lease has expired. [`takeover`] decides. Without such pods, nothing here runs.
+//! Replaces the fenced pods of a node whose lease has expired. [`takeover`] decides. Without such
+//! pods, nothing here runs.
 
 mod view;
 mod voters;
@@ -32,18 +33,42 @@ use crate::objects::{Pod, meta, pods};
 const NAME: &str = "fencing-controller";
 const PERIOD: Duration = Duration::from_millis(500);
 const PARALLEL_NODES: usize = 16;
-/// A node counts as abandoned when it has been tainted as unreachable for this long. The supervisor replaces a hung agent sooner.
+/// A node counts as abandoned when it has been tainted as unreachable for this long. The supervisor
+/// replaces a hung agent sooner.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
-pub const ENTRY: Entry = Entry { name: NAME, prepare: |options| entry::with(options.nodes.store_peers.clone(), start) };
+pub const ENTRY: Entry = Entry {
+    name: NAME,
+    prepare: |options| entry::with(options.nodes.store_peers.clone(), start),
+};
 
 async fn start(context: Arc<Context>, store_peers: Vec<String>) {
-    let (pods, nodes) = (context.informer_without_waiting(), context.informer_without_waiting());
+    let (pods, nodes) = (
+        context.informer_without_waiting(),
+        context.informer_without_waiting(),
+    );
     tokio::join!(pods.synced(), nodes.synced());
     let surveyor = Surveyor::new(context.client.clone(), store_peers);
-    let writer = Writer { client: context.client.clone(), events: context.events(NAME) };
-    let (claims, volumes) = (context.informer_without_waiting(), context.informer_without_waiting());
-    context.spawn_vital(NAME, Controller { pods, nodes, claims, volumes, surveyor, writer }.run());
+    let writer = Writer {
+        client: context.client.clone(),
+        events: context.events(NAME),
+    };
+    let (claims, volumes) = (
+        context.informer_without_waiting(),
+        context.informer_without_waiting(),
+    );
+    context.spawn_vital(
+        NAME,
+        Controller {
+            pods,
+            nodes,
+            claims,
+            volumes,
+            surveyor,
+            writer,
+        }
+        .run(),
+    );
 }
 
 struct Controller {
@@ -55,8 +80,8 @@ struct Controller {
     writer: Writer,
 }
 
-/// A node's state, each part with the time since which this controller has seen it. The times in the object are from a wall clock,
-/// which may jump.
+/// A node's state, each part with the time since which this controller has seen it. The times in
+/// the object are from a wall clock, which may jump.
 #[derive(Default)]
 struct Seen {
     fence: Option<(Fence, Instant)>,
@@ -67,16 +92,24 @@ struct Seen {
 
 /// Returns the value with the time since which it has been seen.
 fn since<T: PartialEq>(before: Option<(T, Instant)>, value: T) -> (T, Instant) {
-    before.filter(|(known, _)| *known == value).unwrap_or((value, Instant::now()))
+    before
+        .filter(|(known, _)| *known == value)
+        .unwrap_or((value, Instant::now()))
 }
 
 impl Seen {
     fn updated(self, node: &Node, pods: &[Arc<Pod>]) -> Seen {
-        let leases = pods.iter().filter_map(|pod| pods::lease_binding(pod).lease());
+        let leases = pods
+            .iter()
+            .filter_map(|pod| pods::lease_binding(pod).lease());
         Seen {
             fence: Fence::of(&node.metadata.annotations).map(|fence| since(self.fence, fence)),
-            leases: Some(since(self.leases, leases.map(|id| (id.cluster, id.epoch)).collect())),
-            unreachable: view::is_unreachable(node).then(|| self.unreachable.unwrap_or_else(Instant::now)),
+            leases: Some(since(
+                self.leases,
+                leases.map(|id| (id.cluster, id.epoch)).collect(),
+            )),
+            unreachable: view::is_unreachable(node)
+                .then(|| self.unreachable.unwrap_or_else(Instant::now)),
         }
     }
 }
@@ -107,11 +140,18 @@ impl Controller {
     /// Returns the names of the nodes of concern, each with its fenced pods.
     fn work(&self) -> BTreeMap<String, Vec<Arc<Pod>>> {
         let mut work = BTreeMap::new();
-        for node in self.nodes.store().values().filter(|node| view::is_of_concern(node)) {
+        for node in self
+            .nodes
+            .store()
+            .values()
+            .filter(|node| view::is_of_concern(node))
+        {
             work.insert(meta::name(&node.metadata).to_owned(), Vec::new());
         }
         for pod in self.pods.by_index(FENCED, FENCED) {
-            work.entry(pods::node_name(&pod).to_owned()).or_default().push(pod);
+            work.entry(pods::node_name(&pod).to_owned())
+                .or_default()
+                .push(pod);
         }
         work.retain(|node, _| self.nodes.get("", node).is_some());
         work
@@ -124,13 +164,19 @@ impl Controller {
             if work.is_empty() {
                 return;
             }
-            let (statements, asked_at) = self.surveyor.statements_about(work.keys().cloned().collect());
+            let (statements, asked_at) = self
+                .surveyor
+                .statements_about(work.keys().cloned().collect());
             let survey = Survey::of(&statements);
             let mut reconciliations = Vec::new();
             for (name, pods) in work {
-                let Some(node) = self.nodes.get("", &name) else { continue };
-                let (seen, survey) =
-                    (seen.remove(&name).unwrap_or_default().updated(&node, &pods), survey.as_ref().zip(asked_at));
+                let Some(node) = self.nodes.get("", &name) else {
+                    continue;
+                };
+                let (seen, survey) = (
+                    seen.remove(&name).unwrap_or_default().updated(&node, &pods),
+                    survey.as_ref().zip(asked_at),
+                );
                 reconciliations.push(async move {
                     if let Err(error) = self.reconcile(&node, &pods, &seen, survey).await {
                         tracing::warn!(node = name, %error, "cannot take a step of fencing, trying again");
@@ -138,7 +184,10 @@ impl Controller {
                     (name, seen)
                 });
             }
-            seen = futures::stream::iter(reconciliations).buffer_unordered(PARALLEL_NODES).collect().await;
+            seen = futures::stream::iter(reconciliations)
+                .buffer_unordered(PARALLEL_NODES)
+                .collect()
+                .await;
             tokio::time::sleep(PERIOD).await;
         }
     }
@@ -150,7 +199,9 @@ impl Controller {
             .filter_map(|key| key.split_once('/'))
             .filter_map(|(namespace, name)| self.claims.get(namespace, name));
         claims.any(|claim| {
-            let volume = bound_volume(&self.volumes, &claim).map(|volume| state_of(&volume)).unwrap_or_default();
+            let volume = bound_volume(&self.volumes, &claim)
+                .map(|volume| state_of(&volume))
+                .unwrap_or_default();
             let is_served_elsewhere = volume.is_shared() && volume.node != pods::node_name(pod);
             volume.pair.is_some()
                 && !is_served_elsewhere
@@ -171,20 +222,44 @@ impl Controller {
         }
         let voters = survey.map(|(survey, _)| Voters::new(survey.membership));
         let voters = voters.or_else(|| self.surveyor.has_no_store().then(Voters::default));
-        if let Some(voters) = voters.filter(|it| Voters::of(&node.metadata.annotations).as_ref() != Some(it)) {
-            return Ok(self.writer.annotate(node, VOTERS, Some(serde_json::to_string(&voters)?)).await?);
+        if let Some(voters) =
+            voters.filter(|it| Voters::of(&node.metadata.annotations).as_ref() != Some(it))
+        {
+            return Ok(self
+                .writer
+                .annotate(node, VOTERS, Some(serde_json::to_string(&voters)?))
+                .await?);
         }
-        let Some((survey, asked_at)) = survey else { return Ok(()) };
+        let Some((survey, asked_at)) = survey else {
+            return Ok(());
+        };
         let is_needed = !pods.is_empty() && !self.surveyor.has_quorum_without(&node_ips(node));
-        if fence.is_none() && is_needed != meta::annotation(&node.metadata, NEEDED_FOR_QUORUM).is_some() {
-            return Ok(self.writer.annotate(node, NEEDED_FOR_QUORUM, is_needed.then(|| "true".to_owned())).await?);
+        if fence.is_none()
+            && is_needed != meta::annotation(&node.metadata, NEEDED_FOR_QUORUM).is_some()
+        {
+            return Ok(self
+                .writer
+                .annotate(
+                    node,
+                    NEEDED_FOR_QUORUM,
+                    is_needed.then(|| "true".to_owned()),
+                )
+                .await?);
         }
         let subject = takeover::Node {
             name: meta::name(&node.metadata),
-            fence: seen.fence.as_ref().map(|(fence, since)| (view::stage(fence), since.elapsed())),
-            is_abandoned: seen.unreachable.is_some_and(|since| since.elapsed() >= ABANDONED_AFTER),
+            fence: seen
+                .fence
+                .as_ref()
+                .map(|(fence, since)| (view::stage(fence), since.elapsed())),
+            is_abandoned: seen
+                .unreachable
+                .is_some_and(|since| since.elapsed() >= ABANDONED_AFTER),
             has_watchdog: view::has_watchdog(node),
-            is_survey_later: seen.leases.as_ref().is_some_and(|(_, since)| *since <= asked_at),
+            is_survey_later: seen
+                .leases
+                .as_ref()
+                .is_some_and(|(_, since)| *since <= asked_at),
         };
         let views: Vec<_> = pods
             .iter()
@@ -198,14 +273,18 @@ impl Controller {
             match step {
                 Step::Revoke { epoch } => self.surveyor.revoke(subject.name, epoch).await?,
                 Step::Fence { stage, pods: added } => {
-                    let fence = view::advanced(fence, stage, added.into_iter().map(|index| &*pods[index]));
+                    let fence =
+                        view::advanced(fence, stage, added.into_iter().map(|index| &*pods[index]));
                     self.writer.set_fence(node, Some(&fence)).await?;
                 }
                 Step::Replace(index) => replacements.push(self.writer.replace(&pods[index])),
             }
         }
-        // All deletions are tried before an error counts: a webhook may deny the deletion of one tenant's pod, which must not keep
-        // another tenant's.
-        Ok(futures::future::join_all(replacements).await.into_iter().collect::<Result<(), _>>()?)
+        // All deletions are tried before an error counts: a webhook may deny the deletion of one
+        // tenant's pod, which must not keep another tenant's.
+        Ok(futures::future::join_all(replacements)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?)
     }
 }

@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// The time without a response after which a voter counts as down. A voter that only restarts is back sooner.
+/// The time without a response after which a voter counts as down. A voter that only restarts is
+/// back sooner.
 const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 pub struct Surveyor {
@@ -42,21 +43,39 @@ struct Response {
 
 impl Surveyor {
     pub fn new(client: Client, seeds: Vec<String>) -> Surveyor {
-        Surveyor { client, seeds, state: Mutex::default() }
+        Surveyor {
+            client,
+            seeds,
+            state: Mutex::default(),
+        }
     }
 
     pub fn has_no_store(&self) -> bool {
         self.seeds.is_empty()
     }
 
-    /// Sets the nodes of the next surveys, and returns the recent statements with the time of the earliest request.
+    /// Sets the nodes of the next surveys, and returns the recent statements with the time of the
+    /// earliest request.
     pub fn statements_about(&self, nodes: Vec<String>) -> (Vec<Statement>, Option<Instant>) {
         let mut state = self.state.lock();
         state.nodes = nodes;
         // Drop old statements, which could get a lease revoked that has been renewed since.
-        state.responses.retain(|_, response| response.at.elapsed() < 2 * PERIOD);
-        let statements = state.responses.values().map(|response| response.statement.clone()).collect();
-        (statements, state.responses.values().map(|response| response.asked_at).min())
+        state
+            .responses
+            .retain(|_, response| response.at.elapsed() < 2 * PERIOD);
+        let statements = state
+            .responses
+            .values()
+            .map(|response| response.statement.clone())
+            .collect();
+        (
+            statements,
+            state
+                .responses
+                .values()
+                .map(|response| response.asked_at)
+                .min(),
+        )
     }
 
     /// Returns true if the voters that are up would be a quorum without those at these addresses.
@@ -65,15 +84,25 @@ impl Surveyor {
         membership::is_quorum(&state.membership, |url| {
             let address = url.trim_start_matches("https://").parse::<SocketAddr>();
             !address.is_ok_and(|address| addresses.contains(&address.ip()))
-                && state.failing.get(url).is_none_or(|since| since.elapsed() < DOWN_AFTER)
+                && state
+                    .failing
+                    .get(url)
+                    .is_none_or(|since| since.elapsed() < DOWN_AFTER)
         })
     }
 
-    /// Revokes a node's lease of this epoch. It asks all voters that respond, since some may not reach the leader.
+    /// Revokes a node's lease of this epoch. It asks all voters that respond, since some may not
+    /// reach the leader.
     pub async fn revoke(&self, node: &str, epoch: i64) -> Result<(), BoxError> {
         let mut requests = Vec::new();
         for response in self.state.lock().responses.values() {
-            let (mut voter, request) = (response.voter.clone(), RevokeRequest { node: node.to_owned(), epoch });
+            let (mut voter, request) = (
+                response.voter.clone(),
+                RevokeRequest {
+                    node: node.to_owned(),
+                    epoch,
+                },
+            );
             requests.push(Box::pin(async move { voter.revoke(request).await }));
         }
         if requests.is_empty() {
@@ -87,11 +116,16 @@ impl Surveyor {
 
 impl Asker for Surveyor {
     fn urls(&self) -> BTreeSet<String> {
-        membership::urls(&self.state.lock().membership).chain(self.seeds.iter().cloned()).collect()
+        membership::urls(&self.state.lock().membership)
+            .chain(self.seeds.iter().cloned())
+            .collect()
     }
 
     fn connect(&self, url: &str) -> Result<Channel, String> {
-        self.client.options().channel_to(url).map_err(|error| error.to_string())
+        self.client
+            .options()
+            .channel_to(url)
+            .map_err(|error| error.to_string())
     }
 
     async fn ask(&self, url: &str, mut voter: polling::Client) -> Result<(), Status> {
@@ -99,11 +133,20 @@ impl Asker for Surveyor {
         let statement = voter.survey(SurveyRequest { nodes }).await?.into_inner();
         let mut state = self.state.lock();
         if let Some(named) = &statement.membership
-            && (named.index > state.membership.index || named.cluster_id != state.membership.cluster_id)
+            && (named.index > state.membership.index
+                || named.cluster_id != state.membership.cluster_id)
         {
             state.membership = named.clone();
         }
-        state.responses.insert(url.to_owned(), Response { statement, asked_at, at: Instant::now(), voter });
+        state.responses.insert(
+            url.to_owned(),
+            Response {
+                statement,
+                asked_at,
+                at: Instant::now(),
+                voter,
+            },
+        );
         Ok(())
     }
 
@@ -115,7 +158,11 @@ impl Asker for Surveyor {
         };
         if !failing.contains_key(url) {
             failing.insert(url.to_owned(), Instant::now());
-            tracing::warn!(voter = url, error, "a voter of the store says nothing about the nodes' leases");
+            tracing::warn!(
+                voter = url,
+                error,
+                "a voter of the store says nothing about the nodes' leases"
+            );
         }
     }
 }

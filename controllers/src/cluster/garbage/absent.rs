@@ -1,7 +1,9 @@
-//! Owners that the API server was asked for and does not have, so that each of their dependents need not ask again.
+//! Owners that the API server was asked for and does not have, so that each of their dependents
+//! need not ask again.
 //!
-//! What is absent is what a whole reference names in one namespace. The same uid under another kind or name is another
-//! lookup: a wrong reference says nothing about the right one. Uids are never used again, so a response holds for good.
+//! What is absent is what a whole reference names in one namespace. The same uid under another kind
+//! or name is another lookup: a wrong reference says nothing about the right one. Uids are never
+//! used again, so a response holds for good.
 
 use std::collections::HashSet;
 
@@ -82,13 +84,21 @@ mod tests {
             (reference("v1", "ConfigMap", "a", "u"), "", false),
             (reference("v1", "ConfigMap", "b", "u"), "here", false),
             (reference("v1", "Secret", "a", "u"), "here", false),
-            (reference("example.com/v1", "ConfigMap", "a", "u"), "here", false),
+            (
+                reference("example.com/v1", "ConfigMap", "a", "u"),
+                "here",
+                false,
+            ),
             (reference("v1", "ConfigMap", "a", "v"), "here", false),
             (reference("v1", "Node", "n", "w"), "anywhere", true),
             (reference("v1", "Node", "n", "w"), "", true),
         ];
         for (reference, namespace, known) in table {
-            assert_eq!(absences.contain(&reference, namespace), known, "{reference:?} in {namespace:?}");
+            assert_eq!(
+                absences.contain(&reference, namespace),
+                known,
+                "{reference:?} in {namespace:?}"
+            );
         }
     }
 
@@ -98,7 +108,10 @@ mod tests {
         let numbered = |number: usize| reference("v1", "ConfigMap", "a", &number.to_string());
         (0..10 * GENERATION).for_each(|number| absences.remember(&numbered(number), "here"));
         assert!(absences.young.len() + absences.old.len() <= 2 * GENERATION);
-        assert!((9 * GENERATION..10 * GENERATION).all(|number| absences.contain(&numbered(number), "here")));
+        assert!(
+            (9 * GENERATION..10 * GENERATION)
+                .all(|number| absences.contain(&numbered(number), "here"))
+        );
         assert!(!absences.contain(&numbered(0), "here"));
     }
 }

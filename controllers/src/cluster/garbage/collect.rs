@@ -22,7 +22,8 @@ use super::identity::{FOREGROUND, ORPHAN, Observed, Record, Source};
 use crate::framework::dynamic::ResourceType;
 use crate::framework::{Context, Error, Reconciler};
 
-/// An owner that only a live read has shown may go before its watch ever shows it, and then no event tells of its end.
+/// An owner that only a live read has shown may go before its watch ever shows it, and then no
+/// event tells of its end.
 const UNSEEN_OWNER: Duration = Duration::from_secs(30);
 
 impl fmt::Display for Work {
@@ -36,7 +37,13 @@ impl fmt::Display for Work {
 }
 
 fn out_of_reach(reference: &OwnerReference, namespace: &str) -> String {
-    let OwnerReference { api_version, kind, name, uid, .. } = reference;
+    let OwnerReference {
+        api_version,
+        kind,
+        name,
+        uid,
+        ..
+    } = reference;
     format!(
         "ownerRef [{api_version}/{kind}, namespace: {namespace}, name: {name}, uid: {uid}] does not exist in namespace \"{namespace}\""
     )
@@ -53,7 +60,11 @@ struct Known {
 impl Known {
     /// An owner as far as it is known without asking.
     fn owner(&self, dependent: &Observed, reference: &OwnerReference) -> Option<Owner> {
-        let is_absent = || self.absent.contain(reference, dependent.namespace()).then_some(Owner::Absent);
+        let is_absent = || {
+            self.absent
+                .contain(reference, dependent.namespace())
+                .then_some(Owner::Absent)
+        };
         decide::known_owner(&self.graph, dependent, reference).or_else(is_absent)
     }
 }
@@ -67,11 +78,18 @@ pub struct Collector {
 
 impl Collector {
     pub fn new(context: &Context, queue: WorkQueue<Work>) -> Self {
-        Self { client: context.client.clone(), queue, events: context.events(CONTROLLER), known: Mutex::default() }
+        Self {
+            client: context.client.clone(),
+            queue,
+            events: context.events(CONTROLLER),
+            known: Mutex::default(),
+        }
     }
 
     pub fn set_served(&self, types: &BTreeSet<Arc<ResourceType>>) {
-        let by_kind = types.iter().map(|one| ((one.group.clone(), one.kind.clone()), one.clone()));
+        let by_kind = types
+            .iter()
+            .map(|one| ((one.group.clone(), one.kind.clone()), one.clone()));
         self.known.lock().served = by_kind.collect();
     }
 
@@ -90,8 +108,9 @@ impl Collector {
         // Its kind may go right after it, and then nobody can be asked.
         if let Some(owner) = graph.get(uid) {
             for dependent in graph.dependents(uid) {
-                if let Some(reference) =
-                    dependent.reference_to(uid).filter(|reference| owner.is_named_by(reference, dependent))
+                if let Some(reference) = dependent
+                    .reference_to(uid)
+                    .filter(|reference| owner.is_named_by(reference, dependent))
                 {
                     absent.remember(reference, owner.namespace());
                 }
@@ -108,7 +127,10 @@ impl Collector {
         let mut known = self.known.lock();
         let mut work = Vec::new();
         for object in store.values() {
-            work.extend(known.graph.observe(Observed { kind: kind.clone(), record: object.record() }));
+            work.extend(known.graph.observe(Observed {
+                kind: kind.clone(),
+                record: object.record(),
+            }));
         }
         let present = store.values().map(|object| object.uid().into()).collect();
         work.extend(known.graph.retain(kind, &present));
@@ -116,7 +138,8 @@ impl Collector {
         self.add(work);
     }
 
-    /// A kind is no longer served: what was known of it is forgotten, and nothing is concluded from that.
+    /// A kind is no longer served: what was known of it is forgotten, and nothing is concluded from
+    /// that.
     pub fn forget_kind(&self, kind: &ResourceType) {
         let _ = self.known.lock().graph.retain(kind, &BTreeSet::new());
     }
@@ -126,7 +149,11 @@ impl Collector {
             let known = self.known.lock();
             (known.graph.everything_to_examine(), known.graph.len())
         };
-        tracing::debug!(objects, to_examine = work.len(), "checking the whole dependency graph");
+        tracing::debug!(
+            objects,
+            to_examine = work.len(),
+            "checking the whole dependency graph"
+        );
         self.add(work);
     }
 
@@ -143,7 +170,8 @@ impl Collector {
             };
             // For an object that is being deleted, only its dependents count.
             let references = object.owners.iter().filter(|_| !object.leaving);
-            let known_owners: Vec<Option<Owner>> = references.map(|one| known.owner(&object, one)).collect();
+            let known_owners: Vec<Option<Owner>> =
+                references.map(|one| known.owner(&object, one)).collect();
             (object, known_owners)
         };
         let (mut owners, mut again) = (Vec::with_capacity(known_owners.len()), None);
@@ -167,11 +195,26 @@ impl Collector {
     }
 
     /// Asks the API server for an owner; nothing if the reference points where an owner cannot be.
-    async fn look_up(&self, dependent: &Observed, reference: &OwnerReference) -> Result<Option<Owner>, Error> {
-        let group = reference.api_version.split_once('/').map_or("", |(group, _)| group);
-        let kind = self.known.lock().served.get(&(group.to_owned(), reference.kind.clone())).cloned();
+    async fn look_up(
+        &self,
+        dependent: &Observed,
+        reference: &OwnerReference,
+    ) -> Result<Option<Owner>, Error> {
+        let group = reference
+            .api_version
+            .split_once('/')
+            .map_or("", |(group, _)| group);
+        let kind = self
+            .known
+            .lock()
+            .served
+            .get(&(group.to_owned(), reference.kind.clone()))
+            .cloned();
         let Some(kind) = kind else {
-            let unknown = format!("no kind {} of {} is served", reference.kind, reference.api_version);
+            let unknown = format!(
+                "no kind {} of {} is served",
+                reference.kind, reference.api_version
+            );
             return Err(Error::Again(unknown));
         };
         if kind.namespaced && dependent.namespace().is_empty() {
@@ -182,9 +225,15 @@ impl Collector {
             );
             return Ok(None);
         }
-        let namespace = if kind.namespaced { dependent.namespace() } else { "" };
+        let namespace = if kind.namespaced {
+            dependent.namespace()
+        } else {
+            ""
+        };
         let live = self.api(&kind, namespace).find(&reference.name).await?;
-        let owner = live.map(|live| Record::from(&live.metadata)).filter(|live| *live.uid == *reference.uid);
+        let owner = live
+            .map(|live| Record::from(&live.metadata))
+            .filter(|live| *live.uid == *reference.uid);
         Ok(Some(match owner {
             Some(owner) => decide::evaluate_owner(&owner),
             None => {
@@ -197,18 +246,22 @@ impl Collector {
     /// Says on an object which of its owners it cannot have, in upstream's words.
     fn warn(&self, uid: &str) {
         let known = self.known.lock();
-        let Some(object) = known.graph.get(uid) else { return };
+        let Some(object) = known.graph.get(uid) else {
+            return;
+        };
         let about = ObjectReference {
             api_version: Some(object.kind.api_version()),
             kind: Some(object.kind.kind.clone()),
-            namespace: Some(object.namespace().to_owned()).filter(|namespace| !namespace.is_empty()),
+            namespace: Some(object.namespace().to_owned())
+                .filter(|namespace| !namespace.is_empty()),
             name: Some(object.name().to_owned()),
             uid: Some(object.uid.to_string()),
             ..ObjectReference::default()
         };
         for reference in known.graph.references_out_of_reach(object) {
             let message = out_of_reach(reference, object.namespace());
-            self.events.warning(&about, "OwnerRefInvalidNamespace", message);
+            self.events
+                .warning(&about, "OwnerRefInvalidNamespace", message);
         }
     }
 
@@ -217,7 +270,9 @@ impl Collector {
         match decision {
             Decision::Nothing => Ok(()),
             Decision::AwaitDependents(dependents) => {
-                dependents.into_iter().for_each(|uid| self.queue.add(Work::Examine(uid)));
+                dependents
+                    .into_iter()
+                    .for_each(|uid| self.queue.add(Work::Examine(uid)));
                 Ok(())
             }
             Decision::Delete(policy) => {
@@ -239,7 +294,10 @@ impl Collector {
                 };
                 settled(api.delete(object.name(), &options).await)
             }
-            Decision::KeepReferences(references) => self.write(object, json!({ "ownerReferences": references })).await,
+            Decision::KeepReferences(references) => {
+                self.write(object, json!({ "ownerReferences": references }))
+                    .await
+            }
             Decision::Finish => self.drop_finalizer(object, FOREGROUND).await,
         }
     }
@@ -248,24 +306,48 @@ impl Collector {
     async fn release(&self, uid: &str) -> Result<(), Error> {
         let (owner, known_dependents, kinds) = {
             let known = self.known.lock();
-            let owner = known.graph.get(uid).filter(|owner| owner.awaits_release_of_dependents()).cloned();
+            let owner = known
+                .graph
+                .get(uid)
+                .filter(|owner| owner.awaits_release_of_dependents())
+                .cloned();
             let Some(owner) = owner else {
                 return Ok(());
             };
-            (owner, known.graph.dependents(uid).cloned().collect::<Vec<_>>(), known.served.values().cloned().collect())
+            (
+                owner,
+                known.graph.dependents(uid).cloned().collect::<Vec<_>>(),
+                known.served.values().cloned().collect(),
+            )
         };
         let mut dependents = super::dependents::list(&self.client, kinds, &owner).await?;
-        let listed: BTreeSet<Arc<str>> = dependents.iter().map(|dependent| dependent.uid.clone()).collect();
-        dependents.extend(known_dependents.into_iter().filter(|known| !listed.contains(&known.uid)));
+        let listed: BTreeSet<Arc<str>> = dependents
+            .iter()
+            .map(|dependent| dependent.uid.clone())
+            .collect();
+        dependents.extend(
+            known_dependents
+                .into_iter()
+                .filter(|known| !listed.contains(&known.uid)),
+        );
         for dependent in dependents {
-            let rest: Vec<&OwnerReference> = dependent.owners.iter().filter(|one| one.uid != uid).collect();
-            self.write(&dependent, json!({ "ownerReferences": rest })).await?;
+            let rest: Vec<&OwnerReference> = dependent
+                .owners
+                .iter()
+                .filter(|one| one.uid != uid)
+                .collect();
+            self.write(&dependent, json!({ "ownerReferences": rest }))
+                .await?;
         }
         self.drop_finalizer(&owner, ORPHAN).await
     }
 
     async fn drop_finalizer(&self, object: &Observed, finalizer: &str) -> Result<(), Error> {
-        let rest: Vec<&String> = object.finalizers.iter().filter(|one| *one != finalizer).collect();
+        let rest: Vec<&String> = object
+            .finalizers
+            .iter()
+            .filter(|one| *one != finalizer)
+            .collect();
         self.write(object, json!({ "finalizers": rest })).await
     }
 
@@ -318,13 +400,25 @@ mod tests {
             namespaced: true,
             verbs: Vec::new(),
         };
-        let metadata = ObjectMeta { namespace: Some("here".into()), name: Some("child".into()), ..Default::default() };
-        let dependent = Observed { kind: Arc::new(kind), record: Arc::new((&metadata).into()) };
-        let gone: OwnerReference = object(json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "u"}));
+        let metadata = ObjectMeta {
+            namespace: Some("here".into()),
+            name: Some("child".into()),
+            ..Default::default()
+        };
+        let dependent = Observed {
+            kind: Arc::new(kind),
+            record: Arc::new((&metadata).into()),
+        };
+        let gone: OwnerReference =
+            object(json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "gone", "uid": "u"}));
         let mut known = Known::default();
         known.absent.remember(&gone, "here");
         assert_eq!(known.owner(&dependent, &gone), Some(Owner::Absent));
-        let unserved = OwnerReference { api_version: "example.com/v1".into(), kind: "Unserved".into(), ..gone.clone() };
+        let unserved = OwnerReference {
+            api_version: "example.com/v1".into(),
+            kind: "Unserved".into(),
+            ..gone.clone()
+        };
         assert_eq!(known.owner(&dependent, &unserved), None);
         assert_eq!(
             out_of_reach(&gone, "here"),

@@ -38,17 +38,27 @@ pub enum Decision {
 }
 
 /// What the graph says about an owner; nothing when only a live read can tell.
-pub fn known_owner(graph: &Graph, dependent: &Observed, reference: &OwnerReference) -> Option<Owner> {
+pub fn known_owner(
+    graph: &Graph,
+    dependent: &Observed,
+    reference: &OwnerReference,
+) -> Option<Owner> {
     let owner = graph.get(&reference.uid)?;
-    owner.is_named_by(reference, dependent).then(|| evaluate_owner(owner))
+    owner
+        .is_named_by(reference, dependent)
+        .then(|| evaluate_owner(owner))
 }
 
 pub fn evaluate_owner(owner: &Record) -> Owner {
-    if owner.awaits_deletion_of_dependents() { Owner::AwaitsDependents } else { Owner::Present }
+    if owner.awaits_deletion_of_dependents() {
+        Owner::AwaitsDependents
+    } else {
+        Owner::Present
+    }
 }
 
-/// Decides about one object. `owners` says for each of its references, in their order, how the owner was found; one that
-/// is not in there counts as present, so that doubt never deletes.
+/// Decides about one object. `owners` says for each of its references, in their order, how the
+/// owner was found; one that is not in there counts as present, so that doubt never deletes.
 pub fn decide(graph: &Graph, object: &Observed, owners: &[Owner]) -> Decision {
     if object.leaving && !object.awaits_deletion_of_dependents() {
         return Decision::Nothing;
@@ -59,10 +69,19 @@ pub fn decide(graph: &Graph, object: &Observed, owners: &[Owner]) -> Decision {
     if object.owners.is_empty() {
         return Decision::Nothing;
     }
-    let found = owners.iter().copied().chain(std::iter::repeat(Owner::Present));
-    let is_present =
-        |(reference, owner): (&OwnerReference, Owner)| (owner == Owner::Present).then(|| reference.clone());
-    let present: Vec<OwnerReference> = object.owners.iter().zip(found).filter_map(is_present).collect();
+    let found = owners
+        .iter()
+        .copied()
+        .chain(std::iter::repeat(Owner::Present));
+    let is_present = |(reference, owner): (&OwnerReference, Owner)| {
+        (owner == Owner::Present).then(|| reference.clone())
+    };
+    let present: Vec<OwnerReference> = object
+        .owners
+        .iter()
+        .zip(found)
+        .filter_map(is_present)
+        .collect();
     if present.len() == object.owners.len() {
         return Decision::Nothing;
     }
@@ -74,16 +93,22 @@ pub fn decide(graph: &Graph, object: &Observed, owners: &[Owner]) -> Decision {
     if !awaited || dependents.peek().is_none() {
         return Decision::Delete(policy_of(object));
     }
-    // A dependent that waits for its own dependents closes a circle in which each would wait for the next: stop
-    // blocking the owner, or none of them would ever go.
+    // A dependent that waits for its own dependents closes a circle in which each would wait for
+    // the next: stop blocking the owner, or none of them would ever go.
     let circle = dependents.any(|dependent| dependent.awaits_deletion_of_dependents());
-    let blocks = object.owners.iter().any(|reference| reference.block_owner_deletion == Some(true));
+    let blocks = object
+        .owners
+        .iter()
+        .any(|reference| reference.block_owner_deletion == Some(true));
     if circle && blocks {
         let unblocked = object
             .owners
             .iter()
             .cloned()
-            .map(|reference| OwnerReference { block_owner_deletion: Some(false), ..reference });
+            .map(|reference| OwnerReference {
+                block_owner_deletion: Some(false),
+                ..reference
+            });
         return Decision::KeepReferences(unblocked.collect());
     }
     Decision::Delete(Policy::Foreground)
@@ -104,7 +129,9 @@ fn await_dependents(graph: &Graph, object: &Observed) -> Decision {
     let blocking: Vec<&Observed> = graph
         .dependents(&object.uid)
         .filter(|dependent| {
-            dependent.reference_to(&object.uid).is_some_and(|one| one.block_owner_deletion == Some(true))
+            dependent
+                .reference_to(&object.uid)
+                .is_some_and(|one| one.block_owner_deletion == Some(true))
         })
         .collect();
     if blocking.is_empty() {
@@ -112,7 +139,11 @@ fn await_dependents(graph: &Graph, object: &Observed) -> Decision {
     }
     // This runs each time a dependent goes, and those that are being deleted need nothing more.
     let to_examine = blocking.into_iter().filter(|dependent| !dependent.leaving);
-    Decision::AwaitDependents(to_examine.map(|dependent| dependent.uid.to_string()).collect())
+    Decision::AwaitDependents(
+        to_examine
+            .map(|dependent| dependent.uid.to_string())
+            .collect(),
+    )
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The dependents of an owner as the API server has them now.
 //!
-//! The graph follows each kind by a watch of its own, so it can know that an owner is leaving before it knows of a dependent that is
-//! older. A dependent that is overlooked when its owner orphans it would be collected later, against the user's request.
+//! The graph follows each kind by a watch of its own, so it can know that an owner is leaving
+//! before it knows of a dependent that is older. A dependent that is overlooked when its owner
+//! orphans it would be collected later, against the user's request.
 
 use std::sync::Arc;
 
@@ -15,15 +16,34 @@ use crate::framework::dynamic::ResourceType;
 const CONCURRENCY: usize = 8;
 const PAGE: i64 = 500;
 
-pub async fn list(client: &Client, kinds: Vec<Arc<ResourceType>>, owner: &Observed) -> Result<Vec<Observed>, Error> {
-    let possible = kinds.into_iter().filter(|kind| kind.namespaced || owner.namespace().is_empty());
+pub async fn list(
+    client: &Client,
+    kinds: Vec<Arc<ResourceType>>,
+    owner: &Observed,
+) -> Result<Vec<Observed>, Error> {
+    let possible = kinds
+        .into_iter()
+        .filter(|kind| kind.namespaced || owner.namespace().is_empty());
     let lists: Vec<_> = possible.map(|kind| of_kind(client, kind, owner)).collect();
-    futures::stream::iter(lists).buffer_unordered(CONCURRENCY).try_concat().await
+    futures::stream::iter(lists)
+        .buffer_unordered(CONCURRENCY)
+        .try_concat()
+        .await
 }
 
-async fn of_kind(client: &Client, kind: Arc<ResourceType>, owner: &Observed) -> Result<Vec<Observed>, Error> {
+async fn of_kind(
+    client: &Client,
+    kind: Arc<ResourceType>,
+    owner: &Observed,
+) -> Result<Vec<Observed>, Error> {
     let api = client.resource::<PartialObject>(&kind.to_client(), owner.namespace());
-    let (mut found, mut options) = (Vec::new(), ListOptions { limit: PAGE, ..ListOptions::default() });
+    let (mut found, mut options) = (
+        Vec::new(),
+        ListOptions {
+            limit: PAGE,
+            ..ListOptions::default()
+        },
+    );
     loop {
         let page = match api.list(&options).await {
             Ok(page) => page,
@@ -33,9 +53,15 @@ async fn of_kind(client: &Client, kind: Arc<ResourceType>, owner: &Observed) -> 
                 return Ok(found);
             }
         };
-        let records = page.items.into_iter().map(|object| Record::from(&object.metadata));
+        let records = page
+            .items
+            .into_iter()
+            .map(|object| Record::from(&object.metadata));
         let dependents = records.filter(|record| record.reference_to(&owner.uid).is_some());
-        found.extend(dependents.map(|record| Observed { kind: kind.clone(), record: Arc::new(record) }));
+        found.extend(dependents.map(|record| Observed {
+            kind: kind.clone(),
+            record: Arc::new(record),
+        }));
         if page.continue_token.is_empty() {
             return Ok(found);
         }
@@ -43,7 +69,8 @@ async fn of_kind(client: &Client, kind: Arc<ResourceType>, owner: &Observed) -> 
     }
 }
 
-/// A broken conversion webhook or extension API server must not keep every owner from leaving. Their groups are domains.
+/// A broken conversion webhook or extension API server must not keep every owner from leaving.
+/// Their groups are domains.
 fn is_passing(kind: &ResourceType, error: &Error) -> bool {
     match error.status().map(|status| status.code()) {
         Some(410 | 429 | 504) => true,

@@ -1,7 +1,8 @@
 //! The ownership graph of the objects of all kinds, built only from what is observed.
 //!
-//! Every change names the objects that have to be examined because of it. An object that refers to an owner which was
-//! never observed is examined too: the owner may be absent, and only a live read can tell.
+//! Every change names the objects that have to be examined because of it. An object that refers to
+//! an owner which was never observed is examined too: the owner may be absent, and only a live read
+//! can tell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,8 @@ pub enum Work {
     Examine(String),
     /// This object waits for its dependents to be let go.
     Release(String),
-    /// This object refers to an owner in another namespace: whoever made it should learn why it goes.
+    /// This object refers to an owner in another namespace: whoever made it should learn why it
+    /// goes.
     Warn(String),
 }
 
@@ -49,13 +51,20 @@ impl Graph {
         let before = self.objects.insert(uid.clone(), object.clone());
         let mut work = Vec::new();
         for reference in &object.owners {
-            self.dependents.entry(reference.uid.as_str().into()).or_default().insert(uid.clone());
-            let was_known = before.as_ref().is_some_and(|before| before.reference_to(&reference.uid).is_some());
+            self.dependents
+                .entry(reference.uid.as_str().into())
+                .or_default()
+                .insert(uid.clone());
+            let was_known = before
+                .as_ref()
+                .is_some_and(|before| before.reference_to(&reference.uid).is_some());
             if was_known {
                 continue;
             }
             match self.objects.get(reference.uid.as_str()) {
-                Some(owner) if !owner.is_named_by(reference, &object) => doubt(owner, &object, &mut work),
+                Some(owner) if !owner.is_named_by(reference, &object) => {
+                    doubt(owner, &object, &mut work)
+                }
                 Some(owner) if !owner.awaits_deletion_of_dependents() => {}
                 _ => work.push(Work::Examine(uid.to_string())),
             }
@@ -71,7 +80,10 @@ impl Graph {
     /// Dependents can be seen before their owner: only now it shows whether they name it rightly.
     fn doubt_dependents(&self, owner: &Observed, work: &mut Vec<Work>) {
         for dependent in self.dependents(&owner.uid) {
-            let mut references = dependent.owners.iter().filter(|reference| *reference.uid == *owner.uid);
+            let mut references = dependent
+                .owners
+                .iter()
+                .filter(|reference| *reference.uid == *owner.uid);
             if !references.all(|reference| owner.is_named_by(reference, dependent)) {
                 doubt(owner, dependent, work);
             }
@@ -79,13 +91,19 @@ impl Graph {
     }
 
     /// The references of an object to owners that live in another namespace.
-    pub fn references_out_of_reach<'a>(&self, object: &'a Observed) -> impl Iterator<Item = &'a OwnerReference> {
+    pub fn references_out_of_reach<'a>(
+        &self,
+        object: &'a Observed,
+    ) -> impl Iterator<Item = &'a OwnerReference> {
         object.owners.iter().filter(|reference| {
-            self.objects.get(reference.uid.as_str()).is_some_and(|owner| owner.is_out_of_reach_of(object))
+            self.objects
+                .get(reference.uid.as_str())
+                .is_some_and(|owner| owner.is_out_of_reach_of(object))
         })
     }
 
-    /// A dependent that dropped a reference, or no longer blocks, may have been what its owner waited for.
+    /// A dependent that dropped a reference, or no longer blocks, may have been what its owner
+    /// waited for.
     fn leave_former_owners(&mut self, before: &Observed, now: &Observed, work: &mut Vec<Work>) {
         for former in &before.owners {
             let present = now.reference_to(&former.uid);
@@ -101,24 +119,32 @@ impl Graph {
     }
 
     fn awaits_dependents(&self, uid: &str) -> bool {
-        self.objects.get(uid).is_some_and(|object| object.awaits_deletion_of_dependents())
+        self.objects
+            .get(uid)
+            .is_some_and(|object| object.awaits_deletion_of_dependents())
     }
 
     fn note_transition(&self, before: Option<&Observed>, now: &Observed, work: &mut Vec<Work>) {
-        let begins = |state: fn(&Record) -> bool| state(now) && !before.is_some_and(|before| state(before));
+        let begins =
+            |state: fn(&Record) -> bool| state(now) && !before.is_some_and(|before| state(before));
         if begins(Record::awaits_release_of_dependents) {
             work.push(Work::Release(now.uid.to_string()));
         }
         if begins(Record::awaits_deletion_of_dependents) {
-            work.extend(self.dependents(&now.uid).map(|dependent| Work::Examine(dependent.uid.to_string())));
+            work.extend(
+                self.dependents(&now.uid)
+                    .map(|dependent| Work::Examine(dependent.uid.to_string())),
+            );
             work.push(Work::Examine(now.uid.to_string()));
         }
     }
 
     /// Takes in that an object is gone.
     pub fn forget(&mut self, uid: &str) -> Vec<Work> {
-        let mut work: Vec<Work> =
-            self.dependents(uid).map(|dependent| Work::Examine(dependent.uid.to_string())).collect();
+        let mut work: Vec<Work> = self
+            .dependents(uid)
+            .map(|dependent| Work::Examine(dependent.uid.to_string()))
+            .collect();
         let Some(gone) = self.objects.remove(uid) else {
             return work;
         };
@@ -140,7 +166,8 @@ impl Graph {
         }
     }
 
-    /// Drops every object of a kind that is not among `present`: what a fresh listing no longer shows.
+    /// Drops every object of a kind that is not among `present`: what a fresh listing no longer
+    /// shows.
     pub fn retain(
         &mut self,
         kind: &crate::framework::dynamic::ResourceType,
@@ -155,7 +182,8 @@ impl Graph {
         gone.iter().flat_map(|uid| self.forget(uid)).collect()
     }
 
-    /// Every object whose owners or leaving may need attention: what a collector that just started has to examine.
+    /// Every object whose owners or leaving may need attention: what a collector that just started
+    /// has to examine.
     pub fn everything_to_examine(&self) -> Vec<Work> {
         let mut work = BTreeSet::new();
         for object in self.objects.values() {
@@ -175,7 +203,8 @@ impl Graph {
     }
 }
 
-/// A dependent refers to the owner's uid, but not to what the owner is: the warning comes before what may delete it.
+/// A dependent refers to the owner's uid, but not to what the owner is: the warning comes before
+/// what may delete it.
 fn doubt(owner: &Observed, dependent: &Observed, work: &mut Vec<Work>) {
     if owner.is_out_of_reach_of(dependent) {
         work.push(Work::Warn(dependent.uid.to_string()));

@@ -1,7 +1,9 @@
-//! What the collector knows of an object: where it is served, who it is, and the part of its metadata that matters.
+//! What the collector knows of an object: where it is served, who it is, and the part of its
+//! metadata that matters.
 //!
-//! There is one record for each object of the cluster, so a record is small, and one copy of it serves both the cache of
-//! the kind and the graph. An event is read into it directly: what else the object says is passed over.
+//! There is one record for each object of the cluster, so a record is small, and one copy of it
+//! serves both the cache of the kind and the graph. An event is read into it directly: what else
+//! the object says is passed over.
 
 use std::sync::Arc;
 
@@ -51,7 +53,10 @@ struct WireMetadata {
 impl From<WireObject> for Record {
     fn from(WireObject { metadata }: WireObject) -> Self {
         Self {
-            key: ObjectKey { namespace: metadata.namespace.unwrap_or_default(), name: metadata.name },
+            key: ObjectKey {
+                namespace: metadata.namespace.unwrap_or_default(),
+                name: metadata.name,
+            },
             uid: metadata.uid.unwrap_or_default(),
             resource_version: metadata.resource_version.unwrap_or_default(),
             owners: metadata.owner_references.unwrap_or_default().into(),
@@ -66,8 +71,16 @@ impl From<&ObjectMeta> for Record {
         Self {
             key: key_of(metadata),
             uid: metadata.uid.as_deref().unwrap_or_default().into(),
-            resource_version: metadata.resource_version.as_deref().unwrap_or_default().into(),
-            owners: metadata.owner_references.as_deref().unwrap_or_default().into(),
+            resource_version: metadata
+                .resource_version
+                .as_deref()
+                .unwrap_or_default()
+                .into(),
+            owners: metadata
+                .owner_references
+                .as_deref()
+                .unwrap_or_default()
+                .into(),
             finalizers: metadata.finalizers.as_deref().unwrap_or_default().into(),
             leaving: metadata.deletion_timestamp.is_some(),
         }
@@ -92,7 +105,8 @@ impl Source for Pod {
 }
 
 impl Cached for Record {
-    /// In this view, the resourceVersion and the finalizers are current only while an object has owners or is being deleted.
+    /// In this view, the resourceVersion and the finalizers are current only while an object has
+    /// owners or is being deleted.
     const WATCH_VIEW: &'static str = "ownership";
 
     fn key(&self) -> ObjectKey {
@@ -157,9 +171,13 @@ impl Observed {
         !self.namespace().is_empty() && self.namespace() != dependent.namespace()
     }
 
-    /// Whether a dependent's reference to its uid also says truly what and where it is. Any version of its group will do.
+    /// Whether a dependent's reference to its uid also says truly what and where it is. Any version
+    /// of its group will do.
     pub fn is_named_by(&self, reference: &OwnerReference, dependent: &Record) -> bool {
-        let group = reference.api_version.split_once('/').map_or("", |(group, _)| group);
+        let group = reference
+            .api_version
+            .split_once('/')
+            .map_or("", |(group, _)| group);
         self.name() == reference.name
             && self.kind.kind == reference.kind
             && self.kind.group == group
@@ -190,7 +208,8 @@ mod tests {
         }});
         let bare = json!({"metadata": {"name": "node", "ownerReferences": null}});
         for object in [full, bare] {
-            let metadata: ObjectMeta = serde_json::from_value(object["metadata"].clone()).expect("metadata");
+            let metadata: ObjectMeta =
+                serde_json::from_value(object["metadata"].clone()).expect("metadata");
             let record: Record = serde_json::from_value(object).expect("a record");
             assert_eq!(record, Record::from(&metadata));
         }

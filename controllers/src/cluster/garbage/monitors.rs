@@ -1,6 +1,7 @@
 //! One metadata watch for each kind that is served, feeding the graph.
 //!
-//! Pods change most, so they come from the cache that the other controllers have, and are not sent and parsed a second time.
+//! Pods change most, so they come from the cache that the other controllers have, and are not sent
+//! and parsed a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,10 @@ use crate::objects::Pod;
 const REDISCOVERY: Duration = Duration::from_secs(30);
 
 /// Where objects of these change, other kinds may be served.
-const DEFINING: [&str; 2] = ["customresourcedefinitions.apiextensions.k8s.io", "apiservices.apiregistration.k8s.io"];
+const DEFINING: [&str; 2] = [
+    "customresourcedefinitions.apiextensions.k8s.io",
+    "apiservices.apiregistration.k8s.io",
+];
 
 /// Definitions come in crowds, and the last deletions of a kind that goes are still on their way.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -71,7 +75,9 @@ impl Monitors {
                     self.await_all().await;
                     return;
                 }
-                Err(error) => tracing::warn!(%error, "cannot discover the served kinds, trying again"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot discover the served kinds, trying again")
+                }
             }
             tokio::select! {
                 () = tokio::time::sleep(RETRY) => {}
@@ -87,16 +93,30 @@ impl Monitors {
             tokio::time::sleep(SETTLE).await;
             match dynamic::survey(&self.client).await {
                 Ok(survey) => self.adjust(survey),
-                Err(error) => tracing::warn!(%error, "cannot discover the served kinds, keeping those known"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot discover the served kinds, keeping those known")
+                }
             }
         }
     }
 
     fn adjust(&mut self, Survey { types, stale }: Survey) {
-        // A kind loses verbs while its objects are deleted, and its watch must not be interrupted just then.
-        let types = types.into_iter().filter(is_followed).map(|kind| ResourceType { verbs: Vec::new(), ..kind });
+        // A kind loses verbs while its objects are deleted, and its watch must not be interrupted
+        // just then.
+        let types = types
+            .into_iter()
+            .filter(is_followed)
+            .map(|kind| ResourceType {
+                verbs: Vec::new(),
+                ..kind
+            });
         let mut served: BTreeSet<Arc<ResourceType>> = types.map(Arc::new).collect();
-        served.extend(self.followed.keys().filter(|kind| stale.contains(&kind.api_version())).cloned());
+        served.extend(
+            self.followed
+                .keys()
+                .filter(|kind| stale.contains(&kind.api_version()))
+                .cloned(),
+        );
         if served.iter().eq(self.followed.keys()) {
             return;
         }
@@ -129,11 +149,20 @@ impl Monitors {
         }
     }
 
-    async fn await_one<K: Source>(&self, kind: &Arc<ResourceType>, informer: &Informer<K>, deadline: Instant) {
+    async fn await_one<K: Source>(
+        &self,
+        kind: &Arc<ResourceType>,
+        informer: &Informer<K>,
+        deadline: Instant,
+    ) {
         match tokio::time::timeout_at(deadline, informer.synced()).await {
-            // The subscription shows the complete state in its own time; the graph must have it now.
+            // The subscription shows the complete state in its own time; the graph must have it
+            // now.
             Ok(_) => self.collector.observe_all(kind, informer),
-            Err(_) => tracing::warn!(kind = kind.qualified_name(), "a kind cannot be listed, going on without it"),
+            Err(_) => tracing::warn!(
+                kind = kind.qualified_name(),
+                "a kind cannot be listed, going on without it"
+            ),
         }
     }
 
@@ -150,15 +179,26 @@ impl Monitors {
         self.followed.insert(kind, (informer, shutdown));
     }
 
-    fn feed_graph<K: Source>(&self, informer: &Informer<K>, kind: &Arc<ResourceType>, shutdown: &Shutdown) {
-        let handler = handle_events(informer.clone(), kind.clone(), self.collector.clone(), self.redefined.clone());
+    fn feed_graph<K: Source>(
+        &self,
+        informer: &Informer<K>,
+        kind: &Arc<ResourceType>,
+        shutdown: &Shutdown,
+    ) {
+        let handler = handle_events(
+            informer.clone(),
+            kind.clone(),
+            self.collector.clone(),
+            self.redefined.clone(),
+        );
         self.handlers.spawn(shutdown, CONTROLLER, handler);
     }
 }
 
 fn is_followed(kind: &ResourceType) -> bool {
     let needed = ["list", "watch", "delete"];
-    needed.iter().all(|verb| kind.supports(verb)) && !IGNORED.contains(&kind.qualified_name().as_str())
+    needed.iter().all(|verb| kind.supports(verb))
+        && !IGNORED.contains(&kind.qualified_name().as_str())
 }
 
 async fn handle_events<K: Source>(
@@ -175,7 +215,10 @@ async fn handle_events<K: Source>(
         }
         for event in events {
             match event {
-                Event::Applied { new, .. } => collector.observe(Observed { kind: kind.clone(), record: new.record() }),
+                Event::Applied { new, .. } => collector.observe(Observed {
+                    kind: kind.clone(),
+                    record: new.record(),
+                }),
                 Event::Deleted(object) => collector.forget(object.uid()),
                 Event::Resync => collector.observe_all(&kind, &informer),
             }

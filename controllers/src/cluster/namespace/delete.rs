@@ -1,7 +1,8 @@
 //! One pass over a namespace's content: delete what is there, and count what is left.
 //!
-//! The namespace may go at any time, and another one take its name. So objects are listed first, then the namespace is read to see
-//! that they are its own, and then each is deleted by its UID. A `deletecollection` would take whatever is there when it arrives.
+//! The namespace may go at any time, and another one take its name. So objects are listed first,
+//! then the namespace is read to see that they are its own, and then each is deleted by its UID. A
+//! `deletecollection` would take whatever is there when it arrives.
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Namespace;
@@ -19,7 +20,11 @@ const PAGE: i64 = 100;
 
 /// Whether this very namespace exists, by the API server and not by a cache.
 pub async fn exists(client: &Client, namespace: &Namespace) -> Result<bool, Error> {
-    match client.all::<Namespace>().get(meta::name(&namespace.metadata)).await {
+    match client
+        .all::<Namespace>()
+        .get(meta::name(&namespace.metadata))
+        .await
+    {
         Err(error) if error.is_not_found() => Ok(false),
         present => Ok(present?.metadata.uid == namespace.metadata.uid),
     }
@@ -44,7 +49,9 @@ pub async fn content(client: &Client, namespace: &Namespace) -> Pass {
         while let Some((kind, left)) = outcomes.next().await {
             match left {
                 Ok(left) => pass.note(&kind, left.iter().map(|object| &object.metadata)),
-                Err(error) => pass.content_failures.push(format!("{}: {error}", kind.qualified_name())),
+                Err(error) => pass
+                    .content_failures
+                    .push(format!("{}: {error}", kind.qualified_name())),
             }
         }
         drop(outcomes);
@@ -54,10 +61,13 @@ pub async fn content(client: &Client, namespace: &Namespace) -> Pass {
         }
     }
     pass.content_failures.sort();
-    // Such a server may have content: the namespace waits until it responds, or until its APIService is deleted.
+    // Such a server may have content: the namespace waits until it responds, or until its
+    // APIService is deleted.
     if !stale.is_empty() {
-        let each: Vec<String> =
-            stale.iter().map(|name| format!("{name}: stale GroupVersion discovery: {name}")).collect();
+        let each: Vec<String> = stale
+            .iter()
+            .map(|name| format!("{name}: stale GroupVersion discovery: {name}"))
+            .collect();
         pass.discovery_failure = Some(format!(
             "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
             each.len(),
@@ -68,19 +78,32 @@ pub async fn content(client: &Client, namespace: &Namespace) -> Pass {
 }
 
 /// Deletes all objects of a kind, and returns those that are still there.
-async fn delete_kind(client: &Client, namespace: &Namespace, kind: &ResourceType) -> Result<Vec<PartialObject>, Error> {
+async fn delete_kind(
+    client: &Client,
+    namespace: &Namespace,
+    kind: &ResourceType,
+) -> Result<Vec<PartialObject>, Error> {
     let api = &client.resource::<PartialObject>(&kind.to_client(), meta::name(&namespace.metadata));
-    let mut page = ListOptions { limit: PAGE, ..ListOptions::default() };
+    let mut page = ListOptions {
+        limit: PAGE,
+        ..ListOptions::default()
+    };
     let mut failure = None;
     loop {
         let listed = api.list(&page).await?;
         // A namespace has no objects of most kinds.
-        let is_empty = listed.items.is_empty() && listed.continue_token.is_empty() && page.continue_token.is_empty();
+        let is_empty = listed.items.is_empty()
+            && listed.continue_token.is_empty()
+            && page.continue_token.is_empty();
         if is_empty || !exists(client, namespace).await? {
             return Ok(Vec::new());
         }
-        let deletions = futures::stream::iter(listed.items).map(|object| delete_object(api, object));
-        let outcomes: Vec<_> = deletions.buffer_unordered(CONCURRENT_OBJECTS).collect().await;
+        let deletions =
+            futures::stream::iter(listed.items).map(|object| delete_object(api, object));
+        let outcomes: Vec<_> = deletions
+            .buffer_unordered(CONCURRENT_OBJECTS)
+            .collect()
+            .await;
         // One object that cannot be deleted does not keep the others.
         failure = failure.or(outcomes.into_iter().find_map(Result::err));
         if listed.continue_token.is_empty() {
@@ -96,8 +119,19 @@ async fn delete_kind(client: &Client, namespace: &Namespace, kind: &ResourceType
 
 async fn delete_object(api: &Api<PartialObject>, object: PartialObject) -> Result<(), Error> {
     // An extension server may give no UIDs.
-    let this_one = object.metadata.uid.as_deref().map(DeleteOptions::of_uid).unwrap_or_default();
-    match api.delete(meta::name(&object.metadata), &this_one.propagation(Propagation::Background)).await {
+    let this_one = object
+        .metadata
+        .uid
+        .as_deref()
+        .map(DeleteOptions::of_uid)
+        .unwrap_or_default();
+    match api
+        .delete(
+            meta::name(&object.metadata),
+            &this_one.propagation(Propagation::Background),
+        )
+        .await
+    {
         // After a conflict, the last list tells whether it is still there.
         Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
         outcome => outcome,
@@ -106,7 +140,11 @@ async fn delete_object(api: &Api<PartialObject>, object: PartialObject) -> Resul
 
 async fn note_pods(client: &Client, namespace: &str, pass: &mut Pass) {
     // Only an estimate rests on this: without a response the default interval serves.
-    if let Ok(pods) = client.namespaced::<Pod>(namespace).list(&ListOptions::default()).await {
+    if let Ok(pods) = client
+        .namespaced::<Pod>(namespace)
+        .list(&ListOptions::default())
+        .await
+    {
         pass.note_pods(&pods.items);
     }
 }

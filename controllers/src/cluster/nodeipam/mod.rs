@@ -1,4 +1,5 @@
-//! Node address management: every node has its part of the cluster's range in each address family, and no two have the same.
+//! Node address management: every node has its part of the cluster's range in each address family,
+//! and no two have the same.
 
 mod ranges;
 
@@ -23,8 +24,8 @@ pub const CONTROLLER: &str = "node-ipam-controller";
 pub const ENTRY: Entry = Entry {
     name: CONTROLLER,
     prepare: |options| {
-        let ranges =
-            Families::new(options.nodes.ranges()).map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
+        let ranges = Families::new(options.nodes.ranges())
+            .map_err(|error| crate::error::Error::ClusterCidr(error.into()))?;
         match options.nodes.allocate_node_cidrs {
             true => entry::with(ranges, start),
             false => Ok(None),
@@ -61,12 +62,20 @@ struct NodeIpam {
 
 /// As they are written, the primary one first.
 fn listed(node: &Node) -> &[String] {
-    let Some(spec) = node.spec.as_ref() else { return &[] };
-    spec.pod_cidrs.as_deref().filter(|all| !all.is_empty()).unwrap_or(spec.pod_cidr.as_slice())
+    let Some(spec) = node.spec.as_ref() else {
+        return &[];
+    };
+    spec.pod_cidrs
+        .as_deref()
+        .filter(|all| !all.is_empty())
+        .unwrap_or(spec.pod_cidr.as_slice())
 }
 
 fn cidrs(node: &Node) -> Vec<IpNet> {
-    listed(node).iter().filter_map(|text| text.parse().ok()).collect()
+    listed(node)
+        .iter()
+        .filter_map(|text| text.parse().ok())
+        .collect()
 }
 
 impl NodeIpam {
@@ -95,7 +104,10 @@ async fn follow(nodes: Informer<Node>, queue: WorkQueue<ObjectKey>, controller: 
     let mut changes = nodes.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { old: Some(old), new } if cidrs(&old) == cidrs(&new) && !cidrs(&new).is_empty() => {}
+            Event::Applied {
+                old: Some(old),
+                new,
+            } if cidrs(&old) == cidrs(&new) && !cidrs(&new).is_empty() => {}
             Event::Applied { new, .. } => queue.add(new.key()),
             Event::Deleted(node) => controller.ranges.lock().release(meta::name(&node.metadata)),
             Event::Resync => follow::all(&nodes, &queue),
@@ -116,15 +128,21 @@ impl Reconciler for NodeIpam {
         let parts = self.ranges.lock().complete(name, &cidrs(&node));
         let all: Vec<String> = match parts {
             Ok(parts) if parts.is_empty() => return Ok(None),
-            Ok(parts) => listed(&node).iter().cloned().chain(parts.iter().map(IpNet::to_string)).collect(),
+            Ok(parts) => listed(&node)
+                .iter()
+                .cloned()
+                .chain(parts.iter().map(IpNet::to_string))
+                .collect(),
             Err(error) => {
                 let message = format!("Node {name} status is now: CIDRNotAvailable");
-                self.events.normal(&node_reference(name), "CIDRNotAvailable", message);
+                self.events
+                    .normal(&node_reference(name), "CIDRNotAvailable", message);
                 return Err(Error::Again(error.to_string()));
             }
         };
-        // The API lets nobody change a pod CIDR that is set, so only the identity of the node needs to be certain. If
-        // the write fails, or its response is lost, the part stays held for this node and the next try offers it again.
+        // The API lets nobody change a pod CIDR that is set, so only the identity of the node needs
+        // to be certain. If the write fails, or its response is lost, the part stays held for this
+        // node and the next try offers it again.
         let patch = Patch::Merge(json!({
             "metadata": {"uid": node.metadata.uid},
             "spec": {"podCIDR": all[0], "podCIDRs": all},

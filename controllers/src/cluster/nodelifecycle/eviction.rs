@@ -20,10 +20,17 @@ pub enum Stay {
 
 /// How long the pod may stay under these taints.
 pub fn evaluate(pod: &Pod, taints: &[Taint]) -> Stay {
-    let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
+    let tolerations = pod
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.tolerations.as_deref())
+        .unwrap_or_default();
     let mut shortest: Option<i64> = None;
     for taint in taints.iter().filter(|taint| taint.effect == NO_EXECUTE) {
-        let Some(toleration) = tolerations.iter().find(|toleration| tolerates(toleration, taint)) else {
+        let Some(toleration) = tolerations
+            .iter()
+            .find(|toleration| tolerates(toleration, taint))
+        else {
             return Stay::Not;
         };
         if let Some(seconds) = toleration.toleration_seconds {
@@ -62,27 +69,72 @@ mod tests {
         let cases = [
             (vec![], vec!["a"], Stay::Not),
             (vec![], vec![], Stay::ForEver),
-            (vec![toleration("a", "Exists", None)], vec!["a"], Stay::ForEver),
-            (vec![toleration("a", "Exists", Some(300))], vec!["a"], seconds(300)),
-            (vec![toleration("a", "Exists", Some(0))], vec!["a"], Stay::Not),
-            (vec![toleration("a", "Exists", Some(-1))], vec!["a"], Stay::Not),
-            (vec![toleration("a", "Exists", Some(300))], vec!["a", "b"], Stay::Not),
             (
-                vec![toleration("a", "Exists", Some(300)), toleration("b", "Exists", Some(20))],
+                vec![toleration("a", "Exists", None)],
+                vec!["a"],
+                Stay::ForEver,
+            ),
+            (
+                vec![toleration("a", "Exists", Some(300))],
+                vec!["a"],
+                seconds(300),
+            ),
+            (
+                vec![toleration("a", "Exists", Some(0))],
+                vec!["a"],
+                Stay::Not,
+            ),
+            (
+                vec![toleration("a", "Exists", Some(-1))],
+                vec!["a"],
+                Stay::Not,
+            ),
+            (
+                vec![toleration("a", "Exists", Some(300))],
+                vec!["a", "b"],
+                Stay::Not,
+            ),
+            (
+                vec![
+                    toleration("a", "Exists", Some(300)),
+                    toleration("b", "Exists", Some(20)),
+                ],
                 vec!["a", "b"],
                 seconds(20),
             ),
-            (vec![toleration("", "Exists", None)], vec!["a", "b"], Stay::ForEver),
-            (vec![toleration("a", "Equal", None)], vec!["a"], Stay::ForEver),
+            (
+                vec![toleration("", "Exists", None)],
+                vec!["a", "b"],
+                Stay::ForEver,
+            ),
+            (
+                vec![toleration("a", "Equal", None)],
+                vec!["a"],
+                Stay::ForEver,
+            ),
         ];
         for (tolerations, taints, expected) in cases {
             let taints: Vec<Taint> = taints
                 .into_iter()
-                .map(|key| Taint { key: key.into(), effect: NO_EXECUTE.into(), ..Default::default() })
+                .map(|key| Taint {
+                    key: key.into(),
+                    effect: NO_EXECUTE.into(),
+                    ..Default::default()
+                })
                 .collect();
-            let spec = PodSpec { tolerations: Some(tolerations.clone().into()), ..Default::default() };
-            let pod = Pod { spec: Some(spec), ..Default::default() };
-            assert_eq!(evaluate(&pod, &taints), expected, "{tolerations:?} {taints:?}");
+            let spec = PodSpec {
+                tolerations: Some(tolerations.clone().into()),
+                ..Default::default()
+            };
+            let pod = Pod {
+                spec: Some(spec),
+                ..Default::default()
+            };
+            assert_eq!(
+                evaluate(&pod, &taints),
+                expected,
+                "{tolerations:?} {taints:?}"
+            );
         }
     }
 
@@ -90,12 +142,29 @@ mod tests {
     #[test]
     fn numbers_are_tolerated_as_by_the_scheduler() {
         let value = |value: &str| Some(value.to_owned());
-        let taint = Taint { key: "level".into(), value: value("7"), effect: NO_EXECUTE.into(), ..Default::default() };
+        let taint = Taint {
+            key: "level".into(),
+            value: value("7"),
+            effect: NO_EXECUTE.into(),
+            ..Default::default()
+        };
         for (limit, expected) in [("5", Stay::ForEver), ("9", Stay::Not)] {
-            let toleration = Toleration { value: value(limit), ..toleration("level", "Gt", None) };
-            let spec = PodSpec { tolerations: Some([toleration].into()), ..Default::default() };
+            let toleration = Toleration {
+                value: value(limit),
+                ..toleration("level", "Gt", None)
+            };
+            let spec = PodSpec {
+                tolerations: Some([toleration].into()),
+                ..Default::default()
+            };
             assert_eq!(
-                evaluate(&Pod { spec: Some(spec), ..Default::default() }, std::slice::from_ref(&taint)),
+                evaluate(
+                    &Pod {
+                        spec: Some(spec),
+                        ..Default::default()
+                    },
+                    std::slice::from_ref(&taint)
+                ),
                 expected
             );
         }
@@ -103,7 +172,11 @@ mod tests {
 
     #[test]
     fn other_effects_drive_nobody_away() {
-        let taint = Taint { key: "a".into(), effect: "NoSchedule".into(), ..Default::default() };
+        let taint = Taint {
+            key: "a".into(),
+            effect: "NoSchedule".into(),
+            ..Default::default()
+        };
         assert_eq!(evaluate(&Pod::default(), &[taint]), Stay::ForEver);
     }
 }

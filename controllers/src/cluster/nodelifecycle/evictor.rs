@@ -1,4 +1,5 @@
-//! Deletes pods that do not tolerate their node's NoExecute taints, now or when their toleration ends.
+//! Deletes pods that do not tolerate their node's NoExecute taints, now or when their toleration
+//! ends.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,17 +46,26 @@ impl Evictor {
     }
 
     /// How long the pod may still stay; nothing when nothing drives it away.
-    fn time_left(&self, pod: &Pod, taints: &[k8s_openapi::api::core::v1::Taint]) -> Option<Duration> {
+    fn time_left(
+        &self,
+        pod: &Pod,
+        taints: &[k8s_openapi::api::core::v1::Taint],
+    ) -> Option<Duration> {
         let uid = meta::uid(&pod.metadata);
         match eviction::evaluate(pod, taints) {
             Stay::Not => Some(Duration::ZERO),
             Stay::For(time) => {
-                let begun = *self.running.lock().entry(uid.to_owned()).or_insert_with(Instant::now);
+                let begun = *self
+                    .running
+                    .lock()
+                    .entry(uid.to_owned())
+                    .or_insert_with(Instant::now);
                 Some(time.saturating_sub(begun.elapsed()))
             }
             Stay::ForEver => {
                 if self.running.lock().remove(uid).is_some() {
-                    let message = format!("Cancelling deletion of Pod {}", meta::key(&pod.metadata));
+                    let message =
+                        format!("Cancelling deletion of Pod {}", meta::key(&pod.metadata));
                     self.events.normal(&reference(pod), REASON, message);
                 }
                 None
@@ -66,7 +76,9 @@ impl Evictor {
     async fn evict(&self, pod: &Pod) -> Result<(), Error> {
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
         self.events.normal(&reference(pod), REASON, message);
-        let api = self.client.namespaced::<Pod>(meta::namespace(&pod.metadata));
+        let api = self
+            .client
+            .namespaced::<Pod>(meta::namespace(&pod.metadata));
         let name = meta::name(&pod.metadata);
         let patch = Patch::Strategic(json!({
             "metadata": {"uid": pod.metadata.uid},
@@ -82,7 +94,10 @@ impl Evictor {
             Err(error) if error.is_not_found() => return Ok(()),
             outcome => drop(outcome?),
         }
-        match api.delete(name, &DeleteOptions::of_uid(meta::uid(&pod.metadata))).await {
+        match api
+            .delete(name, &DeleteOptions::of_uid(meta::uid(&pod.metadata)))
+            .await
+        {
             Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
             outcome => Ok(outcome?),
         }
@@ -93,7 +108,10 @@ pub async fn follow_nodes(nodes: Informer<Node>, pods: Informer<Pod>, queue: Wor
     let mut changes = nodes.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { old: Some(old), new } if taints::enforced(&old) == taints::enforced(&new) => {}
+            Event::Applied {
+                old: Some(old),
+                new,
+            } if taints::enforced(&old) == taints::enforced(&new) => {}
             Event::Applied { new: node, .. } | Event::Deleted(node) => {
                 let on_node = pods.by_index(index::NODE, meta::name(&node.metadata));
                 on_node.iter().for_each(|pod| queue.add(pod.key()));
@@ -106,12 +124,18 @@ pub async fn follow_nodes(nodes: Informer<Node>, pods: Informer<Pod>, queue: Wor
 pub async fn follow_pods(pods: Informer<Pod>, queue: WorkQueue<ObjectKey>, evictor: Arc<Evictor>) {
     let what_counts = |pod: &Pod| {
         let spec = pod.spec.as_ref();
-        (pods::node_name(pod).to_owned(), spec.and_then(|spec| spec.tolerations.clone()))
+        (
+            pods::node_name(pod).to_owned(),
+            spec.and_then(|spec| spec.tolerations.clone()),
+        )
     };
     let mut changes = pods.subscribe_to(|pod| !pods::node_name(pod).is_empty());
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { old: Some(old), new } if what_counts(&old) == what_counts(&new) => {}
+            Event::Applied {
+                old: Some(old),
+                new,
+            } if what_counts(&old) == what_counts(&new) => {}
             Event::Applied { new, .. } if pods::node_name(&new).is_empty() => {}
             Event::Applied { new, .. } => queue.add(new.key()),
             Event::Deleted(pod) => evictor.forget(meta::uid(&pod.metadata)),

@@ -1,5 +1,5 @@
-//! Is a node alive? That depends on when its heartbeat was last *seen to change*, on this process' clock: the node's own
-//! clock may be anything.
+//! Is a node alive? That depends on when its heartbeat was last *seen to change*, on this process'
+//! clock: the node's own clock may be anything.
 
 use std::time::Duration;
 
@@ -72,19 +72,39 @@ pub fn evaluate(
         Some(before) if before.reported == reported && before.renewed == renewed => before.seen,
         _ => now,
     };
-    let heartbeat = Heartbeat { reported, renewed, seen };
-    let timeout = if never_reported { grace.startup } else { grace.monitor };
+    let heartbeat = Heartbeat {
+        reported,
+        renewed,
+        seen,
+    };
+    let timeout = if never_reported {
+        grace.startup
+    } else {
+        grace.monitor
+    };
     let silent = Duration::try_from(now.duration_since(seen)).unwrap_or(Duration::ZERO);
     if silent <= timeout {
         let requeue_after = Some(timeout - silent + Duration::from_millis(100));
-        return Verdict { heartbeat, conditions: None, requeue_after };
+        return Verdict {
+            heartbeat,
+            conditions: None,
+            requeue_after,
+        };
     }
-    Verdict { heartbeat, conditions: silence(node, now), requeue_after: None }
+    Verdict {
+        heartbeat,
+        conditions: silence(node, now),
+        requeue_after: None,
+    }
 }
 
 /// The node's conditions once it has been silent for too long.
 fn silence(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>> {
-    let mut conditions = node.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let mut conditions = node
+        .status
+        .as_ref()
+        .and_then(|status| status.conditions.clone())
+        .unwrap_or_default();
     let mut changed = false;
     for kind in REPORTED_BY_AGENT {
         let present = conditions.iter_mut().find(|one| one.type_ == kind);
@@ -118,21 +138,33 @@ mod tests {
     use super::*;
     use crate::objects::fixtures::object;
 
-    const GRACE: Grace = Grace { monitor: Duration::from_secs(50), startup: Duration::from_secs(60) };
+    const GRACE: Grace = Grace {
+        monitor: Duration::from_secs(50),
+        startup: Duration::from_secs(60),
+    };
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp::from_second(1_700_000_000 + seconds).expect("a time within range")
     }
 
     fn node(ready: Option<(&str, i64)>) -> Node {
-        let condition =
-            |(status, beat)| [json!({"type": "Ready", "status": status, "lastHeartbeatTime": Time(at(beat))})];
-        object(json!({"metadata": {"creationTimestamp": Time(at(0))}, "status": {"conditions": ready.map(condition)}}))
+        let condition = |(status, beat)| {
+            [json!({"type": "Ready", "status": status, "lastHeartbeatTime": Time(at(beat))})]
+        };
+        object(
+            json!({"metadata": {"creationTimestamp": Time(at(0))}, "status": {"conditions": ready.map(condition)}}),
+        )
     }
 
     fn lease(renewed: i64) -> Lease {
-        let spec = LeaseSpec { renew_time: Some(MicroTime(at(renewed))), ..Default::default() };
-        Lease { spec: Some(spec), ..Default::default() }
+        let spec = LeaseSpec {
+            renew_time: Some(MicroTime(at(renewed))),
+            ..Default::default()
+        };
+        Lease {
+            spec: Some(spec),
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -140,17 +172,41 @@ mod tests {
         let node = node(Some(("True", 0)));
         let first = evaluate(&node, Some(&lease(0)), None, GRACE, at(1000));
         assert!(first.conditions.is_none());
-        let kept = evaluate(&node, Some(&lease(0)), Some(&first.heartbeat), GRACE, at(1050));
+        let kept = evaluate(
+            &node,
+            Some(&lease(0)),
+            Some(&first.heartbeat),
+            GRACE,
+            at(1050),
+        );
         assert!(kept.conditions.is_none());
-        let renewed = evaluate(&node, Some(&lease(10)), Some(&kept.heartbeat), GRACE, at(1051));
+        let renewed = evaluate(
+            &node,
+            Some(&lease(10)),
+            Some(&kept.heartbeat),
+            GRACE,
+            at(1051),
+        );
         assert!(renewed.conditions.is_none());
-        let silent = evaluate(&node, Some(&lease(10)), Some(&renewed.heartbeat), GRACE, at(1102));
+        let silent = evaluate(
+            &node,
+            Some(&lease(10)),
+            Some(&renewed.heartbeat),
+            GRACE,
+            at(1102),
+        );
         let conditions = silent.conditions.expect("changed conditions");
         assert_eq!(conditions.len(), 4);
         assert_eq!(conditions[0].status, "Unknown");
         assert_eq!(conditions[0].reason.as_deref(), Some("NodeStatusUnknown"));
-        assert_eq!(conditions[0].message.as_deref(), Some("Kubelet stopped posting node status."));
-        assert_eq!(conditions[1].reason.as_deref(), Some("NodeStatusNeverUpdated"));
+        assert_eq!(
+            conditions[0].message.as_deref(),
+            Some("Kubelet stopped posting node status.")
+        );
+        assert_eq!(
+            conditions[1].reason.as_deref(),
+            Some("NodeStatusNeverUpdated")
+        );
     }
 
     #[test]
@@ -160,7 +216,11 @@ mod tests {
         assert_eq!(early.requeue_after, Some(Duration::from_millis(1100)));
         let late = evaluate(&node(None), None, Some(&early.heartbeat), GRACE, at(61));
         let conditions = late.conditions.expect("changed conditions");
-        assert!(conditions.iter().all(|one| one.reason.as_deref() == Some("NodeStatusNeverUpdated")));
+        assert!(
+            conditions
+                .iter()
+                .all(|one| one.reason.as_deref() == Some("NodeStatusNeverUpdated"))
+        );
     }
 
     #[test]

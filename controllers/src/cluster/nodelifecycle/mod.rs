@@ -1,4 +1,5 @@
-//! The node lifecycle controller: a node that falls silent is told so, tainted, and in time emptied.
+//! The node lifecycle controller: a node that falls silent is told so, tainted, and in time
+//! emptied.
 
 mod doubt;
 pub mod eviction;
@@ -45,7 +46,10 @@ pub struct Settings {
 impl From<&Nodes> for Settings {
     fn from(options: &Nodes) -> Self {
         Self {
-            grace: Grace { monitor: options.node_monitor_grace_period, startup: options.node_startup_grace_period },
+            grace: Grace {
+                monitor: options.node_monitor_grace_period,
+                startup: options.node_startup_grace_period,
+            },
             pace: Pace {
                 usual: options.node_eviction_rate,
                 in_trouble: options.secondary_node_eviction_rate,
@@ -57,10 +61,15 @@ impl From<&Nodes> for Settings {
     }
 }
 
-pub const ENTRY: Entry =
-    Entry { name: "node-lifecycle-controller", prepare: |options| entry::with(Settings::from(&options.nodes), start) };
+pub const ENTRY: Entry = Entry {
+    name: "node-lifecycle-controller",
+    prepare: |options| entry::with(Settings::from(&options.nodes), start),
+};
 
-pub const EVICTION: Entry = Entry { name: EVICTION_CONTROLLER, prepare: |_| entry::ready(start_eviction) };
+pub const EVICTION: Entry = Entry {
+    name: EVICTION_CONTROLLER,
+    prepare: |_| entry::ready(start_eviction),
+};
 
 /// Starts the keeping of nodes.
 async fn start(context: Arc<Context>, settings: Settings) {
@@ -81,11 +90,21 @@ async fn start_eviction(context: Arc<Context>) {
     let evictor = Arc::new(Evictor::new(&context));
     tokio::join!(nodes.synced(), pods.synced());
     context.start_workers(EVICTION_CONTROLLER, WORKERS, &queue, evictor.clone());
-    context.spawn_vital(EVICTION_CONTROLLER, evictor::follow_nodes(nodes, pods.clone(), queue.clone()));
-    context.spawn_vital(EVICTION_CONTROLLER, evictor::follow_pods(pods, queue, evictor));
+    context.spawn_vital(
+        EVICTION_CONTROLLER,
+        evictor::follow_nodes(nodes, pods.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        EVICTION_CONTROLLER,
+        evictor::follow_pods(pods, queue, evictor),
+    );
 }
 
-async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>, reconciler: Arc<NodeReconciler>) {
+async fn follow_leases(
+    leases: Informer<Lease>,
+    queue: WorkQueue<ObjectKey>,
+    reconciler: Arc<NodeReconciler>,
+) {
     let mut changes = leases.subscribe();
     while let Some(event) = changes.next().await {
         match event {
@@ -94,7 +113,10 @@ async fn follow_leases(leases: Informer<Lease>, queue: WorkQueue<ObjectKey>, rec
                 queue.add(ObjectKey::cluster(meta::name(&lease.metadata)));
             }
             Event::Resync => {
-                leases.store().values().for_each(|lease| queue.add(ObjectKey::cluster(meta::name(&lease.metadata))));
+                leases
+                    .store()
+                    .values()
+                    .for_each(|lease| queue.add(ObjectKey::cluster(meta::name(&lease.metadata))));
             }
         }
     }

@@ -56,11 +56,14 @@ impl NodeReconciler {
         }
     }
 
-    /// Notes the renewal of a ready node's Lease, which needs no worker: one comes anyway when the node would be overdue. False
-    /// for any other node.
+    /// Notes the renewal of a ready node's Lease, which needs no worker: one comes anyway when the
+    /// node would be overdue. False for any other node.
     pub fn note_renewal(&self, lease: &Lease) -> bool {
         let name = meta::name(&lease.metadata);
-        let is_ready = self.nodes.get("", name).is_some_and(|node| health::ready(&node) == Some("True"));
+        let is_ready = self
+            .nodes
+            .get("", name)
+            .is_some_and(|node| health::ready(&node) == Some("True"));
         let mut heartbeats = self.heartbeats.lock();
         heartbeats
             .get_mut(name)
@@ -69,33 +72,57 @@ impl NodeReconciler {
             .is_some()
     }
 
-    /// Holds back the verdict that a node is silent until the control plane is known to have been listening: see [`doubt`].
-    async fn confirm(&self, name: &str, cached: Option<&Lease>, verdict: Verdict) -> Result<Verdict, Error> {
+    /// Holds back the verdict that a node is silent until the control plane is known to have been
+    /// listening: see [`doubt`].
+    async fn confirm(
+        &self,
+        name: &str,
+        cached: Option<&Lease>,
+        verdict: Verdict,
+    ) -> Result<Verdict, Error> {
         let window = doubt::window(self.settings.grace.monitor);
         // Whatever goes wrong from here on starts the count again.
         let before = self.doubts.lock().remove(name);
         let left = match verdict.requeue_after {
             Some(left) if left > window + Duration::from_millis(200) => {
-                return Ok(Verdict { requeue_after: Some(left - window), ..verdict });
+                return Ok(Verdict {
+                    requeue_after: Some(left - window),
+                    ..verdict
+                });
             }
             None if verdict.conditions.is_none() => return Ok(verdict),
             left => left,
         };
-        let lease = self.client.namespaced::<Lease>(LEASE_NAMESPACE).find(name).await?;
-        let renewed = |lease: Option<&Lease>| lease.and_then(|lease| lease.spec.as_ref()?.renew_time.clone());
+        let lease = self
+            .client
+            .namespaced::<Lease>(LEASE_NAMESPACE)
+            .find(name)
+            .await?;
+        let renewed =
+            |lease: Option<&Lease>| lease.and_then(|lease| lease.spec.as_ref()?.renew_time.clone());
         if renewed(lease.as_ref()) != renewed(cached) {
-            return Err(Error::Again("the cache lacks the node's last heartbeat".to_owned()));
+            return Err(Error::Again(
+                "the cache lacks the node's last heartbeat".to_owned(),
+            ));
         }
         let doubt = Doubt::after_probe(before, window, tokio::time::Instant::now());
         self.doubts.lock().insert(name.to_owned(), doubt);
         Ok(match doubt.next_probe(window).or(left) {
-            Some(wait) => Verdict { conditions: None, requeue_after: Some(wait), ..verdict },
+            Some(wait) => Verdict {
+                conditions: None,
+                requeue_after: Some(wait),
+                ..verdict
+            },
             None => verdict,
         })
     }
 
     /// Writes the conditions of a node that fell silent.
-    async fn declare_silent(&self, node: &Node, conditions: Vec<NodeCondition>) -> Result<Node, Error> {
+    async fn declare_silent(
+        &self,
+        node: &Node,
+        conditions: Vec<NodeCondition>,
+    ) -> Result<Node, Error> {
         let name = meta::name(&node.metadata);
         let was_ready = health::ready(node) == Some("True");
         let patch = Patch::Strategic(json!({
@@ -106,7 +133,8 @@ impl NodeReconciler {
         if was_ready {
             tracing::warn!(node = name, "the node fell silent");
             let message = format!("Node {name} status is now: NodeNotReady");
-            self.events.normal(&node_reference(name), "NodeNotReady", message);
+            self.events
+                .normal(&node_reference(name), "NodeNotReady", message);
         }
         Ok(node)
     }
@@ -127,7 +155,10 @@ impl NodeReconciler {
             return (Eviction::Follow, None);
         }
         let zone = zones::name(node);
-        let turn = self.pacer.lock().take(&zone, zones.rate(&zone, pace), Instant::now());
+        let turn = self
+            .pacer
+            .lock()
+            .take(&zone, zones.rate(&zone, pace), Instant::now());
         match turn {
             Ok(()) => (Eviction::Follow, None),
             Err(wait) => (Eviction::Hold, Some(wait.unwrap_or(self.settings.period))),
@@ -141,14 +172,19 @@ impl NodeReconciler {
                 "metadata": {"resourceVersion": node.metadata.resource_version},
                 "spec": {"taints": wanted},
             }));
-            let tainted = self.client.all::<Node>().patch(meta::name(&node.metadata), &patch).await?;
+            let tainted = self
+                .client
+                .all::<Node>()
+                .patch(meta::name(&node.metadata), &patch)
+                .await?;
             let began = taints::is_evicting(&tainted) && !taints::is_evicting(node);
             EVICTIONS.add(&[&zones::name(node)], began.into());
         }
         Ok(again)
     }
 
-    /// A silent node's pods serve nobody as far as can be known. While its agent speaks, readiness is the agent's word.
+    /// A silent node's pods serve nobody as far as can be known. While its agent speaks, readiness
+    /// is the agent's word.
     async fn mark_pods_unready(&self, node: &str) -> Result<(), Error> {
         for pod in self.pods.by_index(index::NODE, node) {
             if !pods::is_ready(&pod) {
@@ -162,12 +198,18 @@ impl NodeReconciler {
                     "lastTransitionTime": meta::time(Timestamp::now()),
                 }]},
             }));
-            let api = self.client.namespaced::<Pod>(meta::namespace(&pod.metadata));
+            let api = self
+                .client
+                .namespaced::<Pod>(meta::namespace(&pod.metadata));
             match api.patch_status(meta::name(&pod.metadata), &patch).await {
                 Err(error) if error.is_not_found() || error.is_conflict() => continue,
                 outcome => drop(outcome?),
             }
-            self.events.warning(&reference(pod.as_ref()), "NodeNotReady", "Node is not ready");
+            self.events.warning(
+                &reference(pod.as_ref()),
+                "NodeNotReady",
+                "Node is not ready",
+            );
         }
         Ok(())
     }
@@ -187,7 +229,13 @@ impl Reconciler for NodeReconciler {
         let verdict = {
             let mut heartbeats = self.heartbeats.lock();
             let before = heartbeats.get(name);
-            let verdict = health::evaluate(&node, lease.as_deref(), before, self.settings.grace, Timestamp::now());
+            let verdict = health::evaluate(
+                &node,
+                lease.as_deref(),
+                before,
+                self.settings.grace,
+                Timestamp::now(),
+            );
             heartbeats.insert(name.to_owned(), verdict.heartbeat.clone());
             verdict
         };

@@ -1,5 +1,5 @@
-//! How fast nodes may be emptied: slowly, slower where a zone is in trouble, and not at all when everything seems dead,
-//! since then it is more likely this process that lost its connection.
+//! How fast nodes may be emptied: slowly, slower where a zone is in trouble, and not at all when
+//! everything seems dead, since then it is more likely this process that lost its connection.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,7 +13,8 @@ use crate::objects::{meta, nodes};
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub usual: f64,
-    /// The rate in a large zone where more than `unhealthy_share` of the nodes are not ready. In a small zone, evictions stop.
+    /// The rate in a large zone where more than `unhealthy_share` of the nodes are not ready. In a
+    /// small zone, evictions stop.
     pub in_trouble: f64,
     pub large_zone: usize,
     pub unhealthy_share: f64,
@@ -44,7 +45,8 @@ impl Count {
         let total = self.ready + self.not_ready;
         if self.ready == 0 && self.not_ready > 0 {
             Zone::FullyDisrupted
-        } else if self.not_ready > 2 && self.not_ready as f64 / total as f64 >= pace.unhealthy_share {
+        } else if self.not_ready > 2 && self.not_ready as f64 / total as f64 >= pace.unhealthy_share
+        {
             Zone::PartlyDisrupted
         } else {
             Zone::Healthy
@@ -76,7 +78,11 @@ impl Zones {
 
     /// Whether no node of any zone is ready.
     pub fn all_disrupted(&self) -> bool {
-        !self.0.is_empty() && self.0.values().all(|(zone, _)| *zone == Zone::FullyDisrupted)
+        !self.0.is_empty()
+            && self
+                .0
+                .values()
+                .all(|(zone, _)| *zone == Zone::FullyDisrupted)
     }
 
     /// Nodes a second that may be emptied in this zone.
@@ -116,18 +122,33 @@ mod tests {
 
     use super::*;
 
-    const PACE: Pace = Pace { usual: 0.1, in_trouble: 0.01, large_zone: 5, unhealthy_share: 0.55 };
+    const PACE: Pace = Pace {
+        usual: 0.1,
+        in_trouble: 0.01,
+        large_zone: 5,
+        unhealthy_share: 0.55,
+    };
 
     fn nodes(zone: &str, ready: usize, dead: usize) -> Vec<Node> {
         let node = |status: &str| {
             let mut node = Node::default();
             let labels = node.metadata.labels.get_or_insert_default();
             labels.insert(nodes::ZONE.into(), zone.into());
-            let condition = NodeCondition { type_: "Ready".into(), status: status.into(), ..Default::default() };
-            node.status = Some(NodeStatus { conditions: Some(vec![condition]), ..Default::default() });
+            let condition = NodeCondition {
+                type_: "Ready".into(),
+                status: status.into(),
+                ..Default::default()
+            };
+            node.status = Some(NodeStatus {
+                conditions: Some(vec![condition]),
+                ..Default::default()
+            });
             node
         };
-        std::iter::repeat_n("True", ready).chain(std::iter::repeat_n("Unknown", dead)).map(node).collect()
+        std::iter::repeat_n("True", ready)
+            .chain(std::iter::repeat_n("Unknown", dead))
+            .map(node)
+            .collect()
     }
 
     #[test]
@@ -163,8 +184,14 @@ mod tests {
         assert_eq!(pacer.take("a", 0.1, start), Ok(()));
         assert_eq!(pacer.take("b", 0.1, start), Ok(()));
         let soon = start + Duration::from_secs(4);
-        assert_eq!(pacer.take("a", 0.1, soon), Err(Some(Duration::from_secs(6))));
+        assert_eq!(
+            pacer.take("a", 0.1, soon),
+            Err(Some(Duration::from_secs(6)))
+        );
         assert_eq!(pacer.take("a", 0.0, soon), Err(None));
-        assert_eq!(pacer.take("a", 0.1, start + Duration::from_secs(10)), Ok(()));
+        assert_eq!(
+            pacer.take("a", 0.1, start + Duration::from_secs(10)),
+            Ok(())
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The pod garbage collector: pods of nodes that are gone, pods that never got a node, and the surplus of ended ones.
+//! The pod garbage collector: pods of nodes that are gone, pods that never got a node, and the
+//! surplus of ended ones.
 
 mod plan;
 
@@ -18,7 +19,8 @@ use plan::Why;
 
 const PERIOD: Duration = Duration::from_secs(20);
 
-/// A node has to be unknown for so long, and then absent at the API server, before its pods are taken for lost.
+/// A node has to be unknown for so long, and then absent at the API server, before its pods are
+/// taken for lost.
 const QUARANTINE: Duration = Duration::from_secs(40);
 
 pub const ENTRY: Entry = Entry {
@@ -30,8 +32,13 @@ pub const ENTRY: Entry = Entry {
 async fn start(context: Arc<Context>, threshold: usize) {
     let (pods, nodes) = (context.informer(), context.informer());
     tokio::join!(pods.synced(), nodes.synced());
-    let mut collector =
-        Collector { client: context.client.clone(), pods, nodes, threshold, unknown_since: HashMap::new() };
+    let mut collector = Collector {
+        client: context.client.clone(),
+        pods,
+        nodes,
+        threshold,
+        unknown_since: HashMap::new(),
+    };
     context.spawn_vital(ENTRY.name, async move {
         loop {
             tokio::time::sleep(PERIOD).await;
@@ -51,9 +58,16 @@ struct Collector {
 impl Collector {
     async fn round(&mut self) {
         let pods: Vec<_> = self.pods.store().values().cloned().collect();
-        let known: HashSet<String> =
-            self.nodes.store().values().map(|node| meta::name(&node.metadata).to_owned()).collect();
-        let unknown: HashSet<String> = plan::unknown_nodes(&pods, &known).into_iter().map(str::to_owned).collect();
+        let known: HashSet<String> = self
+            .nodes
+            .store()
+            .values()
+            .map(|node| meta::name(&node.metadata).to_owned())
+            .collect();
+        let unknown: HashSet<String> = plan::unknown_nodes(&pods, &known)
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         let gone = self.gone_nodes(unknown).await;
         let mut doomed = plan::plan(&pods, |node| gone.contains(node), self.threshold);
         doomed.extend(plan::stranded(&pods, |node| self.nodes.get("", node)));
@@ -64,12 +78,16 @@ impl Collector {
         }
     }
 
-    /// Returns the nodes in `unknown` that have been unknown for [`QUARANTINE`], and that the API server confirms to be absent.
+    /// Returns the nodes in `unknown` that have been unknown for [`QUARANTINE`], and that the API
+    /// server confirms to be absent.
     async fn gone_nodes(&mut self, unknown: HashSet<String>) -> HashSet<String> {
         self.unknown_since.retain(|node, _| unknown.contains(node));
         let mut gone = HashSet::new();
         for node in unknown {
-            let since = *self.unknown_since.entry(node.clone()).or_insert_with(Instant::now);
+            let since = *self
+                .unknown_since
+                .entry(node.clone())
+                .or_insert_with(Instant::now);
             if since.elapsed() < QUARANTINE {
                 continue;
             }
@@ -83,7 +101,9 @@ impl Collector {
     }
 
     async fn collect(&self, pod: &Pod, why: Why) -> Result<(), Error> {
-        let api = self.client.namespaced::<Pod>(meta::namespace(&pod.metadata));
+        let api = self
+            .client
+            .namespaced::<Pod>(meta::namespace(&pod.metadata));
         let name = meta::name(&pod.metadata);
         tracing::info!(pod = meta::key(&pod.metadata), ?why, "collecting a pod");
         // A Job waits for this before it counts the pod and lets it go.
@@ -98,7 +118,8 @@ impl Collector {
                     "lastTransitionTime": meta::time(Timestamp::now()),
                 }]);
             }
-            let patch = Patch::Strategic(json!({"metadata": {"uid": pod.metadata.uid}, "status": status}));
+            let patch =
+                Patch::Strategic(json!({"metadata": {"uid": pod.metadata.uid}, "status": status}));
             drop(api.patch_status(name, &patch).await?);
         }
         let options = DeleteOptions::of_uid(meta::uid(&pod.metadata)).grace_period_seconds(0);

@@ -14,14 +14,20 @@ pub enum Why {
     NodeGone,
     /// It was being deleted before it got a node: no agent will confirm.
     NeverScheduled,
-    /// It is being deleted on a node of which an administrator has said that it is switched off (KEP-2268).
+    /// It is being deleted on a node of which an administrator has said that it is switched off
+    /// (KEP-2268).
     OutOfService,
     /// It has ended, and more pods have ended than are kept.
     TooManyEnded,
 }
 
-/// The pods to collect. `is_gone` takes a node's name; `threshold` is how many ended pods are kept, zero for all.
-pub fn plan(pods: &[Arc<Pod>], is_gone: impl Fn(&str) -> bool, threshold: usize) -> Vec<(Arc<Pod>, Why)> {
+/// The pods to collect. `is_gone` takes a node's name; `threshold` is how many ended pods are kept,
+/// zero for all.
+pub fn plan(
+    pods: &[Arc<Pod>],
+    is_gone: impl Fn(&str) -> bool,
+    threshold: usize,
+) -> Vec<(Arc<Pod>, Why)> {
     let mut collected = Vec::new();
     let mut ended = Vec::new();
     for pod in pods {
@@ -38,28 +44,56 @@ pub fn plan(pods: &[Arc<Pod>], is_gone: impl Fn(&str) -> bool, threshold: usize)
             ended.push(pod);
         }
     }
-    let surplus = if threshold == 0 { 0 } else { ended.len().saturating_sub(threshold) };
-    ended.sort_by_key(|pod| (!is_evicted(pod), meta::created(&pod.metadata), pod.metadata.name.clone()));
-    collected.extend(ended.into_iter().take(surplus).map(|pod| (pod.clone(), Why::TooManyEnded)));
+    let surplus = if threshold == 0 {
+        0
+    } else {
+        ended.len().saturating_sub(threshold)
+    };
+    ended.sort_by_key(|pod| {
+        (
+            !is_evicted(pod),
+            meta::created(&pod.metadata),
+            pod.metadata.name.clone(),
+        )
+    });
+    collected.extend(
+        ended
+            .into_iter()
+            .take(surplus)
+            .map(|pod| (pod.clone(), Why::TooManyEnded)),
+    );
     collected
 }
 
 /// The pods whose end nobody is left to confirm, so that a StatefulSet can make them elsewhere.
-pub fn stranded(pods: &[Arc<Pod>], node: impl Fn(&str) -> Option<Arc<Node>>) -> Vec<(Arc<Pod>, Why)> {
+pub fn stranded(
+    pods: &[Arc<Pod>],
+    node: impl Fn(&str) -> Option<Arc<Node>>,
+) -> Vec<(Arc<Pod>, Why)> {
     let is_off = |node: Arc<Node>| nodes::is_out_of_service(&node) && !nodes::is_ready(&node);
-    let leaving = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_some());
+    let leaving = pods
+        .iter()
+        .filter(|pod| pod.metadata.deletion_timestamp.is_some());
     let stranded = leaving.filter(|pod| node(pods::node_name(pod)).is_some_and(is_off));
-    stranded.map(|pod| (pod.clone(), Why::OutOfService)).collect()
+    stranded
+        .map(|pod| (pod.clone(), Why::OutOfService))
+        .collect()
 }
 
 /// Evicted pods go before others: their logs and status tell least.
 fn is_evicted(pod: &Pod) -> bool {
-    pod.status.as_ref().and_then(|status| status.reason.as_deref()) == Some("Evicted")
+    pod.status
+        .as_ref()
+        .and_then(|status| status.reason.as_deref())
+        == Some("Evicted")
 }
 
 /// The nodes that pods name and that are not known.
 pub fn unknown_nodes<'a>(pods: &'a [Arc<Pod>], known: &HashSet<String>) -> HashSet<&'a str> {
-    pods.iter().map(|pod| pods::node_name(pod)).filter(|node| !node.is_empty() && !known.contains(*node)).collect()
+    pods.iter()
+        .map(|pod| pods::node_name(pod))
+        .filter(|node| !node.is_empty() && !known.contains(*node))
+        .collect()
 }
 
 #[cfg(test)]
@@ -71,9 +105,15 @@ mod tests {
     fn pod(name: &str, node: &str, phase: &str, reason: Option<&str>) -> Arc<Pod> {
         let mut pod = Pod::default();
         pod.metadata.name = Some(name.into());
-        pod.spec = Some(PodSpec { node_name: Some(node.into()), ..Default::default() });
-        pod.status =
-            Some(PodStatus { phase: Some(phase.into()), reason: reason.map(str::to_owned), ..Default::default() });
+        pod.spec = Some(PodSpec {
+            node_name: Some(node.into()),
+            ..Default::default()
+        });
+        pod.status = Some(PodStatus {
+            phase: Some(phase.into()),
+            reason: reason.map(str::to_owned),
+            ..Default::default()
+        });
         Arc::new(pod)
     }
 
@@ -96,15 +136,31 @@ mod tests {
                 .map(|(pod, why)| (meta::name(&pod.metadata).to_owned(), why))
                 .collect()
         };
-        let always = [("orphan".to_owned(), Why::NodeGone), ("never".to_owned(), Why::NeverScheduled)];
+        let always = [
+            ("orphan".to_owned(), Why::NodeGone),
+            ("never".to_owned(), Why::NeverScheduled),
+        ];
         assert_eq!(collect(0), always);
         assert_eq!(collect(3), always);
-        assert_eq!(collect(2), [&always[..], &[("b".to_owned(), Why::TooManyEnded)]].concat());
+        assert_eq!(
+            collect(2),
+            [&always[..], &[("b".to_owned(), Why::TooManyEnded)]].concat()
+        );
         assert_eq!(
             collect(1),
-            [&always[..], &[("b".to_owned(), Why::TooManyEnded), ("a".to_owned(), Why::TooManyEnded)]].concat()
+            [
+                &always[..],
+                &[
+                    ("b".to_owned(), Why::TooManyEnded),
+                    ("a".to_owned(), Why::TooManyEnded)
+                ]
+            ]
+            .concat()
         );
-        assert_eq!(unknown_nodes(&pods, &HashSet::from(["n1".to_owned()])), HashSet::from(["gone"]));
+        assert_eq!(
+            unknown_nodes(&pods, &HashSet::from(["n1".to_owned()])),
+            HashSet::from(["gone"])
+        );
     }
 
     #[test]
@@ -115,13 +171,27 @@ mod tests {
             Arc::new(pod)
         };
         let node = |name: &str| {
-            let key = if name == "silent" { "other" } else { nodes::OUT_OF_SERVICE };
+            let key = if name == "silent" {
+                "other"
+            } else {
+                nodes::OUT_OF_SERVICE
+            };
             let ready = if name == "alive" { "True" } else { "Unknown" };
             let node = serde_json::json!({"metadata": {}, "spec": {"taints": [{"key": key, "effect": "NoExecute"}]},
                 "status": {"conditions": [{"type": "Ready", "status": ready}]}});
-            Some(Arc::new(serde_json::from_value::<Node>(node).expect("a node")))
+            Some(Arc::new(
+                serde_json::from_value::<Node>(node).expect("a node"),
+            ))
         };
-        let pods = [leaving("off"), leaving("silent"), leaving("alive"), pod("tolerant", "off", "Running", None)];
-        assert_eq!(stranded(&pods, node), [(pods[0].clone(), Why::OutOfService)]);
+        let pods = [
+            leaving("off"),
+            leaving("silent"),
+            leaving("alive"),
+            pod("tolerant", "off", "Running", None),
+        ];
+        assert_eq!(
+            stranded(&pods, node),
+            [(pods[0].clone(), Why::OutOfService)]
+        );
     }
 }

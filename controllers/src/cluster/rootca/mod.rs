@@ -1,4 +1,5 @@
-//! The root CA publisher: every namespace has the cluster's CA in a ConfigMap, for pods to trust the API server by.
+//! The root CA publisher: every namespace has the cluster's CA in a ConfigMap, for pods to trust
+//! the API server by.
 
 mod trust_bundle;
 
@@ -33,8 +34,11 @@ pub const ENTRY: Entry = Entry {
         let Some(path) = &options.root_ca_file else {
             return Ok(None);
         };
-        let ca = keelson_formats::text::read(path)
-            .map_err(|source| crate::error::Error::RootCa { path: path.clone(), source })?;
+        let ca =
+            keelson_formats::text::read(path).map_err(|source| crate::error::Error::RootCa {
+                path: path.clone(),
+                source,
+            })?;
         let workers = options.concurrency.concurrent_serviceaccount_token_syncs;
         let path = path.clone();
         entry::ready(move |context| start(context, workers, path, ca))
@@ -46,7 +50,10 @@ async fn start(context: Arc<Context>, workers: usize, path: PathBuf, ca: String)
     let (read, ca) = watch::channel(ca);
     let queue = context.queue();
     let named = format!("metadata.name={NAME}");
-    let (namespaces, published) = (context.informer(), context.own_informer(InformerOptions::default().fields(named)));
+    let (namespaces, published) = (
+        context.informer(),
+        context.own_informer(InformerOptions::default().fields(named)),
+    );
     let publisher = Arc::new(Publisher {
         client: context.client.clone(),
         namespaces: namespaces.clone(),
@@ -55,9 +62,18 @@ async fn start(context: Arc<Context>, workers: usize, path: PathBuf, ca: String)
     });
     tokio::join!(namespaces.synced(), published.synced());
     context.start_workers(ENTRY.name, workers, &queue, publisher);
-    context.spawn_vital(ENTRY.name, follow::objects(namespaces.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, follow::namespaces_of(published, namespaces.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, trust_bundle::run(context.client.all(), read.subscribe()));
+    context.spawn_vital(
+        ENTRY.name,
+        follow::objects(namespaces.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        follow::namespaces_of(published, namespaces.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        trust_bundle::run(context.client.all(), read.subscribe()),
+    );
     context.spawn_vital(ENTRY.name, async move {
         loop {
             keelson_process::next_poll(POLL).await;
@@ -91,7 +107,11 @@ fn plan(present: Option<&ConfigMap>, ca: &str) -> Plan {
     };
     let data_is_right = present.data.as_ref() == Some(&data(ca));
     let described = meta::annotation(&present.metadata, DESCRIPTION) == Some(DESCRIPTION_TEXT);
-    if data_is_right && described { Plan::Nothing } else { Plan::Restore }
+    if data_is_right && described {
+        Plan::Nothing
+    } else {
+        Plan::Restore
+    }
 }
 
 fn data(ca: &str) -> BTreeMap<String, String> {
@@ -101,7 +121,13 @@ fn data(ca: &str) -> BTreeMap<String, String> {
 /// The merge patch that makes `present` say what it should.
 fn restoration(present: &ConfigMap, ca: &str) -> serde_json::Value {
     let mut wanted = json!({ KEY: ca });
-    for foreign in present.data.iter().flatten().map(|(key, _)| key).filter(|key| *key != KEY) {
+    for foreign in present
+        .data
+        .iter()
+        .flatten()
+        .map(|(key, _)| key)
+        .filter(|key| *key != KEY)
+    {
         wanted[foreign] = serde_json::Value::Null;
     }
     json!({"metadata": {"annotations": {DESCRIPTION: DESCRIPTION_TEXT}}, "data": wanted})
@@ -111,7 +137,11 @@ impl Reconciler for Publisher {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let Some(namespace) = self.namespaces.get_key(key).filter(|namespace| is_active(namespace)) else {
+        let Some(namespace) = self
+            .namespaces
+            .get_key(key)
+            .filter(|namespace| is_active(namespace))
+        else {
             return Ok(None);
         };
         let namespace = meta::name(&namespace.metadata);
@@ -119,15 +149,26 @@ impl Reconciler for Publisher {
         let api = self.client.namespaced::<ConfigMap>(namespace);
         let ca = self.ca.borrow().clone();
         let outcome = match (plan(present.as_deref(), &ca), &present) {
-            (Plan::Restore, Some(present)) => api.patch(NAME, &Patch::Merge(restoration(present, &ca))).await,
+            (Plan::Restore, Some(present)) => {
+                api.patch(NAME, &Patch::Merge(restoration(present, &ca)))
+                    .await
+            }
             (Plan::Create, _) => {
                 let metadata = ObjectMeta {
                     name: Some(NAME.to_owned()),
                     namespace: Some(namespace.to_owned()),
-                    annotations: Some(BTreeMap::from([(DESCRIPTION.to_owned(), DESCRIPTION_TEXT.to_owned())])),
+                    annotations: Some(BTreeMap::from([(
+                        DESCRIPTION.to_owned(),
+                        DESCRIPTION_TEXT.to_owned(),
+                    )])),
                     ..Default::default()
                 };
-                api.create(&ConfigMap { metadata, data: Some(data(&ca)), ..Default::default() }).await
+                api.create(&ConfigMap {
+                    metadata,
+                    data: Some(data(&ca)),
+                    ..Default::default()
+                })
+                .await
             }
             _ => return Ok(None),
         };
@@ -144,15 +185,24 @@ mod tests {
 
     #[test]
     fn what_was_changed_is_restored() {
-        let mut published = ConfigMap { data: Some(data("ca")), ..Default::default() };
+        let mut published = ConfigMap {
+            data: Some(data("ca")),
+            ..Default::default()
+        };
         let annotations = published.metadata.annotations.get_or_insert_default();
         annotations.insert(DESCRIPTION.to_owned(), DESCRIPTION_TEXT.to_owned());
         assert_eq!(plan(None, "ca"), Plan::Create);
         assert_eq!(plan(Some(&published), "ca"), Plan::Nothing);
         assert_eq!(plan(Some(&published), "new ca"), Plan::Restore);
         let mut changed = published.clone();
-        changed.data.get_or_insert_default().insert("extra".to_owned(), String::new());
+        changed
+            .data
+            .get_or_insert_default()
+            .insert("extra".to_owned(), String::new());
         assert_eq!(plan(Some(&changed), "ca"), Plan::Restore);
-        assert_eq!(restoration(&changed, "ca")["data"], json!({"ca.crt": "ca", "extra": null}));
+        assert_eq!(
+            restoration(&changed, "ca")["data"],
+            json!({"ca.crt": "ca", "extra": null})
+        );
     }
 }

@@ -22,7 +22,11 @@ pub async fn run(api: Api<ClusterTrustBundle>, mut ca: watch::Receiver<String>) 
             Ok(()) => POLL_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "cannot publish the cluster's CA as a ClusterTrustBundle");
-                if error.is_retryable() { RETRY_INTERVAL } else { POLL_INTERVAL }
+                if error.is_retryable() {
+                    RETRY_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                }
             }
         };
         if let Ok(Err(_)) = tokio::time::timeout(interval, ca.changed()).await {
@@ -33,21 +37,39 @@ pub async fn run(api: Api<ClusterTrustBundle>, mut ca: watch::Receiver<String>) 
 
 /// Writes the new bundle before it deletes the others, so that pods never find none.
 async fn publish(api: &Api<ClusterTrustBundle>, ca: String) -> Result<(), Error> {
-    let name = format!("{}:{}", SIGNER.replace('/', ":"), hex::encode(&Sha256::digest(&ca)[..12]));
-    let spec = ClusterTrustBundleSpec { signer_name: Some(SIGNER.to_owned()), trust_bundle: ca };
-    let present = api.list(&ListOptions::fields(format!("spec.signerName={SIGNER}"))).await?.items;
-    let (mut current, others): (Vec<_>, Vec<_>) =
-        present.into_iter().partition(|bundle| meta::name(&bundle.metadata) == name);
+    let name = format!(
+        "{}:{}",
+        SIGNER.replace('/', ":"),
+        hex::encode(&Sha256::digest(&ca)[..12])
+    );
+    let spec = ClusterTrustBundleSpec {
+        signer_name: Some(SIGNER.to_owned()),
+        trust_bundle: ca,
+    };
+    let present = api
+        .list(&ListOptions::fields(format!("spec.signerName={SIGNER}")))
+        .await?
+        .items;
+    let (mut current, others): (Vec<_>, Vec<_>) = present
+        .into_iter()
+        .partition(|bundle| meta::name(&bundle.metadata) == name);
     match current.pop() {
         Some(current) if current.spec == spec => {}
-        Some(current) => drop(api.update(&name, &ClusterTrustBundle { spec, ..current }).await?),
+        Some(current) => drop(
+            api.update(&name, &ClusterTrustBundle { spec, ..current })
+                .await?,
+        ),
         None => {
-            let metadata = ObjectMeta { name: Some(name), ..Default::default() };
+            let metadata = ObjectMeta {
+                name: Some(name),
+                ..Default::default()
+            };
             api.create(&ClusterTrustBundle { metadata, spec }).await?;
         }
     }
     for other in others {
-        api.delete(meta::name(&other.metadata), &DeleteOptions::default()).await?;
+        api.delete(meta::name(&other.metadata), &DeleteOptions::default())
+            .await?;
     }
     Ok(())
 }

@@ -16,13 +16,21 @@ pub const NAME: &str = "default";
 
 pub const ENTRY: Entry = Entry {
     name: "serviceaccount-controller",
-    prepare: |options| entry::with(options.concurrency.concurrent_serviceaccount_token_syncs, start),
+    prepare: |options| {
+        entry::with(
+            options.concurrency.concurrent_serviceaccount_token_syncs,
+            start,
+        )
+    },
 };
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
     let named = format!("metadata.name={NAME}");
-    let (namespaces, accounts) = (context.informer(), context.own_informer(InformerOptions::default().fields(named)));
+    let (namespaces, accounts) = (
+        context.informer(),
+        context.own_informer(InformerOptions::default().fields(named)),
+    );
     let controller = Arc::new(ServiceAccounts {
         client: context.client.clone(),
         namespaces: namespaces.clone(),
@@ -30,8 +38,14 @@ async fn start(context: Arc<Context>, workers: usize) {
     });
     tokio::join!(namespaces.synced(), accounts.synced());
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, follow::objects(namespaces.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, follow::namespaces_of(accounts, namespaces, queue));
+    context.spawn_vital(
+        ENTRY.name,
+        follow::objects(namespaces.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        follow::namespaces_of(accounts, namespaces, queue),
+    );
 }
 
 struct ServiceAccounts {
@@ -42,7 +56,10 @@ struct ServiceAccounts {
 
 /// Whether a namespace takes in new objects.
 pub fn is_active(namespace: &Namespace) -> bool {
-    let phase = namespace.status.as_ref().and_then(|status| status.phase.as_deref());
+    let phase = namespace
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
     namespace.metadata.deletion_timestamp.is_none() && phase != Some("Terminating")
 }
 
@@ -50,7 +67,11 @@ impl Reconciler for ServiceAccounts {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let Some(namespace) = self.namespaces.get_key(key).filter(|namespace| is_active(namespace)) else {
+        let Some(namespace) = self
+            .namespaces
+            .get_key(key)
+            .filter(|namespace| is_active(namespace))
+        else {
             return Ok(None);
         };
         let namespace = meta::name(&namespace.metadata);
@@ -65,7 +86,12 @@ impl Reconciler for ServiceAccounts {
             },
             ..Default::default()
         };
-        match self.client.namespaced::<ServiceAccount>(namespace).create(&account).await {
+        match self
+            .client
+            .namespaced::<ServiceAccount>(namespace)
+            .create(&account)
+            .await
+        {
             Err(error) if error.is_already_exists() || error.is_namespace_terminating() => Ok(None),
             outcome => Ok(outcome.map(|_| None)?),
         }

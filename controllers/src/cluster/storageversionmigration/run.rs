@@ -1,11 +1,14 @@
 //! One pass over the objects of a resource.
 //!
-//! Each gets an empty patch. The API server then stores an object again if it has another version or encryption key than new ones get.
+//! Each gets an empty patch. The API server then stores an object again if it has another version
+//! or encryption key than new ones get.
 
 use std::time::Duration;
 
 use futures::future::join_all;
-use keelson_client::{Client, Error, ListOptions, ObjectKey, PartialObject, Patch, Resource, key_of};
+use keelson_client::{
+    Client, Error, ListOptions, ObjectKey, PartialObject, Patch, Resource, key_of,
+};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -26,7 +29,13 @@ pub struct Run {
 impl Run {
     pub async fn list(client: &Client, resource: Resource) -> Result<Run, Error> {
         let api = client.resource::<PartialObject>(&resource, "");
-        let (mut remaining, mut options) = (Vec::new(), ListOptions { limit: PAGE_SIZE, ..ListOptions::default() });
+        let (mut remaining, mut options) = (
+            Vec::new(),
+            ListOptions {
+                limit: PAGE_SIZE,
+                ..ListOptions::default()
+            },
+        );
         loop {
             let page = api.list(&options).await?;
             remaining.extend(page.items.iter().map(|object| key_of(&object.metadata)));
@@ -46,12 +55,18 @@ impl Run {
         self.total - self.remaining.len()
     }
 
-    /// Migrates further objects. One that fails stays among the remaining ones, and the error names it.
+    /// Migrates further objects. One that fails stays among the remaining ones, and the error names
+    /// it.
     pub async fn step(&mut self, client: &Client) -> Result<(), (ObjectKey, Error)> {
         let began = Instant::now();
         while !self.remaining.is_empty() && began.elapsed() < STEP_DURATION {
             let first = self.remaining.len().saturating_sub(CONCURRENT_PATCHES);
-            let outcomes = join_all(self.remaining[first..].iter().map(|key| self.rewrite(client, key))).await;
+            let outcomes = join_all(
+                self.remaining[first..]
+                    .iter()
+                    .map(|key| self.rewrite(client, key)),
+            )
+            .await;
             outcomes.into_iter().collect::<Result<(), _>>()?;
             self.remaining.truncate(first);
         }
@@ -61,8 +76,11 @@ impl Run {
     async fn rewrite(&self, client: &Client, key: &ObjectKey) -> Result<(), (ObjectKey, Error)> {
         let api = client.resource::<PartialObject>(&self.resource, &key.namespace);
         match api.patch(&key.name, &Patch::Merge(json!({}))).await {
-            // A webhook may reject a write with any code, so a 404 alone does not show that the object is gone.
-            Err(error) if error.is_not_found() && matches!(api.find(&key.name).await, Ok(None)) => Ok(()),
+            // A webhook may reject a write with any code, so a 404 alone does not show that the
+            // object is gone.
+            Err(error) if error.is_not_found() && matches!(api.find(&key.name).await, Ok(None)) => {
+                Ok(())
+            }
             outcome => outcome.map(drop).map_err(|error| (key.clone(), error)),
         }
     }

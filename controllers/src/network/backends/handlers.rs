@@ -10,15 +10,24 @@ use crate::framework::follow;
 use crate::objects::{Pod, meta, pods};
 
 /// Queues the Services that select a pod, or did, when anything changes that they show of it.
-pub async fn follow_pods(pods: Informer<Pod>, services: Informer<Service>, queue: WorkQueue<ObjectKey>) {
+pub async fn follow_pods(
+    pods: Informer<Pod>,
+    services: Informer<Service>,
+    queue: WorkQueue<ObjectKey>,
+) {
     let changed = |old: Option<&Pod>, new: &Pod| {
         if old.is_some_and(|old| {
-            old.metadata.labels == new.metadata.labels && seen_by_services(old) == seen_by_services(new)
+            old.metadata.labels == new.metadata.labels
+                && seen_by_services(old) == seen_by_services(new)
         }) {
             return;
         }
         for service in services.store().namespace(meta::namespace(&new.metadata)) {
-            if old.into_iter().chain([new]).any(|pod| selects(service, pod.metadata.labels.as_ref())) {
+            if old
+                .into_iter()
+                .chain([new])
+                .any(|pod| selects(service, pod.metadata.labels.as_ref()))
+            {
                 queue.add(service.key());
             }
         }

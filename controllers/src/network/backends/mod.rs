@@ -1,4 +1,5 @@
-//! Pods as the backends of a Service: which it selects, under which address and ports they serve it.
+//! Pods as the backends of a Service: which it selects, under which address and ports they serve
+//! it.
 
 #[cfg(test)]
 pub mod fixtures;
@@ -24,40 +25,71 @@ pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The families that a Service serves, its first one first.
 pub fn families(service: &Service) -> Vec<Family> {
     let spec = service.spec.as_ref();
-    match spec.and_then(|spec| spec.ip_families.as_deref()).unwrap_or_default() {
-        [] => vec![Family::of_text(spec.and_then(|spec| spec.cluster_ip.as_deref()).unwrap_or_default())],
-        named => named.iter().map(|name| if name == "IPv6" { Family::V6 } else { Family::V4 }).collect(),
+    match spec
+        .and_then(|spec| spec.ip_families.as_deref())
+        .unwrap_or_default()
+    {
+        [] => vec![Family::of_text(
+            spec.and_then(|spec| spec.cluster_ip.as_deref())
+                .unwrap_or_default(),
+        )],
+        named => named
+            .iter()
+            .map(|name| {
+                if name == "IPv6" {
+                    Family::V6
+                } else {
+                    Family::V4
+                }
+            })
+            .collect(),
     }
 }
 
-/// Whether the endpoints of the Service are found by its selector. Who makes a Service without one says himself where
-/// its traffic goes.
+/// Whether the endpoints of the Service are found by its selector. Who makes a Service without one
+/// says himself where its traffic goes.
 pub fn selects_pods(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
-        spec.type_.as_deref() != Some("ExternalName") && spec.selector.as_ref().is_some_and(|one| !one.is_empty())
+        spec.type_.as_deref() != Some("ExternalName")
+            && spec.selector.as_ref().is_some_and(|one| !one.is_empty())
     })
 }
 
 fn selects(service: &Service, labels: Option<&BTreeMap<String, String>>) -> bool {
-    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref()).filter(|one| !one.is_empty());
+    let selector = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.selector.as_ref())
+        .filter(|one| !one.is_empty());
     selector.is_some_and(|selector| {
-        selector.iter().all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+        selector
+            .iter()
+            .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
     })
 }
 
 /// The pods that the Service selects.
 pub fn selected(service: &Service, pods: &Snapshot<Pod>) -> Vec<Arc<Pod>> {
     let all = pods.namespace(meta::namespace(&service.metadata));
-    all.filter(|pod| selects(service, pod.metadata.labels.as_ref())).cloned().collect()
+    all.filter(|pod| selects(service, pod.metadata.labels.as_ref()))
+        .cloned()
+        .collect()
 }
 
 pub fn is_headless(service: &Service) -> bool {
-    let address = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
+    let address = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.cluster_ip.as_deref());
     matches!(address, None | Some("" | "None"))
 }
 
 pub fn publishes_unready(service: &Service) -> bool {
-    service.spec.as_ref().and_then(|spec| spec.publish_not_ready_addresses) == Some(true)
+    service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.publish_not_ready_addresses)
+        == Some(true)
 }
 
 /// The pod's address of that family. One that has ended has none.
@@ -65,7 +97,9 @@ pub fn address(pod: &Pod, family: Family) -> Option<&str> {
     if pods::is_finished(pod) {
         return None;
     }
-    addresses(pod).into_iter().find(|address| Family::of_text(address) == family)
+    addresses(pod)
+        .into_iter()
+        .find(|address| Family::of_text(address) == family)
 }
 
 fn addresses(pod: &Pod) -> Vec<&str> {
@@ -90,9 +124,20 @@ pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
 
 /// What an endpoint refers to its pod by.
 pub fn target_ref(pod: &Pod) -> ObjectReference {
-    let ObjectMeta { namespace, name, uid, .. } = &pod.metadata;
+    let ObjectMeta {
+        namespace,
+        name,
+        uid,
+        ..
+    } = &pod.metadata;
     let (namespace, name, uid) = (namespace.clone(), name.clone(), uid.clone());
-    ObjectReference { kind: Some("Pod".to_owned()), namespace, name, uid, ..Default::default() }
+    ObjectReference {
+        kind: Some("Pod".to_owned()),
+        namespace,
+        name,
+        uid,
+        ..Default::default()
+    }
 }
 
 /// A port of a Service with its number in one pod.
@@ -103,8 +148,18 @@ pub struct Target<'a> {
 
 /// The ports of a Service as this pod has them. A port that the pod does not name is left out.
 pub fn targets<'a>(service: &'a Service, pod: &Pod) -> Vec<Target<'a>> {
-    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    ports.filter_map(|port| Some(Target { port, number: number(port, pod)? })).collect()
+    let ports = service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.ports.iter().flatten());
+    ports
+        .filter_map(|port| {
+            Some(Target {
+                port,
+                number: number(port, pod)?,
+            })
+        })
+        .collect()
 }
 
 pub fn protocol(port: &ServicePort) -> &str {
@@ -122,6 +177,9 @@ fn number(port: &ServicePort, pod: &Pod) -> Option<i32> {
         .as_ref()?
         .lasting_containers()
         .flat_map(|container| container.ports.iter().flatten())
-        .find(|one| one.name.as_deref() == Some(name) && one.protocol.as_deref().unwrap_or("TCP") == protocol(port))
+        .find(|one| {
+            one.name.as_deref() == Some(name)
+                && one.protocol.as_deref().unwrap_or("TCP") == protocol(port)
+        })
         .map(|one| one.container_port)
 }

@@ -1,4 +1,5 @@
-//! When the endpoints of a Service began to change: by it, readers of endpoints measure how long a change takes to reach them.
+//! When the endpoints of a Service began to change: by it, readers of endpoints measure how long a
+//! change takes to reach them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,18 +13,36 @@ use crate::objects::{Pod, pods};
 
 pub const ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// For each Service, when its pods last became ready or ceased to be, as it was last seen. In order.
+/// For each Service, when its pods last became ready or ceased to be, as it was last seen. In
+/// order.
 #[derive(Default)]
 pub struct Triggers(Mutex<HashMap<ObjectKey, Vec<Timestamp>>>);
 
 impl Triggers {
-    /// The first change since this was last asked, if there was one; of a Service that is new here, when it was made.
-    pub fn since_last(&self, key: &ObjectKey, service: &Service, pods: &[Arc<Pod>]) -> Option<Timestamp> {
-        let changed = |pod: &Arc<Pod>| Some(pods::condition(pod, "Ready")?.last_transition_time.as_ref()?.0);
+    /// The first change since this was last asked, if there was one; of a Service that is new here,
+    /// when it was made.
+    pub fn since_last(
+        &self,
+        key: &ObjectKey,
+        service: &Service,
+        pods: &[Arc<Pod>],
+    ) -> Option<Timestamp> {
+        let changed = |pod: &Arc<Pod>| {
+            Some(
+                pods::condition(pod, "Ready")?
+                    .last_transition_time
+                    .as_ref()?
+                    .0,
+            )
+        };
         let mut now: Vec<Timestamp> = pods.iter().filter_map(changed).collect();
         now.sort_unstable();
         let Some(before) = self.0.lock().insert(key.clone(), now.clone()) else {
-            return service.metadata.creation_timestamp.as_ref().map(|time| time.0);
+            return service
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .map(|time| time.0);
         };
         let mut before = before.into_iter().peekable();
         now.into_iter().find(|time| {
@@ -64,8 +83,12 @@ mod tests {
         let pods = |times: &[i64]| -> Vec<Arc<Pod>> {
             let pod = |time: &i64| {
                 let mut pod = fixtures::pod("one", 80, true).as_ref().clone();
-                let conditions = pod.status.as_mut().and_then(|status| status.conditions.as_mut());
-                conditions.expect("conditions")[0].last_transition_time = Some(meta::time(second(*time)));
+                let conditions = pod
+                    .status
+                    .as_mut()
+                    .and_then(|status| status.conditions.as_mut());
+                conditions.expect("conditions")[0].last_transition_time =
+                    Some(meta::time(second(*time)));
                 Arc::new(pod)
             };
             times.iter().map(pod).collect()
@@ -83,14 +106,21 @@ mod tests {
             (&[20], Some(20)),
         ];
         for (times, expected) in table {
-            assert_eq!(triggers.since_last(&key, &service, &pods(times)), expected.map(second), "{times:?}");
+            assert_eq!(
+                triggers.since_last(&key, &service, &pods(times)),
+                expected.map(second),
+                "{times:?}"
+            );
         }
         triggers.forget(&key);
         assert_eq!(triggers.since_last(&key, &service, &[]), Some(second(5)));
         assert_eq!(annotate(None, None), None);
         let marked = annotate(None, Some(second(0)));
         assert_eq!(
-            marked.as_ref().and_then(|all| all.get(ANNOTATION)).map(String::as_str),
+            marked
+                .as_ref()
+                .and_then(|all| all.get(ANNOTATION))
+                .map(String::as_str),
             Some("1970-01-01T00:00:00Z")
         );
         assert_eq!(annotate(marked.as_ref(), None), None);

@@ -1,4 +1,5 @@
-//! Which Services a change of Endpoints concerns: those whose Endpoints somebody deleted or changed.
+//! Which Services a change of Endpoints concerns: those whose Endpoints somebody deleted or
+//! changed.
 
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -10,14 +11,21 @@ use super::components;
 use crate::framework::follow;
 use crate::objects::meta;
 
-/// The annotation that names the holder of a leader election lock kept in Endpoints. Such Endpoints have no Service of their name.
+/// The annotation that names the holder of a leader election lock kept in Endpoints. Such Endpoints
+/// have no Service of their name.
 pub const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
 
 /// Queues the Endpoints whose Service went away while nobody watched.
-pub fn add_leftovers(endpoints: &Informer<Endpoints>, services: &Informer<Service>, queue: &WorkQueue<ObjectKey>) {
+pub fn add_leftovers(
+    endpoints: &Informer<Endpoints>,
+    services: &Informer<Service>,
+    queue: &WorkQueue<ObjectKey>,
+) {
     let services = services.store();
     for (key, endpoints) in endpoints.store().iter() {
-        if services.get_key(key).is_none() && meta::annotation(&endpoints.metadata, LEADER).is_none() {
+        if services.get_key(key).is_none()
+            && meta::annotation(&endpoints.metadata, LEADER).is_none()
+        {
             queue.add(key.clone());
         }
     }
@@ -49,8 +57,14 @@ pub async fn follow_metrics_slices(
             Event::Applied { new: slice, .. } | Event::Deleted(slice) => {
                 components::service_of(&slice).into_iter().collect()
             }
-            Event::Resync => services.namespace(components::NAMESPACE).map(|service| service.key()).collect(),
+            Event::Resync => services
+                .namespace(components::NAMESPACE)
+                .map(|service| service.key())
+                .collect(),
         };
-        concerned.into_iter().filter(|key| services.get_key(key).is_some()).for_each(|key| queue.add(key));
+        concerned
+            .into_iter()
+            .filter(|key| services.get_key(key).is_some())
+            .for_each(|key| queue.add(key));
     }
 }

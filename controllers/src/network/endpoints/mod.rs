@@ -29,11 +29,22 @@ async fn start(context: Arc<Context>, workers: usize) {
     let (endpoints, pods) = (context.informer::<Endpoints>(), context.informer());
     let controller = Arc::new(EndpointsReconciler::new(&context));
     let slices = context.informer();
-    tokio::join!(services.synced(), endpoints.synced(), pods.synced(), slices.synced());
+    tokio::join!(
+        services.synced(),
+        endpoints.synced(),
+        pods.synced(),
+        slices.synced()
+    );
     context.start_workers(ENTRY.name, workers, &queue, controller);
     handlers::add_leftovers(&endpoints, &services, &queue);
     context.spawn_vital(ENTRY.name, follow::objects(services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_endpoints(endpoints, services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_metrics_slices(slices, services.clone(), queue.clone()));
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_endpoints(endpoints, services.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_metrics_slices(slices, services.clone(), queue.clone()),
+    );
     context.spawn_vital(ENTRY.name, backends::follow_pods(pods, services, queue));
 }

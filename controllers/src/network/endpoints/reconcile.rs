@@ -37,7 +37,11 @@ impl EndpointsReconciler {
         }
     }
 
-    async fn write(&self, key: &ObjectKey, endpoints: &Endpoints) -> Result<(), keelson_client::Error> {
+    async fn write(
+        &self,
+        key: &ObjectKey,
+        endpoints: &Endpoints,
+    ) -> Result<(), keelson_client::Error> {
         let api = self.client.namespaced::<Endpoints>(&key.namespace);
         let is_new = endpoints.metadata.resource_version.is_none();
         let outcome = match is_new {
@@ -50,8 +54,14 @@ impl EndpointsReconciler {
         // That the cache was behind is nothing to tell people.
         if !error.is_conflict() && !error.is_already_exists() && !error.is_namespace_terminating() {
             let (reason, message) = match is_new {
-                true => ("FailedToCreateEndpoint", format!("Failed to create endpoint for service {key}: {error}")),
-                false => ("FailedToUpdateEndpoint", format!("Failed to update endpoint {key}: {error}")),
+                true => (
+                    "FailedToCreateEndpoint",
+                    format!("Failed to create endpoint for service {key}: {error}"),
+                ),
+                false => (
+                    "FailedToUpdateEndpoint",
+                    format!("Failed to update endpoint {key}: {error}"),
+                ),
             };
             self.events.warning(&reference(endpoints), reason, message);
         }
@@ -65,7 +75,8 @@ impl Reconciler for EndpointsReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let Some(service) = self.services.get_key(key) else {
             self.triggers.forget(key);
-            // Endpoints go with their Service, whoever made them, and also if they are not in the cache yet.
+            // Endpoints go with their Service, whoever made them, and also if they are not in the
+            // cache yet.
             let api = self.client.namespaced::<Endpoints>(&key.namespace);
             return match api.delete(&key.name, &DeleteOptions::default()).await {
                 Err(error) if !error.is_not_found() => Err(error.into()),
@@ -81,10 +92,20 @@ impl Reconciler for EndpointsReconciler {
         let mut of_components = Vec::new();
         if *key.namespace == *components::NAMESPACE && backends::is_headless(&service) {
             let slices = self.slices.by_index(SERVICE, &key.to_string());
-            of_components
-                .extend(slices.iter().filter(|it| components::lists_metrics(it)).flat_map(|it| components::offers(it)));
+            of_components.extend(
+                slices
+                    .iter()
+                    .filter(|it| components::lists_metrics(it))
+                    .flat_map(|it| components::offers(it)),
+            );
         }
-        let Some(endpoints) = plan::plan(&service, &pods, of_components, present.as_deref(), triggered) else {
+        let Some(endpoints) = plan::plan(
+            &service,
+            &pods,
+            of_components,
+            present.as_deref(),
+            triggered,
+        ) else {
             return Ok(None);
         };
         self.write(key, &endpoints).await?;

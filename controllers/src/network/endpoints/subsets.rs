@@ -1,5 +1,5 @@
-//! Addresses and ports of Endpoints: grouped so that each subset is a set of addresses with all ports that they share,
-//! and cut off where there are too many.
+//! Addresses and ports of Endpoints: grouped so that each subset is a set of addresses with all
+//! ports that they share, and cut off where there are too many.
 
 use std::collections::BTreeMap;
 
@@ -23,33 +23,58 @@ type PortKey = Option<(String, i32, String, Option<String>)>;
 
 fn port_key(port: &EndpointPort) -> (String, i32, String, Option<String>) {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    (text(&port.name), port.port, text(&port.protocol), port.app_protocol.clone())
+    (
+        text(&port.name),
+        port.port,
+        text(&port.protocol),
+        port.app_protocol.clone(),
+    )
 }
 
 /// Ports with the same addresses join in one subset.
 pub fn pack(offers: impl IntoIterator<Item = Offer>) -> Vec<EndpointSubset> {
     let mut by_port = BTreeMap::<PortKey, (Option<EndpointPort>, Addresses)>::new();
-    for Offer { address, ready, port } in offers {
-        let uid = address.target_ref.as_ref().and_then(|target| target.uid.clone()).unwrap_or_default();
-        let (_, addresses) = by_port.entry(port.as_ref().map(port_key)).or_insert_with(|| (port, Addresses::new()));
-        let known = addresses.entry((address.ip.clone(), uid)).or_insert((ready, address));
+    for Offer {
+        address,
+        ready,
+        port,
+    } in offers
+    {
+        let uid = address
+            .target_ref
+            .as_ref()
+            .and_then(|target| target.uid.clone())
+            .unwrap_or_default();
+        let (_, addresses) = by_port
+            .entry(port.as_ref().map(port_key))
+            .or_insert_with(|| (port, Addresses::new()));
+        let known = addresses
+            .entry((address.ip.clone(), uid))
+            .or_insert((ready, address));
         // Not ready is the stronger word.
         known.0 &= ready;
     }
     let mut subsets: Vec<(Addresses, Vec<EndpointPort>)> = Vec::new();
     for (port, addresses) in by_port.into_values() {
-        match subsets.iter_mut().find(|(present, _)| *present == addresses) {
+        match subsets
+            .iter_mut()
+            .find(|(present, _)| *present == addresses)
+        {
             Some((_, ports)) => ports.extend(port),
             None => subsets.push((addresses, port.into_iter().collect())),
         }
     }
-    subsets.into_iter().map(|(addresses, ports)| subset(addresses, ports)).collect()
+    subsets
+        .into_iter()
+        .map(|(addresses, ports)| subset(addresses, ports))
+        .collect()
 }
 
 fn subset(addresses: Addresses, ports: Vec<EndpointPort>) -> EndpointSubset {
     let (ready, unready): (Vec<_>, Vec<_>) = addresses.into_values().partition(|(ready, _)| *ready);
     let list = |addresses: Vec<(bool, EndpointAddress)>| {
-        Some(addresses.into_iter().map(|(_, address)| address).collect()).filter(|list: &Vec<_>| !list.is_empty())
+        Some(addresses.into_iter().map(|(_, address)| address).collect())
+            .filter(|list: &Vec<_>| !list.is_empty())
     };
     EndpointSubset {
         addresses: list(ready),
@@ -58,27 +83,46 @@ fn subset(addresses: Addresses, ports: Vec<EndpointPort>) -> EndpointSubset {
     }
 }
 
-/// Leaves out what is beyond the capacity: first addresses that are not ready, of each subset its part. Says whether
-/// there was too much.
+/// Leaves out what is beyond the capacity: first addresses that are not ready, of each subset its
+/// part. Says whether there was too much.
 pub fn truncate(subsets: &mut Vec<EndpointSubset>) -> bool {
     let count = |list: &Option<Vec<_>>| list.as_ref().map_or(0, Vec::len);
     let ready: usize = subsets.iter().map(|subset| count(&subset.addresses)).sum();
-    let unready: usize = subsets.iter().map(|subset| count(&subset.not_ready_addresses)).sum();
+    let unready: usize = subsets
+        .iter()
+        .map(|subset| count(&subset.not_ready_addresses))
+        .sum();
     if ready + unready <= CAPACITY {
         return false;
     }
     if ready > CAPACITY {
-        subsets.iter_mut().for_each(|subset| subset.not_ready_addresses = None);
-        cut(subsets.iter_mut().map(|subset| &mut subset.addresses), ready, CAPACITY);
+        subsets
+            .iter_mut()
+            .for_each(|subset| subset.not_ready_addresses = None);
+        cut(
+            subsets.iter_mut().map(|subset| &mut subset.addresses),
+            ready,
+            CAPACITY,
+        );
     } else {
-        cut(subsets.iter_mut().map(|subset| &mut subset.not_ready_addresses), unready, CAPACITY - ready);
+        cut(
+            subsets
+                .iter_mut()
+                .map(|subset| &mut subset.not_ready_addresses),
+            unready,
+            CAPACITY - ready,
+        );
     }
     subsets.retain(|subset| subset.addresses.is_some() || subset.not_ready_addresses.is_some());
     true
 }
 
 /// Cuts lists of `total` addresses down to `room` in all.
-fn cut<'a>(lists: impl Iterator<Item = &'a mut Option<Vec<EndpointAddress>>>, total: usize, room: usize) {
+fn cut<'a>(
+    lists: impl Iterator<Item = &'a mut Option<Vec<EndpointAddress>>>,
+    total: usize,
+    room: usize,
+) {
     let mut left = room;
     for list in lists {
         let Some(addresses) = list else { continue };
@@ -97,9 +141,15 @@ mod tests {
 
     fn offer(ip: &str, port: i32, ready: bool) -> Offer {
         Offer {
-            address: EndpointAddress { ip: ip.to_owned(), ..Default::default() },
+            address: EndpointAddress {
+                ip: ip.to_owned(),
+                ..Default::default()
+            },
             ready,
-            port: Some(EndpointPort { port, ..Default::default() }),
+            port: Some(EndpointPort {
+                port,
+                ..Default::default()
+            }),
         }
     }
 
@@ -108,17 +158,48 @@ mod tests {
         fn ips(list: &Option<Vec<EndpointAddress>>) -> Vec<&str> {
             list.iter().flatten().map(|one| one.ip.as_str()).collect()
         }
-        let ports = |subset: &EndpointSubset| subset.ports.iter().flatten().map(|one| one.port).collect();
-        subsets.iter().map(|one| (ips(&one.addresses), ips(&one.not_ready_addresses), ports(one))).collect()
+        let ports =
+            |subset: &EndpointSubset| subset.ports.iter().flatten().map(|one| one.port).collect();
+        subsets
+            .iter()
+            .map(|one| {
+                (
+                    ips(&one.addresses),
+                    ips(&one.not_ready_addresses),
+                    ports(one),
+                )
+            })
+            .collect()
     }
 
     #[test]
     fn ports_with_the_same_addresses_are_one_subset() {
-        let offers = [offer("b", 80, true), offer("a", 80, true), offer("a", 443, true), offer("b", 443, true)];
-        assert_eq!(told(&pack(offers)), [(vec!["a", "b"], vec![], vec![80, 443])]);
-        let offers = [offer("a", 80, true), offer("b", 80, false), offer("a", 443, true)];
-        assert_eq!(told(&pack(offers)), [(vec!["a"], vec!["b"], vec![80]), (vec!["a"], vec![], vec![443])]);
-        let portless = Offer { port: None, ..offer("a", 0, true) };
+        let offers = [
+            offer("b", 80, true),
+            offer("a", 80, true),
+            offer("a", 443, true),
+            offer("b", 443, true),
+        ];
+        assert_eq!(
+            told(&pack(offers)),
+            [(vec!["a", "b"], vec![], vec![80, 443])]
+        );
+        let offers = [
+            offer("a", 80, true),
+            offer("b", 80, false),
+            offer("a", 443, true),
+        ];
+        assert_eq!(
+            told(&pack(offers)),
+            [
+                (vec!["a"], vec!["b"], vec![80]),
+                (vec!["a"], vec![], vec![443])
+            ]
+        );
+        let portless = Offer {
+            port: None,
+            ..offer("a", 0, true)
+        };
         assert_eq!(told(&pack([portless])), [(vec!["a"], vec![], vec![])]);
         assert_eq!(pack([]), []);
     }
@@ -131,11 +212,17 @@ mod tests {
             (&[(600, 400)], &[(600, 400)], false),
             (&[(600, 500)], &[(600, 400)], true),
             (&[(1500, 10)], &[(1000, 0)], true),
-            (&[(900, 0), (900, 5), (200, 0)], &[(450, 0), (450, 0), (100, 0)], true),
+            (
+                &[(900, 0), (900, 5), (200, 0)],
+                &[(450, 0), (450, 0), (100, 0)],
+                true,
+            ),
             (&[(990, 30), (0, 30)], &[(990, 5), (0, 5)], true),
         ];
         for (before, after, cut) in cases {
-            let list = |count| Some(vec![EndpointAddress::default(); count]).filter(|list| !list.is_empty());
+            let list = |count| {
+                Some(vec![EndpointAddress::default(); count]).filter(|list| !list.is_empty())
+            };
             let subset = |(ready, unready): &(usize, usize)| EndpointSubset {
                 addresses: list(*ready),
                 not_ready_addresses: list(*unready),
@@ -143,7 +230,11 @@ mod tests {
             };
             let mut subsets: Vec<_> = before.iter().map(subset).collect();
             assert_eq!(truncate(&mut subsets), cut, "{before:?}");
-            assert_eq!(subsets, after.iter().map(subset).collect::<Vec<_>>(), "{before:?}");
+            assert_eq!(
+                subsets,
+                after.iter().map(subset).collect::<Vec<_>>(),
+                "{before:?}"
+            );
         }
     }
 }

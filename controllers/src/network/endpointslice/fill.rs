@@ -18,15 +18,22 @@ pub struct Draft {
 
 impl Draft {
     pub fn new(ports: Vec<EndpointPort>, endpoints: Vec<Endpoint>) -> Self {
-        Self { present: None, ports, endpoints, is_changed: true }
+        Self {
+            present: None,
+            ports,
+            endpoints,
+            is_changed: true,
+        }
     }
 }
 
-/// Puts endpoints (by the uid of their pods) with the same ports into slices of at most `limit`. `slices` are those that
-/// have these ports now; those that nothing is left for are added to `emptied`.
+/// Puts endpoints (by the uid of their pods) with the same ports into slices of at most `limit`.
+/// `slices` are those that have these ports now; those that nothing is left for are added to
+/// `emptied`.
 ///
-/// What a slice has and is still wanted stays where it is. New endpoints fill the slices that are written anyway, the
-/// fullest first; then the one unchanged slice that has room for all that are left; then new slices.
+/// What a slice has and is still wanted stays where it is. New endpoints fill the slices that are
+/// written anyway, the fullest first; then the one unchanged slice that has room for all that are
+/// left; then new slices.
 pub fn fill(
     ports: Vec<EndpointPort>,
     mut wanted: BTreeMap<String, Endpoint>,
@@ -38,15 +45,27 @@ pub fn fill(
     let (mut changed, mut unchanged) = (Vec::new(), Vec::new());
     for slice in slices {
         let before = slice.endpoints.as_deref().unwrap_or_default();
-        let endpoints: Vec<_> = before.iter().filter_map(|endpoint| keep(endpoint, &mut wanted)).collect();
+        let endpoints: Vec<_> = before
+            .iter()
+            .filter_map(|endpoint| keep(endpoint, &mut wanted))
+            .collect();
         if endpoints.is_empty() {
             emptied.push(slice);
             continue;
         }
         let is_changed = endpoints != before || slice.metadata.labels.as_ref() != Some(labels);
         let ports = slice.ports.clone().unwrap_or_default();
-        let drafts = if is_changed { &mut changed } else { &mut unchanged };
-        drafts.push(Draft { present: Some(slice), ports, endpoints, is_changed });
+        let drafts = if is_changed {
+            &mut changed
+        } else {
+            &mut unchanged
+        };
+        drafts.push(Draft {
+            present: Some(slice),
+            ports,
+            endpoints,
+            is_changed,
+        });
     }
     let mut missing = wanted.into_values();
     changed.sort_by_key(|draft| std::cmp::Reverse(draft.endpoints.len()));
@@ -55,20 +74,26 @@ pub fn fill(
         draft.endpoints.extend(missing.by_ref().take(room));
     }
     while missing.len() > 0 {
-        let roomy = unchanged.iter_mut().filter(|draft| draft.endpoints.len() + missing.len() <= limit);
+        let roomy = unchanged
+            .iter_mut()
+            .filter(|draft| draft.endpoints.len() + missing.len() <= limit);
         match roomy.max_by_key(|draft| draft.endpoints.len()) {
             Some(draft) => {
                 draft.endpoints.extend(missing.by_ref());
                 draft.is_changed = true;
             }
-            None => changed.push(Draft::new(ports.clone(), missing.by_ref().take(limit).collect())),
+            None => changed.push(Draft::new(
+                ports.clone(),
+                missing.by_ref().take(limit).collect(),
+            )),
         }
     }
     changed.extend(unchanged);
     changed
 }
 
-/// The endpoint as it is wanted now, if it is. Hints are no part of what an endpoint is: they stay until they are evaluated.
+/// The endpoint as it is wanted now, if it is. Hints are no part of what an endpoint is: they stay
+/// until they are evaluated.
 fn keep(present: &Endpoint, wanted: &mut BTreeMap<String, Endpoint>) -> Option<Endpoint> {
     let mut endpoint = wanted.remove(present.target_ref.as_ref()?.uid.as_deref()?)?;
     endpoint.hints = present.hints.clone();

@@ -25,10 +25,17 @@ pub enum Mode {
 impl Mode {
     pub fn of(service: &Service) -> Self {
         let annotation = |name| meta::annotation(&service.metadata, name);
-        if matches!(annotation(TOPOLOGY_AWARE_HINTS).or_else(|| annotation(TOPOLOGY_MODE)), Some("Auto" | "auto")) {
+        if matches!(
+            annotation(TOPOLOGY_AWARE_HINTS).or_else(|| annotation(TOPOLOGY_MODE)),
+            Some("Auto" | "auto")
+        ) {
             return Self::Topology;
         }
-        match service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()) {
+        match service
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.traffic_distribution.as_deref())
+        {
             Some("PreferClose" | "PreferSameZone") => Self::Near { node: false },
             Some("PreferSameNode") => Self::Near { node: true },
             _ => Self::Anywhere,
@@ -56,6 +63,13 @@ pub fn assign(drafts: &mut [Draft], mode: Mode, zones: Option<&Zones>) -> Result
 
 fn near(endpoint: &Endpoint, node: bool) -> Option<EndpointHints> {
     let for_zones = endpoint.zone.clone().map(|name| vec![ForZone { name }]);
-    let for_nodes = endpoint.node_name.clone().filter(|_| node).map(|name| vec![ForNode { name }]);
-    (for_zones.is_some() || for_nodes.is_some()).then_some(EndpointHints { for_zones, for_nodes })
+    let for_nodes = endpoint
+        .node_name
+        .clone()
+        .filter(|_| node)
+        .map(|name| vec![ForNode { name }]);
+    (for_zones.is_some() || for_nodes.is_some()).then_some(EndpointHints {
+        for_zones,
+        for_nodes,
+    })
 }

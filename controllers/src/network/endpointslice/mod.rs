@@ -33,10 +33,27 @@ async fn start(context: Arc<Context>, workers: usize, limit: usize) {
     let (slices, pods, nodes) = (context.informer(), context.informer(), context.informer());
     let writer = Arc::new(Writer::new(&context.client));
     let controller = Arc::new(EndpointSlices::new(&context, writer.clone(), limit));
-    tokio::join!(services.synced(), slices.synced(), pods.synced(), nodes.synced());
+    tokio::join!(
+        services.synced(),
+        slices.synced(),
+        pods.synced(),
+        nodes.synced()
+    );
     context.start_workers(ENTRY.name, workers, &queue, controller);
     context.spawn_vital(ENTRY.name, follow::objects(services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, slices::follow(slices, services.clone(), queue.clone(), writer, plan::MANAGER));
-    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, services.clone(), queue.clone()));
+    context.spawn_vital(
+        ENTRY.name,
+        slices::follow(
+            slices,
+            services.clone(),
+            queue.clone(),
+            writer,
+            plan::MANAGER,
+        ),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_nodes(nodes, services.clone(), queue.clone()),
+    );
     context.spawn_vital(ENTRY.name, backends::follow_pods(pods, services, queue));
 }

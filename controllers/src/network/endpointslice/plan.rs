@@ -1,5 +1,5 @@
-//! The EndpointSlices of one Service: which to make, change and delete so that they say what its pods are, with as few
-//! changes as possible.
+//! The EndpointSlices of one Service: which to make, change and delete so that they say what its
+//! pods are, with as few changes as possible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,8 @@ pub struct View<'a> {
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
     pub changes: Changes,
-    /// For each family of a Service that asks for hints by topology: whether it has them, or why not.
+    /// For each family of a Service that asks for hints by topology: whether it has them, or why
+    /// not.
     pub topology: Vec<(Family, Result<(), String>)>,
     /// A pod that was left out because its node is not known.
     pub homeless: Option<String>,
@@ -51,18 +52,44 @@ pub fn plan(view: &View<'_>) -> Plan {
     for family in &families {
         plan_family(view, *family, &labels, &mut plan);
     }
-    let is_served = |slice: &Arc<EndpointSlice>| families.iter().any(|family| family.name() == slice.address_type);
-    plan.changes.delete.extend(view.slices.iter().filter(|slice| !is_served(slice)).cloned());
+    let is_served = |slice: &Arc<EndpointSlice>| {
+        families
+            .iter()
+            .any(|family| family.name() == slice.address_type)
+    };
+    plan.changes.delete.extend(
+        view.slices
+            .iter()
+            .filter(|slice| !is_served(slice))
+            .cloned(),
+    );
     plan
 }
 
-fn plan_family(view: &View<'_>, family: Family, labels: &BTreeMap<String, String>, plan: &mut Plan) {
+fn plan_family(
+    view: &View<'_>,
+    family: Family,
+    labels: &BTreeMap<String, String>,
+    plan: &mut Plan,
+) {
     let mut present = BTreeMap::<PortSet, Vec<Arc<EndpointSlice>>>::new();
-    for slice in view.slices.iter().filter(|slice| slice.address_type == family.name()) {
+    for slice in view
+        .slices
+        .iter()
+        .filter(|slice| slice.address_type == family.name())
+    {
         // A Service of the same name may have been there before; its slices go with it.
-        if slice.metadata.owner_references.iter().flatten().any(|owner| owner.uid == meta::uid(&view.service.metadata))
+        if slice
+            .metadata
+            .owner_references
+            .iter()
+            .flatten()
+            .any(|owner| owner.uid == meta::uid(&view.service.metadata))
         {
-            present.entry(PortSet::new(slice.ports.as_deref().unwrap_or_default())).or_default().push(slice.clone());
+            present
+                .entry(PortSet::new(slice.ports.as_deref().unwrap_or_default()))
+                .or_default()
+                .push(slice.clone());
         } else {
             plan.changes.delete.push(slice.clone());
         }
@@ -70,10 +97,18 @@ fn plan_family(view: &View<'_>, family: Family, labels: &BTreeMap<String, String
     let (mut drafts, mut emptied) = (Vec::new(), Vec::new());
     for (key, (ports, endpoints)) in wanted(view, family, plan) {
         let slices = present.remove(&key).unwrap_or_default();
-        drafts.extend(fill::fill(ports, endpoints, slices, labels, view.limit.max(1), &mut emptied));
+        drafts.extend(fill::fill(
+            ports,
+            endpoints,
+            slices,
+            labels,
+            view.limit.max(1),
+            &mut emptied,
+        ));
     }
     emptied.extend(present.into_values().flatten());
-    // A Service without endpoints has one empty slice, so that its readers know that it was reconciled.
+    // A Service without endpoints has one empty slice, so that its readers know that it was
+    // reconciled.
     if drafts.is_empty() {
         drafts.push(Draft::new(Vec::new(), Vec::new()));
     }
@@ -86,8 +121,15 @@ fn plan_family(view: &View<'_>, family: Family, labels: &BTreeMap<String, String
         // A slice that is not needed any more is written anew rather than deleted.
         draft.present = draft.present.or_else(|| emptied.pop());
         match draft.present.take() {
-            None => plan.changes.create.push(new_slice(view, family, labels, draft)),
-            Some(slice) => plan.changes.update.extend(changed(&slice, view.triggered, labels, draft)),
+            None => plan
+                .changes
+                .create
+                .push(new_slice(view, family, labels, draft)),
+            Some(slice) => {
+                plan.changes
+                    .update
+                    .extend(changed(&slice, view.triggered, labels, draft))
+            }
         }
     }
     plan.changes.delete.extend(emptied);
@@ -107,8 +149,15 @@ fn wanted(view: &View<'_>, family: Family, plan: &mut Plan) -> Wanted {
             continue;
         }
         let ports = ports(view.service, pod);
-        let (_, endpoints) = wanted.entry(PortSet::new(&ports)).or_insert_with(|| (ports, BTreeMap::new()));
-        let endpoint = endpoint(view.service, pod, address, node.as_deref().and_then(nodes::zone));
+        let (_, endpoints) = wanted
+            .entry(PortSet::new(&ports))
+            .or_insert_with(|| (ports, BTreeMap::new()));
+        let endpoint = endpoint(
+            view.service,
+            pod,
+            address,
+            node.as_deref().and_then(nodes::zone),
+        );
         endpoints.insert(meta::uid(&pod.metadata).to_owned(), endpoint);
     }
     wanted
@@ -139,7 +188,10 @@ fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
         protocol: Some(backends::protocol(target.port).to_owned()),
         app_protocol: target.port.app_protocol.clone(),
     };
-    backends::targets(service, pod).into_iter().map(port).collect()
+    backends::targets(service, pod)
+        .into_iter()
+        .map(port)
+        .collect()
 }
 
 /// The Service's own labels, and those that say whose the slice is.
@@ -153,7 +205,12 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-fn new_slice(view: &View<'_>, family: Family, labels: &BTreeMap<String, String>, draft: Draft) -> EndpointSlice {
+fn new_slice(
+    view: &View<'_>,
+    family: Family,
+    labels: &BTreeMap<String, String>,
+    draft: Draft,
+) -> EndpointSlice {
     let service = view.service;
     EndpointSlice {
         metadata: ObjectMeta {
@@ -161,7 +218,11 @@ fn new_slice(view: &View<'_>, family: Family, labels: &BTreeMap<String, String>,
             namespace: service.metadata.namespace.clone(),
             labels: Some(labels.clone()),
             annotations: backends::annotate(None, view.triggered),
-            owner_references: Some(vec![ownership::controller_reference(&service.metadata, "v1", "Service")]),
+            owner_references: Some(vec![ownership::controller_reference(
+                &service.metadata,
+                "v1",
+                "Service",
+            )]),
             ..Default::default()
         },
         address_type: family.name().to_owned(),

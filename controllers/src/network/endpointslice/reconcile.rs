@@ -53,7 +53,12 @@ impl EndpointSlices {
         let is_ours = |slice: &Arc<EndpointSlice>| {
             slices::is_managed_by(slice, MANAGER) && slice.metadata.deletion_timestamp.is_none()
         };
-        let slices: Vec<_> = self.slices.by_index(SERVICE, &key.to_string()).into_iter().filter(is_ours).collect();
+        let slices: Vec<_> = self
+            .slices
+            .by_index(SERVICE, &key.to_string())
+            .into_iter()
+            .filter(is_ours)
+            .collect();
         let zones = match Mode::of(service) {
             Mode::Topology => Zones::of(self.nodes.store().values().map(Arc::as_ref)),
             Mode::Anywhere | Mode::Near { .. } => None,
@@ -70,11 +75,18 @@ impl EndpointSlices {
         })
     }
 
-    fn tell_of_hints(&self, key: &ObjectKey, service: &Service, topology: &[(Family, Result<(), String>)]) {
+    fn tell_of_hints(
+        &self,
+        key: &ObjectKey,
+        service: &Service,
+        topology: &[(Family, Result<(), String>)],
+    ) {
         let about = reference(service);
-        let message = |what: &str, family: Family| format!("{what}, addressType: {}", family.name());
+        let message =
+            |what: &str, family: Family| format!("{what}, addressType: {}", family.name());
         let disabled = |what: &str, family| {
-            self.events.warning(&about, "TopologyAwareHintsDisabled", message(what, family));
+            self.events
+                .warning(&about, "TopologyAwareHintsDisabled", message(what, family));
         };
         let mut hinted = self.hinted.lock();
         if topology.is_empty() && hinted.remove(key) {
@@ -86,7 +98,8 @@ impl EndpointSlices {
             match outcome {
                 Ok(()) if hinted.insert(key.clone()) => {
                     let message = message("Topology Aware Hints has been enabled", *family);
-                    self.events.normal(&about, "TopologyAwareHintsEnabled", message);
+                    self.events
+                        .normal(&about, "TopologyAwareHintsEnabled", message);
                 }
                 Ok(()) => {}
                 Err(why) => {
@@ -103,7 +116,11 @@ impl Reconciler for EndpointSlices {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         // The slices of a Service that is gone follow it through their owner reference.
-        let Some(service) = self.services.get_key(key).filter(|service| backends::selects_pods(service)) else {
+        let Some(service) = self
+            .services
+            .get_key(key)
+            .filter(|service| backends::selects_pods(service))
+        else {
             self.writer.forget(key);
             self.triggers.forget(key);
             self.hinted.lock().remove(key);
@@ -120,7 +137,11 @@ impl Reconciler for EndpointSlices {
         if let Err(error) = self.writer.write(key, plan.changes).await {
             if !error.is_conflict() && !error.is_namespace_terminating() {
                 let message = format!("Error updating Endpoint Slices for Service {key}: {error}");
-                self.events.warning(&reference(service.as_ref()), "FailedToUpdateEndpointSlices", message);
+                self.events.warning(
+                    &reference(service.as_ref()),
+                    "FailedToUpdateEndpointSlices",
+                    message,
+                );
             }
             return Err(error.into());
         }

@@ -37,15 +37,25 @@ impl Mirror {
 
     /// The Endpoints, if they are to be mirrored.
     fn mirrored(&self, key: &ObjectKey) -> Option<Arc<Endpoints>> {
-        let endpoints = self.endpoints.get_key(key).filter(|endpoints| plan::is_mirrored(endpoints))?;
+        let endpoints = self
+            .endpoints
+            .get_key(key)
+            .filter(|endpoints| plan::is_mirrored(endpoints))?;
         let service = self.services.get_key(key)?;
-        service.spec.as_ref().is_none_or(|spec| spec.selector.is_none()).then_some(endpoints)
+        service
+            .spec
+            .as_ref()
+            .is_none_or(|spec| spec.selector.is_none())
+            .then_some(endpoints)
     }
 
     fn tell(&self, endpoints: &Endpoints, plan: &Plan) {
         let about = reference(endpoints);
         if plan.invalid > 0 {
-            let message = format!("Skipped {} invalid IP addresses when mirroring to EndpointSlices", plan.invalid);
+            let message = format!(
+                "Skipped {} invalid IP addresses when mirroring to EndpointSlices",
+                plan.invalid
+            );
             self.events.warning(&about, "InvalidIPAddress", message);
         }
         if plan.skipped > plan.invalid {
@@ -53,7 +63,8 @@ impl Mirror {
             let message = format!(
                 "A max of {limit} addresses can be mirrored to EndpointSlices per Endpoints subset. {skipped} addresses were skipped"
             );
-            self.events.warning(&about, "TooManyAddressesToMirror", message);
+            self.events
+                .warning(&about, "TooManyAddressesToMirror", message);
         }
     }
 }
@@ -69,9 +80,22 @@ impl Reconciler for Mirror {
         let is_ours = |slice: &Arc<EndpointSlice>| {
             slices::is_managed_by(slice, MANAGER) && slice.metadata.deletion_timestamp.is_none()
         };
-        let slices: Vec<_> = self.slices.by_index(SERVICE, &key.to_string()).into_iter().filter(is_ours).collect();
+        let slices: Vec<_> = self
+            .slices
+            .by_index(SERVICE, &key.to_string())
+            .into_iter()
+            .filter(is_ours)
+            .collect();
         let Some(endpoints) = self.mirrored(key) else {
-            self.writer.write(key, Changes { delete: slices, ..Default::default() }).await?;
+            self.writer
+                .write(
+                    key,
+                    Changes {
+                        delete: slices,
+                        ..Default::default()
+                    },
+                )
+                .await?;
             self.writer.forget(key);
             return Ok(None);
         };

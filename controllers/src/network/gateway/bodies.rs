@@ -1,7 +1,9 @@
-//! Follows all Secrets or ConfigMaps of the cluster, and keeps large values only of those that are in use.
+//! Follows all Secrets or ConfigMaps of the cluster, and keeps large values only of those that are
+//! in use.
 //!
-//! One watch has every object, without its values if they are large. A large object that is needed gets a watch of its own. So a
-//! CA bundle that was copied into each namespace costs nothing until a route names it.
+//! One watch has every object, without its values if they are large. A large object that is needed
+//! gets a watch of its own. So a CA bundle that was copied into each namespace costs nothing until
+//! a route names it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +12,8 @@ use keelson_client::informer::{Event, InformerOptions, Snapshot};
 use keelson_client::{Cached, ObjectKey, Resource};
 use keelson_routing::sources::{Watch, Watcher};
 
-/// The most that is kept of the values of an object that nothing may need. A certificate chain with its key is smaller.
+/// The most that is kept of the values of an object that nothing may need. A certificate chain with
+/// its key is smaller.
 pub const MAX_UNUSED_BYTES: usize = 16 << 10;
 
 /// An object whose values can be dropped.
@@ -44,23 +47,50 @@ impl<K: Body> Bodies<K> {
             Event::Applied { new: object, .. } | Event::Deleted(object) => is_needed(&object.key()),
             Event::Resync => true,
         };
-        let all = watcher.watch_if(&resource, InformerOptions::default().transform(K::drop_if_large), matters);
-        Bodies { resource, all, large: HashMap::new() }
+        let all = watcher.watch_if(
+            &resource,
+            InformerOptions::default().transform(K::drop_if_large),
+            matters,
+        );
+        Bodies {
+            resource,
+            all,
+            large: HashMap::new(),
+        }
     }
 
-    /// Watches the large ones among the `needed` objects. Returns `None` while a watch has not synced.
-    pub fn load<'a>(&mut self, watcher: &Watcher, needed: impl Iterator<Item = &'a ObjectKey>) -> Option<Loaded<K>> {
+    /// Watches the large ones among the `needed` objects. Returns `None` while a watch has not
+    /// synced.
+    pub fn load<'a>(
+        &mut self,
+        watcher: &Watcher,
+        needed: impl Iterator<Item = &'a ObjectKey>,
+    ) -> Option<Loaded<K>> {
         self.all.has_synced().then_some(())?;
         let (all, mut before) = (self.all.store(), std::mem::take(&mut self.large));
         for key in needed.filter(|key| all.get_key(key).is_some_and(|object| object.is_dropped())) {
             let start = || {
                 let by_name = format!("metadata.name={}", key.name);
-                watcher.watch(&self.resource, InformerOptions::default().namespace(&*key.namespace).fields(by_name))
+                watcher.watch(
+                    &self.resource,
+                    InformerOptions::default()
+                        .namespace(&*key.namespace)
+                        .fields(by_name),
+                )
             };
-            self.large.entry(key.clone()).or_insert_with(|| before.remove(key).unwrap_or_else(start));
+            self.large
+                .entry(key.clone())
+                .or_insert_with(|| before.remove(key).unwrap_or_else(start));
         }
-        self.large.values().all(|watch| watch.has_synced()).then_some(())?;
-        let large = self.large.iter().map(|(key, watch)| (key.clone(), watch.get_key(key))).collect();
+        self.large
+            .values()
+            .all(|watch| watch.has_synced())
+            .then_some(())?;
+        let large = self
+            .large
+            .iter()
+            .map(|(key, watch)| (key.clone(), watch.get_key(key)))
+            .collect();
         Some(Loaded { all, large })
     }
 }

@@ -22,8 +22,15 @@ impl Conditions<'_> {
 
     pub fn make(&self, kind: &str, holds: bool, reason: &str, message: &str) -> Value {
         let status = if holds { "True" } else { "False" };
-        let same = items(self.before).iter().find(|before| before["type"] == kind && before["status"] == status);
-        let now = || jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string().into();
+        let same = items(self.before)
+            .iter()
+            .find(|before| before["type"] == kind && before["status"] == status);
+        let now = || {
+            jiff::Timestamp::now()
+                .strftime("%Y-%m-%dT%H:%M:%SZ")
+                .to_string()
+                .into()
+        };
         let since = same.map_or_else(now, |before| before["lastTransitionTime"].clone());
         json!({ "type": kind, "status": status, "reason": reason, "message": message,
             "observedGeneration": self.generation, "lastTransitionTime": since })
@@ -42,17 +49,19 @@ impl Conditions<'_> {
     }
 }
 
-/// The status of a route or a policy: a list with an entry for each of its Gateways, which names that in a field. Each of `own` is
-/// such a reference, with why it does not accept the object. The entries of other controllers stay as they are. None if the stored
-/// list is right.
+/// The status of a route or a policy: a list with an entry for each of its Gateways, which names
+/// that in a field. Each of `own` is such a reference, with why it does not accept the object. The
+/// entries of other controllers stay as they are. None if the stored list is right.
 pub fn entries<'a>(
     (meta, status): (&Meta, &Status),
     (list, field): (&str, &str),
     own: impl Iterator<Item = (Value, Option<&'a Problem>)>,
     unresolved: Option<&Problem>,
 ) -> Option<Value> {
-    let (stored, mut all): (Vec<Value>, Vec<Value>) =
-        items(&status.value()[list]).iter().cloned().partition(|entry| entry["controllerName"] == CONTROLLER);
+    let (stored, mut all): (Vec<Value>, Vec<Value>) = items(&status.value()[list])
+        .iter()
+        .cloned()
+        .partition(|entry| entry["controllerName"] == CONTROLLER);
     let own = Vec::from_iter(own.map(|(reference, rejected)| {
         let before = stored.iter().find(|entry| entry[field] == reference).map_or(&Value::Null, |it| &it["conditions"]);
         let conditions = Conditions { before, generation: meta.generation };

@@ -1,7 +1,9 @@
-//! The part of Ingress and Gateway API that is done once for the cluster: status, events and certificates by ACME. It also gives
-//! the nodes' gateways the Secrets that are in use, which they may not read themselves.
+//! The part of Ingress and Gateway API that is done once for the cluster: status, events and
+//! certificates by ACME. It also gives the nodes' gateways the Secrets that are in use, which they
+//! may not read themselves.
 //!
-//! What one object gets depends on all others, so there is one key, and each round plans everything and writes what differs.
+//! What one object gets depends on all others, so there is one key, and each round plans everything
+//! and writes what differs.
 
 mod acme;
 mod bodies;
@@ -31,15 +33,25 @@ use keelson_routing::sources::Watcher;
 use crate::framework::{Context, Entry, entry};
 use reconcile::Controller;
 
-pub const ENTRY: Entry = Entry { name: "gateway-controller", prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry {
+    name: "gateway-controller",
+    prepare: |_| entry::ready(start),
+};
 
 async fn start(context: Arc<Context>) {
     let (queue, is_active) = (context.queue(), Arc::new(AtomicBool::new(false)));
     let woken = queue.clone();
     let wake = Arc::new(move || woken.add(ObjectKey::cluster("routes")));
-    let watcher = Watcher { client: context.client.clone(), shutdown: context.shutdown.clone(), wake };
-    let (nodes, services, slices) =
-        (context.informer::<Node>(), context.informer::<Service>(), context.informer::<EndpointSlice>());
+    let watcher = Watcher {
+        client: context.client.clone(),
+        shutdown: context.shutdown.clone(),
+        wake,
+    };
+    let (nodes, services, slices) = (
+        context.informer::<Node>(),
+        context.informer::<Service>(),
+        context.informer::<EndpointSlice>(),
+    );
     tokio::join!(nodes.synced(), services.synced(), slices.synced());
     let controller = Controller::new(&context, watcher.clone(), is_active.clone());
     context.start_workers(ENTRY.name, 1, &queue, Arc::new(controller));
@@ -50,17 +62,29 @@ async fn start(context: Arc<Context>) {
         }
     };
     let offer = |node: Option<&Node>| node.and_then(view::Offer::of);
-    context.spawn_vital(ENTRY.name, follow(nodes, wake.clone(), move |old, new| offer(old) != offer(new)));
+    context.spawn_vital(
+        ENTRY.name,
+        follow(nodes, wake.clone(), move |old, new| {
+            offer(old) != offer(new)
+        }),
+    );
     let matters = |old: Option<&Service>, new: Option<&Service>| {
-        let [before, after] = [old, new].map(|service| service.map(|it| (&it.spec, &it.metadata.annotations)));
+        let [before, after] =
+            [old, new].map(|service| service.map(|it| (&it.spec, &it.metadata.annotations)));
         before != after || old.is_some_and(|it| published::is_ours(&it.metadata))
     };
     context.spawn_vital(ENTRY.name, follow(services, wake.clone(), matters));
-    let is_ours = |old: Option<&EndpointSlice>, _: Option<&_>| old.is_some_and(|it| published::is_ours(&it.metadata));
+    let is_ours = |old: Option<&EndpointSlice>, _: Option<&_>| {
+        old.is_some_and(|it| published::is_ours(&it.metadata))
+    };
     context.spawn_vital(ENTRY.name, follow(slices, wake, is_ours));
 }
 
-async fn follow<K: Cached>(informer: Informer<K>, wake: impl Fn(), matters: impl Fn(Option<&K>, Option<&K>) -> bool) {
+async fn follow<K: Cached>(
+    informer: Informer<K>,
+    wake: impl Fn(),
+    matters: impl Fn(Option<&K>, Option<&K>) -> bool,
+) {
     let mut changes = informer.subscribe();
     while let Some(event) = changes.next().await {
         let does = match &event {

@@ -24,12 +24,23 @@ pub struct Used {
 
 impl Used {
     pub fn of(policies: &[Arc<Policy>], plan: &Plan) -> Used {
-        let gateways = if policies.is_empty() { HashMap::new() } else { gateways_by_service(plan) };
+        let gateways = if policies.is_empty() {
+            HashMap::new()
+        } else {
+            gateways_by_service(plan)
+        };
         let all = policies.iter().map(|policy| {
-            let own = policy.targets.iter().filter_map(|target| gateways.get(&target.service)).flatten();
+            let own = policy
+                .targets
+                .iter()
+                .filter_map(|target| gateways.get(&target.service))
+                .flatten();
             (policy.clone(), own.copied().cloned().collect())
         });
-        Used { in_force: Policies::of(policies), all: all.collect() }
+        Used {
+            in_force: Policies::of(policies),
+            all: all.collect(),
+        }
     }
 
     pub fn authorities(&self) -> impl Iterator<Item = &CaSource> {
@@ -75,35 +86,76 @@ impl Used {
                     format!("The older policy {} has the same target", first.name),
                 ));
             }
-            let (section, service) = (target.section.as_deref()?, view.services.get_key(&target.service)?);
-            let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-            let message =
-                format!("The Service {} has no port named {section}, so the policy covers none", target.service);
-            (!ports.any(|port| port.name.as_deref() == Some(section))).then(|| Problem::new("TargetNotFound", message))
+            let (section, service) = (
+                target.section.as_deref()?,
+                view.services.get_key(&target.service)?,
+            );
+            let mut ports = service
+                .spec
+                .iter()
+                .flat_map(|spec| spec.ports.iter().flatten());
+            let message = format!(
+                "The Service {} has no port named {section}, so the policy covers none",
+                target.service
+            );
+            (!ports.any(|port| port.name.as_deref() == Some(section)))
+                .then(|| Problem::new("TargetNotFound", message))
         });
-        let without_ca = (faults.len() == sources.len() && !policy.validation.trusts_system).then(|| {
-            // `keelson why` shows only the first condition that fails, so this one has to name what to correct.
-            let why = faults.first().or(policy.unresolved.as_ref()).map_or("It has no CA", |fault| &*fault.message);
-            Problem::new("NoValidCACertificate", format!("{why}. Requests to its backends get 502"))
-        });
-        (policy.rejected.clone().or(of_target).or(without_ca), policy.unresolved.clone().or(faults.into_iter().next()))
+        let without_ca =
+            (faults.len() == sources.len() && !policy.validation.trusts_system).then(|| {
+                // `keelson why` shows only the first condition that fails, so this one has to name
+                // what to correct.
+                let why = faults
+                    .first()
+                    .or(policy.unresolved.as_ref())
+                    .map_or("It has no CA", |fault| &*fault.message);
+                Problem::new(
+                    "NoValidCACertificate",
+                    format!("{why}. Requests to its backends get 502"),
+                )
+            });
+        (
+            policy.rejected.clone().or(of_target).or(without_ca),
+            policy.unresolved.clone().or(faults.into_iter().next()),
+        )
     }
 }
 
-/// Maps each Service to the Gateways that route to it. This reads the routing table, which has only the permitted references.
+/// Maps each Service to the Gateways that route to it. This reads the routing table, which has only
+/// the permitted references.
 fn gateways_by_service(plan: &Plan) -> HashMap<&ObjectKey, BTreeSet<&ObjectKey>> {
     let all = plan.gateways.iter().map(|report| &report.gateway);
-    let gateways: HashMap<_, _> = all.map(|it| (&it.origin.key, it.parent.as_ref().unwrap_or(&it.meta.key))).collect();
-    let routes = plan.routes.iter().filter(|report| report.route.origin.kind != Kind::TlsRoute);
-    let routes: HashMap<_, _> = routes.map(|report| (&report.route.origin, report)).collect();
-    let backends =
-        plan.table.rules().flat_map(|rule| rule.backends.iter().flat_map(|it| &it.target).map(move |it| (rule, it)));
-    let mirrors = plan.table.middlewares().flat_map(|(rule, it)| it.mirrors.iter().map(move |it| (rule, &it.target)));
+    let gateways: HashMap<_, _> = all
+        .map(|it| (&it.origin.key, it.parent.as_ref().unwrap_or(&it.meta.key)))
+        .collect();
+    let routes = plan
+        .routes
+        .iter()
+        .filter(|report| report.route.origin.kind != Kind::TlsRoute);
+    let routes: HashMap<_, _> = routes
+        .map(|report| (&report.route.origin, report))
+        .collect();
+    let backends = plan.table.rules().flat_map(|rule| {
+        rule.backends
+            .iter()
+            .flat_map(|it| &it.target)
+            .map(move |it| (rule, it))
+    });
+    let mirrors = plan
+        .table
+        .middlewares()
+        .flat_map(|(rule, it)| it.mirrors.iter().map(move |it| (rule, &it.target)));
     let mut by_service: HashMap<_, BTreeSet<_>> = HashMap::new();
     for (rule, target) in backends.chain(mirrors) {
-        let Some(report) = routes.get(&rule.origin) else { continue };
-        let accepting = report.parents.iter().filter(|(_, rejected)| rejected.is_none());
-        let own = accepting.filter_map(|(index, _)| gateways.get(&report.route.parents[*index].gateway).copied());
+        let Some(report) = routes.get(&rule.origin) else {
+            continue;
+        };
+        let accepting = report
+            .parents
+            .iter()
+            .filter(|(_, rejected)| rejected.is_none());
+        let own = accepting
+            .filter_map(|(index, _)| gateways.get(&report.route.parents[*index].gateway).copied());
         by_service.entry(&target.service).or_default().extend(own);
     }
     by_service

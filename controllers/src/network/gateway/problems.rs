@@ -17,11 +17,18 @@ use super::secrets::ORDERED;
 use super::view::{INGRESS_PORTS, View};
 
 const MAX_PROBLEMS_PER_OBJECT: usize = 24;
-/// With these, an Ingress is served as well as it can be. `keelson why` finds a missing backend by itself.
-const MINOR: [&str; 5] =
-    ["UnsupportedAnnotation", "InvalidAnnotation", "BackendNotFound", "ChallengeNotRemoved", "CertManagerNotInstalled"];
+/// With these, an Ingress is served as well as it can be. `keelson why` finds a missing backend by
+/// itself.
+const MINOR: [&str; 5] = [
+    "UnsupportedAnnotation",
+    "InvalidAnnotation",
+    "BackendNotFound",
+    "ChallengeNotRemoved",
+    "CertManagerNotInstalled",
+];
 
-/// The reason of the first problem of each Ingress that is not served as it is written, keyed by UID.
+/// The reason of the first problem of each Ingress that is not served as it is written, keyed by
+/// UID.
 pub type Faults = HashMap<Box<str>, &'static str>;
 
 /// What is known of those who provide certificates.
@@ -31,7 +38,11 @@ pub struct Certificates<'a> {
 }
 
 impl Certificates<'_> {
-    fn problems(&self, origin: &Origin, asks_only_cert_manager: bool) -> impl Iterator<Item = Problem> {
+    fn problems(
+        &self,
+        origin: &Origin,
+        asks_only_cert_manager: bool,
+    ) -> impl Iterator<Item = Problem> {
         let absent = (asks_only_cert_manager && !self.has_cert_manager).then(|| {
             let message = format!(
                 "An annotation asks cert-manager for certificates, but it is not installed, so none is issued or renewed. \
@@ -65,31 +76,62 @@ impl Told {
             }
             self.0.insert(entry);
         };
-        let of_ports: Vec<Problem> = INGRESS_PORTS.into_iter().filter_map(|port| view.port_problem(port)).collect();
+        let of_ports: Vec<Problem> = INGRESS_PORTS
+            .into_iter()
+            .filter_map(|port| view.port_problem(port))
+            .collect();
         for ingress in &plan.ingresses {
-            let general = plan.conflicts.get(&ingress.origin).into_iter().chain(&of_ports).chain(&ingress.problems);
-            let all = classes.address_problem(ingress, view).into_iter().chain(general.cloned());
-            let all = all.chain(of_references(ingress, view)).chain(lacks_certificate(ingress, plan, classes));
-            let all = all.chain(certificates.problems(&ingress.origin, ingress.names_issuer && !ingress.acme));
+            let general = plan
+                .conflicts
+                .get(&ingress.origin)
+                .into_iter()
+                .chain(&of_ports)
+                .chain(&ingress.problems);
+            let all = classes
+                .address_problem(ingress, view)
+                .into_iter()
+                .chain(general.cloned());
+            let all = all
+                .chain(of_references(ingress, view))
+                .chain(lacks_certificate(ingress, plan, classes));
+            let all = all.chain(
+                certificates.problems(&ingress.origin, ingress.names_issuer && !ingress.acme),
+            );
             for problem in all.take(MAX_PROBLEMS_PER_OBJECT) {
                 if !MINOR.contains(&problem.reason) {
-                    faults.entry(ingress.meta.uid.clone()).or_insert(problem.reason);
+                    faults
+                        .entry(ingress.meta.uid.clone())
+                        .or_insert(problem.reason);
                 }
                 tell(ingress.meta.reference(Kind::Ingress), problem);
             }
         }
         for gateway in plan.gateways.iter().map(|report| &report.gateway) {
-            let of_certificates = certificates.problems(&gateway.origin, gateway.names_issuer && !gateway.acme);
-            let others = plan.conflicts.get(&gateway.origin).into_iter().chain(&gateway.ignored);
-            of_certificates.chain(others.cloned()).for_each(|problem| tell(gateway.reference(), problem));
+            let of_certificates =
+                certificates.problems(&gateway.origin, gateway.names_issuer && !gateway.acme);
+            let others = plan
+                .conflicts
+                .get(&gateway.origin)
+                .into_iter()
+                .chain(&gateway.ignored);
+            of_certificates
+                .chain(others.cloned())
+                .for_each(|problem| tell(gateway.reference(), problem));
         }
         for route in plan.routes.iter().map(|report| &report.route) {
             if let Some(conflict) = plan.conflicts.get(&route.origin) {
                 tell(route.meta.reference(route.origin.kind), conflict.clone());
             }
         }
-        for (route, conflict) in forwarding.routes.iter().filter_map(|it| Some((&it.route, it.conflict.clone()?))) {
-            tell(route.meta.reference_as(route.transport.route_kind()), conflict);
+        for (route, conflict) in forwarding
+            .routes
+            .iter()
+            .filter_map(|it| Some((&it.route, it.conflict.clone()?)))
+        {
+            tell(
+                route.meta.reference_as(route.transport.route_kind()),
+                conflict,
+            );
         }
         for (owner, problem) in classes.problems() {
             tell(owner, problem);
@@ -104,8 +146,13 @@ fn lacks_certificate(ingress: &Ingress, plan: &Plan, classes: &Classes<'_>) -> O
         None => None,
     };
     let frontend = plan.table.frontends.get(&Site { address, port: 443 })?;
-    let lacks = |host: &str| frontend.certificates(host).next().is_none() && frontend.passthrough(host).is_none();
-    let host = ingress.without_certificate.iter().find(|host| lacks(host))?;
+    let lacks = |host: &str| {
+        frontend.certificates(host).next().is_none() && frontend.passthrough(host).is_none()
+    };
+    let host = ingress
+        .without_certificate
+        .iter()
+        .find(|host| lacks(host))?;
     let message = format!(
         "The host {host} gets a self-signed certificate: spec.tls names no Secret, and no other has one for it"
     );
@@ -113,31 +160,58 @@ fn lacks_certificate(ingress: &Ingress, plan: &Plan, classes: &Classes<'_>) -> O
 }
 
 fn of_references(ingress: &Ingress, view: &View) -> Vec<Problem> {
-    let targets = ingress.rules.iter().flat_map(|(_, rule)| &rule.backends).filter_map(|it| it.target.as_ref());
-    let mut problems: Vec<Problem> =
-        targets.filter_map(|target| view.backend_problem(target, Transport::Tcp)).collect();
+    let targets = ingress
+        .rules
+        .iter()
+        .flat_map(|(_, rule)| &rule.backends)
+        .filter_map(|it| it.target.as_ref());
+    let mut problems: Vec<Problem> = targets
+        .filter_map(|target| view.backend_problem(target, Transport::Tcp))
+        .collect();
     if !ingress.acme {
-        problems.extend(ingress.tls.iter().filter_map(|(_, secret)| view.certificate_problem(secret)));
+        problems.extend(
+            ingress
+                .tls
+                .iter()
+                .filter_map(|(_, secret)| view.certificate_problem(secret)),
+        );
     } else if ingress.tls.is_empty() || ingress.tls.iter().any(|(host, _)| host.is_empty()) {
-        problems.push(Problem::new("CertificateFailed", "ACME has no certificate for a rule without a host"));
+        problems.push(Problem::new(
+            "CertificateFailed",
+            "ACME has no certificate for a rule without a host",
+        ));
     }
-    if let Some(auth) = ingress.rules.iter().find_map(|(_, rule)| rule.settings.basic_auth.as_ref()) {
+    if let Some(auth) = ingress
+        .rules
+        .iter()
+        .find_map(|(_, rule)| rule.settings.basic_auth.as_ref())
+    {
         let fault = match view.secret(&auth.secret).and_then(|secret| secret.passwords.as_ref()) {
             None => Some("does not exist or has no key auth. All requests get 503".to_owned()),
             Some(file) => htpasswd::read(&file.0).1.map(|line| {
                 format!("has no usable hash in line {line}. Use htpasswd with -B (a cost up to 12), -m or -s")
             }),
         };
-        problems.extend(
-            fault.map(|fault| Problem::new("InvalidAuthSecret", format!("The Secret {} {fault}", auth.secret))),
-        );
+        problems.extend(fault.map(|fault| {
+            Problem::new(
+                "InvalidAuthSecret",
+                format!("The Secret {} {fault}", auth.secret),
+            )
+        }));
     }
-    if let Some(auth) =
-        ingress.middleware.as_ref().and_then(|it| it.client_auth.as_ref()).filter(|_| !ingress.rules.is_empty())
-        && let Some(why) = view.secret(&auth.secret).map_or(Some("it does not exist"), |it| it.authorities().err())
+    if let Some(auth) = ingress
+        .middleware
+        .as_ref()
+        .and_then(|it| it.client_auth.as_ref())
+        .filter(|_| !ingress.rules.is_empty())
+        && let Some(why) = view
+            .secret(&auth.secret)
+            .map_or(Some("it does not exist"), |it| it.authorities().err())
     {
-        let message =
-            format!("The Secret {} cannot be used: {why}. All requests for the Ingress's hosts get 503", auth.secret);
+        let message = format!(
+            "The Secret {} cannot be used: {why}. All requests for the Ingress's hosts get 503",
+            auth.secret
+        );
         problems.push(Problem::new("InvalidAuthSecret", message));
     }
     problems.dedup();

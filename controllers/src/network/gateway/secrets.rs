@@ -66,7 +66,14 @@ pub struct Leaf {
 }
 
 impl From<api::Secret> for Secret {
-    fn from(api::Secret { metadata, data, immutable, .. }: api::Secret) -> Secret {
+    fn from(
+        api::Secret {
+            metadata,
+            data,
+            immutable,
+            ..
+        }: api::Secret,
+    ) -> Secret {
         let mut data = data.unwrap_or_default();
         let pair = data.remove("tls.crt").zip(data.remove("tls.key"));
         Secret {
@@ -78,14 +85,23 @@ impl From<api::Secret> for Secret {
                 .map(|all| Authorities::new(all, data.remove("ca.crl").unwrap_or_default())),
             is_immutable: immutable == Some(true),
             is_dropped: false,
-            pair: pair.map(|(chain, key)| Box::new(Pair { chain, key, fault: OnceLock::new(), leaf: OnceLock::new() })),
+            pair: pair.map(|(chain, key)| {
+                Box::new(Pair {
+                    chain,
+                    key,
+                    fault: OnceLock::new(),
+                    leaf: OnceLock::new(),
+                })
+            }),
         }
     }
 }
 
 impl From<api::ConfigMap> for ConfigMap {
     fn from(api::ConfigMap { metadata, data, .. }: api::ConfigMap) -> ConfigMap {
-        let certificates = data.and_then(|mut data| data.remove("ca.crt")).map(|all| ByteString(all.into_bytes()));
+        let certificates = data
+            .and_then(|mut data| data.remove("ca.crt"))
+            .map(|all| ByteString(all.into_bytes()));
         ConfigMap {
             meta: Meta::from(&metadata),
             authorities: certificates.map(|all| Authorities::new(all, ByteString::default())),
@@ -96,11 +112,18 @@ impl From<api::ConfigMap> for ConfigMap {
 
 impl Body for Secret {
     fn drop_if_large(&mut self) {
-        let bytes = self.passwords.as_ref().map_or(0, |passwords| passwords.0.len())
-            + self.pair.as_ref().map_or(0, |pair| pair.chain.0.len() + pair.key.0.len())
+        let bytes = self
+            .passwords
+            .as_ref()
+            .map_or(0, |passwords| passwords.0.len())
+            + self
+                .pair
+                .as_ref()
+                .map_or(0, |pair| pair.chain.0.len() + pair.key.0.len())
             + self.authorities.as_deref().map_or(0, Authorities::bytes);
         if bytes > MAX_UNUSED_BYTES {
-            (self.passwords, self.pair, self.authorities, self.is_dropped) = (None, None, None, true);
+            (self.passwords, self.pair, self.authorities, self.is_dropped) =
+                (None, None, None, true);
         }
     }
 
@@ -111,7 +134,10 @@ impl Body for Secret {
 
 impl Body for ConfigMap {
     fn drop_if_large(&mut self) {
-        self.is_dropped |= self.authorities.take_if(|all| all.bytes() > MAX_UNUSED_BYTES).is_some();
+        self.is_dropped |= self
+            .authorities
+            .take_if(|all| all.bytes() > MAX_UNUSED_BYTES)
+            .is_some();
     }
 
     fn is_dropped(&self) -> bool {
@@ -125,13 +151,19 @@ impl Authorities {
     }
 
     fn new(certificates: ByteString, revocations: ByteString) -> Box<Authorities> {
-        Box::new(Authorities { certificates, revocations, fault: OnceLock::new() })
+        Box::new(Authorities {
+            certificates,
+            revocations,
+            fault: OnceLock::new(),
+        })
     }
 
     fn checked(own: Option<&Authorities>) -> Result<&Authorities, &'static str> {
         let own = own.ok_or("it needs the key ca.crt")?;
         let revocations = Some(&own.revocations.0[..]).filter(|list| !list.is_empty());
-        own.fault.get_or_init(|| Authority::load(&own.certificates.0, revocations).err()).map_or(Ok(own), Err)
+        own.fault
+            .get_or_init(|| Authority::load(&own.certificates.0, revocations).err())
+            .map_or(Ok(own), Err)
     }
 }
 
@@ -150,8 +182,14 @@ impl Secret {
 
     /// The error says what is wrong with it.
     pub fn certificate(&self) -> Result<&Pair, &str> {
-        let pair = self.pair.as_deref().ok_or("it needs the keys tls.crt and tls.key")?;
-        pair.fault.get_or_init(|| certificate::load(&pair.chain.0, &pair.key.0).err()).as_deref().map_or(Ok(pair), Err)
+        let pair = self
+            .pair
+            .as_deref()
+            .ok_or("it needs the keys tls.crt and tls.key")?;
+        pair.fault
+            .get_or_init(|| certificate::load(&pair.chain.0, &pair.key.0).err())
+            .as_deref()
+            .map_or(Ok(pair), Err)
     }
 }
 
@@ -168,15 +206,27 @@ impl Leaf {
         const MAX_ID_LENGTH: usize = 128;
         let (_, pem) = x509_parser::pem::parse_x509_pem(chain).ok()?;
         let certificate = pem.parse_x509().ok()?;
-        let issuer = certificate.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::AuthorityKeyIdentifier(issuer) => issuer.key_identifier.as_ref(),
-            _ => None,
+        let issuer = certificate.iter_extensions().find_map(|extension| {
+            match extension.parsed_extension() {
+                ParsedExtension::AuthorityKeyIdentifier(issuer) => issuer.key_identifier.as_ref(),
+                _ => None,
+            }
         });
-        let id =
-            issuer.map(|it| [it.0, certificate.raw_serial()].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it)).join("."));
+        let id = issuer.map(|it| {
+            [it.0, certificate.raw_serial()]
+                .map(|it| BASE64_URL_SAFE_NO_PAD.encode(it))
+                .join(".")
+        });
         let validity = certificate.validity();
-        let (begins, ends) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-        Some(Leaf { begins, ends, id: id.filter(|id| id.len() <= MAX_ID_LENGTH).map(Arc::from) })
+        let (begins, ends) = (
+            validity.not_before.timestamp(),
+            validity.not_after.timestamp(),
+        );
+        Some(Leaf {
+            begins,
+            ends,
+            id: id.filter(|id| id.len() <= MAX_ID_LENGTH).map(Arc::from),
+        })
     }
 }
 
@@ -187,16 +237,30 @@ mod tests {
     #[test]
     fn only_large_values_are_dropped() {
         for (bytes, is_large) in [(2 << 10, false), (200 << 10, true)] {
-            let data = ["tls.crt", "tls.key", "ca.crt", "auth"].map(|key| (key.to_owned(), ByteString(vec![0; bytes])));
-            let mut secret = Secret::from(api::Secret { data: Some(data.into()), ..Default::default() });
+            let data = ["tls.crt", "tls.key", "ca.crt", "auth"]
+                .map(|key| (key.to_owned(), ByteString(vec![0; bytes])));
+            let mut secret = Secret::from(api::Secret {
+                data: Some(data.into()),
+                ..Default::default()
+            });
             secret.drop_if_large();
-            let kept = [secret.pair.is_some(), secret.authorities.is_some(), secret.passwords.is_some()];
+            let kept = [
+                secret.pair.is_some(),
+                secret.authorities.is_some(),
+                secret.passwords.is_some(),
+            ];
             assert_eq!((secret.is_dropped(), kept), (is_large, [!is_large; 3]));
 
             let data = [("ca.crt".to_owned(), "x".repeat(bytes))];
-            let mut config_map = ConfigMap::from(api::ConfigMap { data: Some(data.into()), ..Default::default() });
+            let mut config_map = ConfigMap::from(api::ConfigMap {
+                data: Some(data.into()),
+                ..Default::default()
+            });
             config_map.drop_if_large();
-            assert_eq!((config_map.is_dropped(), config_map.authorities.is_some()), (is_large, !is_large));
+            assert_eq!(
+                (config_map.is_dropped(), config_map.authorities.is_some()),
+                (is_large, !is_large)
+            );
         }
     }
 }

@@ -35,15 +35,25 @@ pub struct Offer {
 
 impl Offer {
     pub fn of(node: &Node) -> Option<Offer> {
-        let ports = Some(published::all_ports_of(node)).filter(|ports| !ports.is_empty() && nodes::is_ready(node))?;
+        let ports = Some(published::all_ports_of(node))
+            .filter(|ports| !ports.is_empty() && nodes::is_ready(node))?;
         let mut own = keelson_client::cloud::node_ips(node).into_iter();
         let primary = own.next()?;
         let secondary = own.find(|address| address.is_ipv6() != primary.is_ipv6());
         let internal: Vec<IpAddr> = [primary].into_iter().chain(secondary).collect();
         let outside = |own: &IpAddr| nodes::address_for_clients(node, Family::of(*own));
         let is_excluded = meta::label(&node.metadata, EXCLUDED_LABEL).is_some();
-        let external = internal.iter().filter(|_| !is_excluded).filter_map(outside).collect();
-        Some(Offer { node: meta::name(&node.metadata).to_owned(), internal, external, ports })
+        let external = internal
+            .iter()
+            .filter(|_| !is_excluded)
+            .filter_map(outside)
+            .collect();
+        Some(Offer {
+            node: meta::name(&node.metadata).to_owned(),
+            internal,
+            external,
+            ports,
+        })
     }
 
     pub fn serves(&self, port: ListenerPort) -> bool {
@@ -64,12 +74,22 @@ pub struct View {
 }
 
 impl View {
-    /// Returns the external addresses of the nodes that serve all of `ports`. A port that no node serves is ignored.
+    /// Returns the external addresses of the nodes that serve all of `ports`. A port that no node
+    /// serves is ignored.
     pub fn addresses(&self, ports: &[ListenerPort]) -> Vec<IpAddr> {
-        let open: Vec<ListenerPort> = ports.iter().copied().filter(|port| self.is_open(*port)).collect();
-        let serving =
-            self.offers.iter().filter(|offer| !open.is_empty() && open.iter().all(|port| offer.serves(*port)));
-        serving.flat_map(|offer| offer.external.iter().copied()).take(MAX_ADDRESSES).collect()
+        let open: Vec<ListenerPort> = ports
+            .iter()
+            .copied()
+            .filter(|port| self.is_open(*port))
+            .collect();
+        let serving = self
+            .offers
+            .iter()
+            .filter(|offer| !open.is_empty() && open.iter().all(|port| offer.serves(*port)));
+        serving
+            .flat_map(|offer| offer.external.iter().copied())
+            .take(MAX_ADDRESSES)
+            .collect()
     }
 
     pub fn is_open(&self, port: ListenerPort) -> bool {
@@ -78,21 +98,36 @@ impl View {
 
     /// Why no node has the port, if one has said so.
     pub fn port_problem(&self, port: ListenerPort) -> Option<Problem> {
-        let (node, why) = self.offers.iter().find_map(|offer| Some((&offer.node, offer.ports.get(&port)?)))?;
+        let (node, why) = self
+            .offers
+            .iter()
+            .find_map(|offer| Some((&offer.node, offer.ports.get(&port)?)))?;
         // The Node's annotation names the rival, which may be another tenant's.
         let why = if why.starts_with(keelson_routing::published::LEFT_TO) {
             "it is left to a Service or to a pod's hostPort"
         } else {
             why
         };
-        (!self.is_open(port))
-            .then(|| Problem::new("PortUnavailable", format!("No node has opened port {}. On {node}: {why}", port.1)))
+        (!self.is_open(port)).then(|| {
+            Problem::new(
+                "PortUnavailable",
+                format!("No node has opened port {}. On {node}: {why}", port.1),
+            )
+        })
     }
 
     pub fn backend_problem(&self, target: &Target, transport: Transport) -> Option<Problem> {
-        let problem =
-            |what: &str| Some(Problem::new("BackendNotFound", format!("The Service {} {what}", target.service)));
-        let Some(Service { metadata, spec: Some(spec), .. }) = self.services.get_key(&target.service).map(|it| &**it)
+        let problem = |what: &str| {
+            Some(Problem::new(
+                "BackendNotFound",
+                format!("The Service {} {what}", target.service),
+            ))
+        };
+        let Some(Service {
+            metadata,
+            spec: Some(spec),
+            ..
+        }) = self.services.get_key(&target.service).map(|it| &**it)
         else {
             return problem("does not exist");
         };
@@ -101,12 +136,18 @@ impl View {
         }
         // It need not list its ports. Where its name may lead is decided on each node.
         match (spec.type_.as_deref(), transport, &target.port) {
-            (Some("ExternalName"), Transport::Udp, _) => return problem("is an ExternalName, which gets no UDP"),
+            (Some("ExternalName"), Transport::Udp, _) => {
+                return problem("is an ExternalName, which gets no UDP");
+            }
             (Some("ExternalName"), _, Port::Number(_)) => return None,
             _ => {}
         }
         let protocol = transport.name();
-        let mut ports = spec.ports.iter().flatten().filter(|port| crate::network::backends::protocol(port) == protocol);
+        let mut ports = spec
+            .ports
+            .iter()
+            .flatten()
+            .filter(|port| crate::network::backends::protocol(port) == protocol);
         match &target.port {
             Port::Number(number) if !ports.any(|port| port.port == i32::from(*number)) => {
                 problem(&format!("has no {protocol} port {number}"))
@@ -126,13 +167,21 @@ impl View {
     pub fn authorities(&self, source: &CaSource) -> Result<&Authorities, &'static str> {
         let found = match source {
             CaSource::Secret(key) => self.secret(key).map(Secret::authorities),
-            CaSource::ConfigMap(key) => self.config_maps.as_ref().and_then(|all| Some(all.get(key)?.authorities())),
+            CaSource::ConfigMap(key) => self
+                .config_maps
+                .as_ref()
+                .and_then(|all| Some(all.get(key)?.authorities())),
         };
         found.unwrap_or(Err("it does not exist"))
     }
 
     pub fn certificate_problem(&self, secret: &ObjectKey) -> Option<Problem> {
-        let why = self.secret(secret).map_or(Some("it does not exist"), |it| it.certificate().err())?;
-        Some(Problem::new("InvalidCertificateRef", format!("The Secret {secret} cannot be used: {why}")))
+        let why = self
+            .secret(secret)
+            .map_or(Some("it does not exist"), |it| it.certificate().err())?;
+        Some(Problem::new(
+            "InvalidCertificateRef",
+            format!("The Secret {secret} cannot be used: {why}"),
+        ))
     }
 }

@@ -1,6 +1,6 @@
-//! Services of type LoadBalancer where no cloud gives them an address: they get one from the address pools, or
-//! without pools those of the nodes, which take in their traffic under the Service's own ports. A Service that another load
-//! balancer serves is left to that one.
+//! Services of type LoadBalancer where no cloud gives them an address: they get one from the
+//! address pools, or without pools those of the nodes, which take in their traffic under the
+//! Service's own ports. A Service that another load balancer serves is left to that one.
 //!
 //! A Service of any type gets a condition while another has an address and port that it asks for.
 
@@ -22,7 +22,15 @@ use reconcile::Balancers;
 
 pub const ENTRY: Entry = Entry {
     name: "service-lb-controller",
-    prepare: |options| entry::with((options.concurrency.concurrent_service_syncs, options.nodes.load_balancer), start),
+    prepare: |options| {
+        entry::with(
+            (
+                options.concurrency.concurrent_service_syncs,
+                options.nodes.load_balancer,
+            ),
+            start,
+        )
+    },
 };
 
 async fn start(context: Arc<Context>, (workers, is_enabled): (usize, bool)) {
@@ -31,12 +39,35 @@ async fn start(context: Arc<Context>, (workers, is_enabled): (usize, bool)) {
     let pool_config = context.own_informer(address_pools::informer_options());
     let by_name = format!("metadata.name={}", others::METALLB_WEBHOOKS);
     let metallb = context.own_informer(InformerOptions::default().fields(by_name));
-    let controller = Arc::new(Balancers::new(&context, is_enabled, pool_config.clone(), metallb.clone()));
-    tokio::join!(pool_config.synced(), metallb.synced(), services.synced(), nodes.synced(), slices.synced());
+    let controller = Arc::new(Balancers::new(
+        &context,
+        is_enabled,
+        pool_config.clone(),
+        metallb.clone(),
+    ));
+    tokio::join!(
+        pool_config.synced(),
+        metallb.synced(),
+        services.synced(),
+        nodes.synced(),
+        slices.synced()
+    );
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, handlers::follow_services(services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_setting(pool_config, services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_setting(metallb, services.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, services.clone(), queue.clone()));
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_services(services.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_setting(pool_config, services.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_setting(metallb, services.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_nodes(nodes, services.clone(), queue.clone()),
+    );
     context.spawn_vital(ENTRY.name, handlers::follow_slices(slices, services, queue));
 }

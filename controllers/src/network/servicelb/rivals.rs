@@ -1,4 +1,5 @@
-//! Which of the addresses and ports that a Service claims belong to others. Pure, and by the same ranks as the node proxies.
+//! Which of the addresses and ports that a Service claims belong to others. Pure, and by the same
+//! ranks as the node proxies.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +32,11 @@ pub struct Taken {
 
 fn taken(what: String, loser: &ObjectKey, owner: &ObjectKey) -> Option<Taken> {
     let is_own = owner.namespace == loser.namespace;
-    let name = if is_own { format!("service {owner}") } else { "a service of another namespace".to_owned() };
+    let name = if is_own {
+        format!("service {owner}")
+    } else {
+        "a service of another namespace".to_owned()
+    };
     (owner != loser).then_some(Taken { what, owner: name })
 }
 
@@ -51,16 +56,26 @@ impl Rivals {
             of_gateway: HashSet::new(),
         };
         for service in services {
-            let claims = Claims::of(service, has_cloud || !pools.is_empty(), |address| pools.contains(None, address));
+            let claims = Claims::of(service, has_cloud || !pools.is_empty(), |address| {
+                pools.contains(None, address)
+            });
             if claims.ports.is_empty() {
                 continue;
             }
             let key = key_of(&service.metadata);
             for address in claims.addresses.keys() {
-                rivals.by_address.entry(*address).or_default().push(key.clone());
+                rivals
+                    .by_address
+                    .entry(*address)
+                    .or_default()
+                    .push(key.clone());
             }
             for port in claims.ports.keys().filter(|_| claims.is_on_nodes()) {
-                rivals.by_port.entry(port.clone()).or_default().push(key.clone());
+                rivals
+                    .by_port
+                    .entry(port.clone())
+                    .or_default()
+                    .push(key.clone());
             }
             rivals.claims.insert(key, claims);
         }
@@ -82,23 +97,41 @@ impl Rivals {
     /// The first of its ports that another load balancer has on all nodes.
     pub fn on_nodes(&self, service: &ObjectKey) -> Option<Taken> {
         let own = self.claims.get(service)?;
-        let wanted = own.ports.keys().flat_map(|port| [(port, false), (port, true)]);
-        wanted.filter(|(port, ipv6)| own.rank_on_nodes(*ipv6, port).is_some()).find_map(|(port, ipv6)| {
-            let owner = self.owner(self.by_port.get(port)?.iter(), |claims| claims.rank_on_nodes(ipv6, port))?;
-            taken(format!("port {}/{}", port.1, port.0), service, owner)
-        })
+        let wanted = own
+            .ports
+            .keys()
+            .flat_map(|port| [(port, false), (port, true)]);
+        wanted
+            .filter(|(port, ipv6)| own.rank_on_nodes(*ipv6, port).is_some())
+            .find_map(|(port, ipv6)| {
+                let owner = self.owner(self.by_port.get(port)?.iter(), |claims| {
+                    claims.rank_on_nodes(ipv6, port)
+                })?;
+                taken(format!("port {}/{}", port.1, port.0), service, owner)
+            })
     }
 
     /// For each of its ports, whether another Service has it at this address.
     fn at(&self, service: &ObjectKey, address: IpAddr) -> impl Iterator<Item = Option<Taken>> {
-        let (is_of_node, naming) = (self.of_nodes.contains(&address), self.by_address.get(&address));
-        let has_others = is_of_node || naming.is_some_and(|all| all.iter().any(|other| other != service));
+        let (is_of_node, naming) = (
+            self.of_nodes.contains(&address),
+            self.by_address.get(&address),
+        );
+        let has_others =
+            is_of_node || naming.is_some_and(|all| all.iter().any(|other| other != service));
         let own = self.claims.get(service).filter(|_| has_others);
-        own.into_iter().flat_map(|own| own.ports.keys()).map(move |port| {
-            let claimants = naming.into_iter().chain(self.by_port.get(port)).flatten();
-            let owner = self.owner(claimants, |claims| claims.rank(address, is_of_node, port))?;
-            taken(format!("{}/{}", SocketAddr::new(address, port.1), port.0), service, owner)
-        })
+        own.into_iter()
+            .flat_map(|own| own.ports.keys())
+            .map(move |port| {
+                let claimants = naming.into_iter().chain(self.by_port.get(port)).flatten();
+                let owner =
+                    self.owner(claimants, |claims| claims.rank(address, is_of_node, port))?;
+                taken(
+                    format!("{}/{}", SocketAddr::new(address, port.1), port.0),
+                    service,
+                    owner,
+                )
+            })
     }
 
     /// Whether others have all of its ports at a node's address.
@@ -106,24 +139,47 @@ impl Rivals {
         self.at(service, address).all(|taken| taken.is_some())
     }
 
-    /// Its status keeps such an address: that is how the gateway learns of the claim, and gives way to another ingress controller.
+    /// Its status keeps such an address: that is how the gateway learns of the claim, and gives way
+    /// to another ingress controller.
     pub fn at_gateway(&self, service: &ObjectKey) -> Option<Taken> {
         let own = self.claims.get(service)?;
-        let ports = || own.ports.keys().filter_map(|(protocol, port)| Some((Transport::named(protocol)?, *port)));
-        let mut wanted = own.addresses.keys().flat_map(|at| ports().map(|(it, port)| (it, SocketAddr::new(*at, port))));
+        let ports = || {
+            own.ports
+                .keys()
+                .filter_map(|(protocol, port)| Some((Transport::named(protocol)?, *port)))
+        };
+        let mut wanted = own
+            .addresses
+            .keys()
+            .flat_map(|at| ports().map(|(it, port)| (it, SocketAddr::new(*at, port))));
         let (transport, what) = wanted.find(|socket| self.of_gateway.contains(socket))?;
-        Some(Taken { what: format!("{what}/{}", transport.name()), owner: "the built-in gateway".to_owned() })
+        Some(Taken {
+            what: format!("{what}/{}", transport.name()),
+            owner: "the built-in gateway".to_owned(),
+        })
     }
 
-    /// The first of all that it claims and does not get. `offered` are addresses that it would be given.
+    /// The first of all that it claims and does not get. `offered` are addresses that it would be
+    /// given.
     pub fn any(&self, service: &ObjectKey, offered: &[IpAddr]) -> Option<Taken> {
-        self.on_nodes(service).or_else(|| self.at_addresses(service, offered))
+        self.on_nodes(service)
+            .or_else(|| self.at_addresses(service, offered))
     }
 
     /// The same for a Service that does not want the nodes' addresses.
     pub fn at_addresses(&self, service: &ObjectKey, offered: &[IpAddr]) -> Option<Taken> {
-        let addresses: BTreeSet<&IpAddr> = self.claims.get(service)?.addresses.keys().chain(offered).collect();
-        addresses.into_iter().flat_map(|address| self.at(service, *address)).flatten().next()
+        let addresses: BTreeSet<&IpAddr> = self
+            .claims
+            .get(service)?
+            .addresses
+            .keys()
+            .chain(offered)
+            .collect();
+        addresses
+            .into_iter()
+            .flat_map(|address| self.at(service, *address))
+            .flatten()
+            .next()
     }
 }
 
@@ -150,33 +206,71 @@ mod tests {
     fn edited(old: &Value, patch: &Value, second: i64) -> Value {
         let mut new = old.clone();
         json_patch::merge(&mut new, patch);
-        stamp(&mut new, Some(old), jiff::Timestamp::from_second(second).expect("a time"));
+        stamp(
+            &mut new,
+            Some(old),
+            jiff::Timestamp::from_second(second).expect("a time"),
+        );
         new
     }
 
     /// What each is told.
     fn told(services: [&Value; 2]) -> [String; 2] {
-        let services = services.map(|it| serde_json::from_value::<Service>(it.clone()).expect("a Service"));
-        let rivals = Rivals::of(services.iter(), &Pools::default(), false, [NODE.parse().expect("an address")].into());
-        services.map(|it| rivals.any(&key_of(&it.metadata), &[]).map(|it| it.to_string()).unwrap_or_default())
+        let services =
+            services.map(|it| serde_json::from_value::<Service>(it.clone()).expect("a Service"));
+        let rivals = Rivals::of(
+            services.iter(),
+            &Pools::default(),
+            false,
+            [NODE.parse().expect("an address")].into(),
+        );
+        services.map(|it| {
+            rivals
+                .any(&key_of(&it.metadata), &[])
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+        })
     }
 
     #[test]
     fn an_edit_of_an_older_service_takes_nothing_and_learns_no_name() {
         let pending = json!({ "spec": { "type": "LoadBalancer" } });
         let working = json!({ "spec": { "type": "LoadBalancer" }, "status": { "loadBalancer": { "ingress": [{ "ip": NODE }] } } });
-        let (victim, older) = (service("a/web", 20, 80, &working), service("b/old", 10, 81, &working));
-        let moved = edited(&older, &json!({ "spec": { "ports": [{ "port": 80 }] } }), 30);
-        assert_eq!(told([&victim, &moved]), ["", "port 80/TCP is taken by a service of another namespace"]);
+        let (victim, older) = (
+            service("a/web", 20, 80, &working),
+            service("b/old", 10, 81, &working),
+        );
+        let moved = edited(
+            &older,
+            &json!({ "spec": { "ports": [{ "port": 80 }] } }),
+            30,
+        );
+        assert_eq!(
+            told([&victim, &moved]),
+            ["", "port 80/TCP is taken by a service of another namespace"]
+        );
 
         // Not while the node is not ready either, nor when it is back.
-        let external = edited(&service("b/old", 10, 80, &json!({})), &json!({ "spec": { "externalIPs": [NODE] } }), 30);
+        let external = edited(
+            &service("b/old", 10, 80, &json!({})),
+            &json!({ "spec": { "externalIPs": [NODE] } }),
+            30,
+        );
         let withdrawn = edited(&victim, &json!({ "status": null }), 40);
         for victim in [&victim, &withdrawn, &edited(&withdrawn, &working, 50)] {
-            assert_eq!(told([victim, &external]), ["", "192.0.2.1:80/TCP is taken by a service of another namespace"]);
+            assert_eq!(
+                told([victim, &external]),
+                [
+                    "",
+                    "192.0.2.1:80/TCP is taken by a service of another namespace"
+                ]
+            );
         }
 
         // Without records, the one that has addresses keeps them.
-        assert_eq!(told([&victim, &service("a/old", 10, 80, &pending)]), ["", "port 80/TCP is taken by service a/web"]);
+        assert_eq!(
+            told([&victim, &service("a/old", 10, 80, &pending)]),
+            ["", "port 80/TCP is taken by service a/web"]
+        );
     }
 }

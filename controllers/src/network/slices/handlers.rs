@@ -11,8 +11,8 @@ use super::{SERVICE_NAME, Writer, is_managed_by};
 use crate::framework::follow;
 use crate::objects::meta;
 
-/// Queues the Service of each slice of this manager that changed. `origins` are the objects that the manager makes slices
-/// for; they have the names of their Services.
+/// Queues the Service of each slice of this manager that changed. `origins` are the objects that
+/// the manager makes slices for; they have the names of their Services.
 pub async fn follow<K: Cached>(
     slices: Informer<EndpointSlice>,
     origins: Informer<K>,
@@ -21,7 +21,8 @@ pub async fn follow<K: Cached>(
     manager: &'static str,
 ) {
     let service_of = |slice: &EndpointSlice| {
-        let name = meta::label(&slice.metadata, SERVICE_NAME).filter(|_| is_managed_by(slice, manager))?;
+        let name =
+            meta::label(&slice.metadata, SERVICE_NAME).filter(|_| is_managed_by(slice, manager))?;
         Some(ObjectKey::new(meta::namespace(&slice.metadata), name))
     };
     let mut changes = slices.subscribe();
@@ -39,7 +40,10 @@ pub async fn follow<K: Cached>(
             writer.appeared(service);
         }
         // A slice that changed hands concerns both.
-        for service in service.into_iter().chain(old.as_deref().and_then(service_of)) {
+        for service in service
+            .into_iter()
+            .chain(old.as_deref().and_then(service_of))
+        {
             queue.add(service);
         }
     }

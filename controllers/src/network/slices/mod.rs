@@ -1,4 +1,5 @@
-//! EndpointSlices, whoever keeps them: whose a slice is, and how a plan for the slices of one Service is carried out.
+//! EndpointSlices, whoever keeps them: whose a slice is, and how a plan for the slices of one
+//! Service is carried out.
 
 mod handlers;
 mod write;
@@ -27,7 +28,8 @@ impl Shared for EndpointSlice {
 
 /// The Service that the slice belongs to, as `namespace/name`.
 pub fn service_key(slice: &EndpointSlice) -> Option<String> {
-    meta::label(&slice.metadata, SERVICE_NAME).map(|name| meta::join_key(meta::namespace(&slice.metadata), name))
+    meta::label(&slice.metadata, SERVICE_NAME)
+        .map(|name| meta::join_key(meta::namespace(&slice.metadata), name))
 }
 
 /// Whether the slice is kept by the controller that signs with this name.
@@ -48,7 +50,14 @@ pub struct PortSet(Vec<(String, Option<i32>, String, Option<String>)>);
 impl PortSet {
     pub fn new(ports: &[EndpointPort]) -> Self {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let key = |port: &EndpointPort| (text(&port.name), port.port, text(&port.protocol), port.app_protocol.clone());
+        let key = |port: &EndpointPort| {
+            (
+                text(&port.name),
+                port.port,
+                text(&port.protocol),
+                port.app_protocol.clone(),
+            )
+        };
         let mut ports: Vec<_> = ports.iter().map(key).collect();
         ports.sort();
         Self(ports)

@@ -21,8 +21,8 @@ pub struct Changes {
     pub delete: Vec<Arc<EndpointSlice>>,
 }
 
-/// Writes slices. They have generated names, so one that was made and is not seen yet would be made twice: the writer
-/// remembers what it made.
+/// Writes slices. They have generated names, so one that was made and is not seen yet would be made
+/// twice: the writer remembers what it made.
 pub struct Writer {
     client: Client,
     expectations: Expectations,
@@ -30,29 +30,35 @@ pub struct Writer {
 
 impl Writer {
     pub fn new(client: &Client) -> Self {
-        Self { client: client.clone(), expectations: Expectations::default() }
+        Self {
+            client: client.clone(),
+            expectations: Expectations::default(),
+        }
     }
 
-    /// Whether all slices that were made for the Service were seen, so that a plan may rely on the cache.
+    /// Whether all slices that were made for the Service were seen, so that a plan may rely on the
+    /// cache.
     pub fn is_settled(&self, service: &ObjectKey) -> bool {
         self.expectations.satisfied(&service.to_string())
     }
 
     /// Notes that a new slice of the Service was seen.
     pub fn appeared(&self, service: &ObjectKey) {
-        self.expectations.creations_observed(&service.to_string(), 1);
+        self.expectations
+            .creations_observed(&service.to_string(), 1);
     }
 
     pub fn forget(&self, service: &ObjectKey) {
         self.expectations.forget(&service.to_string());
     }
 
-    /// Deletes last, and only if all else went well: an endpoint that moves is in two slices for a moment, and never in
-    /// none.
+    /// Deletes last, and only if all else went well: an endpoint that moves is in two slices for a
+    /// moment, and never in none.
     pub async fn write(&self, service: &ObjectKey, changes: Changes) -> Result<(), Error> {
         let api = &self.client.namespaced::<EndpointSlice>(&service.namespace);
         let key = &service.to_string();
-        self.expectations.expect_creations(key, changes.create.len());
+        self.expectations
+            .expect_creations(key, changes.create.len());
         let create = |slice: EndpointSlice| async move {
             let outcome = api.create(&slice).await;
             if outcome.is_err() {
@@ -60,8 +66,11 @@ impl Writer {
             }
             outcome.map(drop)
         };
-        let update =
-            |slice: EndpointSlice| async move { api.update(meta::name(&slice.metadata), &slice).await.map(drop) };
+        let update = |slice: EndpointSlice| async move {
+            api.update(meta::name(&slice.metadata), &slice)
+                .await
+                .map(drop)
+        };
         let delete = |slice: Arc<EndpointSlice>| async move {
             let options = DeleteOptions::of_uid(meta::uid(&slice.metadata));
             match api.delete(meta::name(&slice.metadata), &options).await {
@@ -77,6 +86,9 @@ impl Writer {
 
 /// Runs them all, and returns the first failure.
 async fn all(writes: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
-    let outcomes: Vec<_> = futures::stream::iter(writes).buffer_unordered(CONCURRENCY).collect().await;
+    let outcomes: Vec<_> = futures::stream::iter(writes)
+        .buffer_unordered(CONCURRENCY)
+        .collect()
+        .await;
     outcomes.into_iter().collect()
 }

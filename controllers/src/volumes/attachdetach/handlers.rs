@@ -15,7 +15,9 @@ use crate::objects::storage::{CLAIM, DISK, claims_of_pod, disk_key};
 use crate::objects::{Pod, meta, pods};
 
 pub async fn follow(known: Arc<Attachments>, queue: WorkQueue<Item>) {
-    let mut pods = known.pods.subscribe_to(|pod| !claims_of_pod(pod).is_empty());
+    let mut pods = known
+        .pods
+        .subscribe_to(|pod| !claims_of_pod(pod).is_empty());
     let (mut nodes, mut claims) = (known.nodes.subscribe(), known.claims.subscribe());
     let (mut volumes, mut drivers) = (known.volumes.subscribe(), known.drivers.subscribe());
     let mut attachments = known.attachments.subscribe();
@@ -45,7 +47,10 @@ impl EventHandler {
     fn each<K>(&self, event: Event<K>, add: fn(&EventHandler, &K)) {
         match event {
             // The old one may be another object of the same name.
-            Event::Applied { old, new } => old.iter().chain([&new]).for_each(|object| add(self, object)),
+            Event::Applied { old, new } => old
+                .iter()
+                .chain([&new])
+                .for_each(|object| add(self, object)),
             Event::Deleted(object) => add(self, &object),
             Event::Resync => self.everything(),
         }
@@ -54,45 +59,85 @@ impl EventHandler {
     fn everything(&self) {
         let volumes: Vec<_> = self.known.volumes.store().values().cloned().collect();
         volumes.iter().for_each(|volume| self.volume(volume));
-        self.known.attachments.store().values().for_each(|attachment| self.attachment(attachment));
+        self.known
+            .attachments
+            .store()
+            .values()
+            .for_each(|attachment| self.attachment(attachment));
     }
 
     fn named(&self, volume: Option<&str>) {
         if let Some(name) = volume {
             self.queue.add(Item::Volume(name.to_owned()));
-            self.known.volumes.get("", name).iter().for_each(|volume| self.volume(volume));
+            self.known
+                .volumes
+                .get("", name)
+                .iter()
+                .for_each(|volume| self.volume(volume));
         }
     }
 
     fn volume(&self, volume: &PersistentVolume) {
         let Some(disk) = disk_key(volume) else { return };
-        for volume in self.known.volumes.by_index(DISK, &disk).iter().map(AsRef::as_ref).chain([volume]) {
-            self.queue.add(Item::Volume(meta::name(&volume.metadata).to_owned()));
+        for volume in self
+            .known
+            .volumes
+            .by_index(DISK, &disk)
+            .iter()
+            .map(AsRef::as_ref)
+            .chain([volume])
+        {
+            self.queue
+                .add(Item::Volume(meta::name(&volume.metadata).to_owned()));
         }
         self.queue.add(Item::Disk(disk));
     }
 
     fn pod(&self, pod: &Pod) {
         for claim in claims_of_pod(pod) {
-            self.known.volumes.by_index(CLAIM, &claim).iter().for_each(|volume| self.volume(volume));
+            self.known
+                .volumes
+                .by_index(CLAIM, &claim)
+                .iter()
+                .for_each(|volume| self.volume(volume));
         }
     }
 
     fn node(&self, event: Event<Node>) {
         if let Event::Applied { old: None, new } = &event {
-            self.known.pods.by_index(index::NODE, meta::name(&new.metadata)).iter().for_each(|pod| self.pod(pod));
+            self.known
+                .pods
+                .by_index(index::NODE, meta::name(&new.metadata))
+                .iter()
+                .for_each(|pod| self.pod(pod));
         }
         if let Event::Deleted(last) = &event {
-            for attachment in self.known.attachments.by_index(NODE, meta::name(&last.metadata)) {
+            for attachment in self
+                .known
+                .attachments
+                .by_index(NODE, meta::name(&last.metadata))
+            {
                 if Usage::of(&attachment, Some(last)) == Usage::Free {
-                    self.known.left_free.lock().insert(meta::name(&attachment.metadata).to_owned());
+                    self.known
+                        .left_free
+                        .lock()
+                        .insert(meta::name(&attachment.metadata).to_owned());
                 }
             }
         }
         self.each(event, |handler, node| {
             let name = meta::name(&node.metadata);
-            handler.known.attachments.by_index(NODE, name).iter().for_each(|attachment| handler.attachment(attachment));
-            if node.status.as_ref().is_some_and(|status| status.volumes_attached.is_some()) {
+            handler
+                .known
+                .attachments
+                .by_index(NODE, name)
+                .iter()
+                .for_each(|attachment| handler.attachment(attachment));
+            if node
+                .status
+                .as_ref()
+                .is_some_and(|status| status.volumes_attached.is_some())
+            {
                 handler.queue.add(Item::Node(name.to_owned()));
             }
         });
@@ -100,7 +145,8 @@ impl EventHandler {
 
     fn attachment(&self, attachment: &VolumeAttachment) {
         self.named(attachment.spec.source.persistent_volume_name.as_deref());
-        self.queue.add(Item::Node(attachment.spec.node_name.clone()));
+        self.queue
+            .add(Item::Node(attachment.spec.node_name.clone()));
     }
 
     /// What became of an attachment.
@@ -108,10 +154,24 @@ impl EventHandler {
         if let Event::Deleted(gone) = event {
             self.known.forget(gone);
         }
-        let Event::Applied { old: Some(old), new } = event else { return };
-        let Some(volume) = &new.spec.source.persistent_volume_name else { return };
-        let error = |one: &VolumeAttachment| one.status.as_ref()?.attach_error.as_ref()?.message.clone();
-        for pod in self.known.users(volume).iter().filter(|pod| pods::node_name(pod) == new.spec.node_name) {
+        let Event::Applied {
+            old: Some(old),
+            new,
+        } = event
+        else {
+            return;
+        };
+        let Some(volume) = &new.spec.source.persistent_volume_name else {
+            return;
+        };
+        let error =
+            |one: &VolumeAttachment| one.status.as_ref()?.attach_error.as_ref()?.message.clone();
+        for pod in self
+            .known
+            .users(volume)
+            .iter()
+            .filter(|pod| pods::node_name(pod) == new.spec.node_name)
+        {
             let (events, pod) = (&self.known.events, reference(pod.as_ref()));
             if plan::is_attached(new) && !plan::is_attached(old) {
                 events.normal(

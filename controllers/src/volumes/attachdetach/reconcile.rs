@@ -27,7 +27,8 @@ const AGAIN: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Item {
-    /// Attaches a disk. One worker does that for all of its PersistentVolumes, or two could choose different nodes.
+    /// Attaches a disk. One worker does that for all of its PersistentVolumes, or two could choose
+    /// different nodes.
     Disk(String),
     /// Detaches what was attached for a PersistentVolume, which may be gone.
     Volume(String),
@@ -85,36 +86,55 @@ impl Attachments {
     pub fn users(&self, volume: &str) -> Vec<Arc<Pod>> {
         let claim = self.volumes.get("", volume).and_then(|volume| {
             let named = claim_of(&volume)?;
-            let claim = self.claims.get(named.namespace.as_deref()?, named.name.as_deref()?)?;
+            let claim = self
+                .claims
+                .get(named.namespace.as_deref()?, named.name.as_deref()?)?;
             (claim.metadata.uid == named.uid).then_some(claim)
         });
-        let Some(claim) = claim.filter(|claim| volume_name(claim) == Some(volume)) else { return Vec::new() };
+        let Some(claim) = claim.filter(|claim| volume_name(claim) == Some(volume)) else {
+            return Vec::new();
+        };
         let mut users = self.pods.by_index(CLAIM, &meta::key(&claim.metadata));
-        users.retain(|pod| !pods::is_finished(pod) && self.nodes.get("", pods::node_name(pod)).is_some());
+        users.retain(|pod| {
+            !pods::is_finished(pod) && self.nodes.get("", pods::node_name(pod)).is_some()
+        });
         users
     }
 
-    /// The pods that need a disk, the oldest first, each with the PersistentVolume by which it does.
+    /// The pods that need a disk, the oldest first, each with the PersistentVolume by which it
+    /// does.
     fn users_of_disk(&self, disk: &str) -> Vec<(Arc<Pod>, Arc<PersistentVolume>)> {
         let mut users = Vec::new();
         for volume in self.volumes.by_index(DISK, disk) {
-            users.extend(self.users(meta::name(&volume.metadata)).into_iter().map(|pod| (pod, volume.clone())));
+            users.extend(
+                self.users(meta::name(&volume.metadata))
+                    .into_iter()
+                    .map(|pod| (pod, volume.clone())),
+            );
         }
         users.sort_by_key(|(pod, _)| meta::created(&pod.metadata));
         users
     }
 
     fn volume_of(&self, attachment: &VolumeAttachment) -> Option<Arc<PersistentVolume>> {
-        self.volumes.get("", attachment.spec.source.persistent_volume_name.as_deref()?)
+        self.volumes.get(
+            "",
+            attachment.spec.source.persistent_volume_name.as_deref()?,
+        )
     }
 
     /// Drops what was noted of an attachment while no pod wanted it.
     pub fn forget(&self, attachment: &VolumeAttachment) {
-        self.unwanted.lock().remove(meta::name(&attachment.metadata));
-        self.left_free.lock().remove(meta::name(&attachment.metadata));
+        self.unwanted
+            .lock()
+            .remove(meta::name(&attachment.metadata));
+        self.left_free
+            .lock()
+            .remove(meta::name(&attachment.metadata));
     }
 
-    /// The attachment that the cache is still to show: overlooking it would attach a disk to two nodes.
+    /// The attachment that the cache is still to show: overlooking it would attach a disk to two
+    /// nodes.
     async fn unseen(&self, disk: &str) -> Result<Option<Arc<VolumeAttachment>>, Error> {
         let asked = self.asked.lock().get(disk).cloned();
         let unseen = match asked.filter(|name| self.attachments.get("", name).is_none()) {
@@ -129,25 +149,50 @@ impl Attachments {
 
     async fn settle_disk(&self, disk: &str) -> Result<Option<Duration>, Error> {
         let (unseen, users) = (self.unseen(disk).await?, self.users_of_disk(disk));
-        let needs_none =
-            |driver: &str| self.drivers.get("", driver).is_some_and(|it| it.spec.attach_required == Some(false));
+        let needs_none = |driver: &str| {
+            self.drivers
+                .get("", driver)
+                .is_some_and(|it| it.spec.attach_required == Some(false))
+        };
         let source = users.first().and_then(|(_, volume)| plan::source(volume));
-        let Some(source) = source.filter(|source| !needs_none(&source.driver)) else { return Ok(None) };
+        let Some(source) = source.filter(|source| !needs_none(&source.driver)) else {
+            return Ok(None);
+        };
         let volumes = self.volumes.by_index(DISK, disk);
-        let named = volumes.iter().flat_map(|volume| self.attachments.by_index(VOLUME, meta::name(&volume.metadata)));
+        let named = volumes.iter().flat_map(|volume| {
+            self.attachments
+                .by_index(VOLUME, meta::name(&volume.metadata))
+        });
         let mut present: Vec<_> = named.chain(unseen).collect();
-        if users.iter().all(|(pod, _)| present.iter().any(|one| one.spec.node_name == pods::node_name(pod))) {
+        if users.iter().all(|(pod, _)| {
+            present
+                .iter()
+                .any(|one| one.spec.node_name == pods::node_name(pod))
+        }) {
             return Ok(None);
         }
-        // No index leads to an attachment that has outlived its PersistentVolume, and its end does not queue this disk.
-        let is_orphan = |one: &&Arc<VolumeAttachment>| plan::is_of(one, disk) && !present.contains(one);
-        let orphans: Vec<_> = self.attachments.store().values().filter(is_orphan).cloned().collect();
+        // No index leads to an attachment that has outlived its PersistentVolume, and its end does
+        // not queue this disk.
+        let is_orphan =
+            |one: &&Arc<VolumeAttachment>| plan::is_of(one, disk) && !present.contains(one);
+        let orphans: Vec<_> = self
+            .attachments
+            .store()
+            .values()
+            .filter(is_orphan)
+            .cloned()
+            .collect();
         let mut again = (!orphans.is_empty()).then_some(AGAIN);
         present.extend(orphans);
 
-        let mut holders: BTreeSet<&str> = present.iter().map(|one| one.spec.node_name.as_str()).collect();
-        let mut is_exclusive =
-            present.iter().any(|one| self.volume_of(one).is_none_or(|volume| plan::is_for_one_node(&volume)));
+        let mut holders: BTreeSet<&str> = present
+            .iter()
+            .map(|one| one.spec.node_name.as_str())
+            .collect();
+        let mut is_exclusive = present.iter().any(|one| {
+            self.volume_of(one)
+                .is_none_or(|volume| plan::is_for_one_node(&volume))
+        });
         for (pod, volume) in &users {
             let (node, name) = (pods::node_name(pod), meta::name(&volume.metadata));
             if holders.contains(node) {
@@ -156,7 +201,11 @@ impl Attachments {
             if !holders.is_empty() && (is_exclusive || plan::is_for_one_node(volume)) {
                 let others = users.iter().map(|(other, _)| other.as_ref());
                 let others = others.filter(|other| holders.contains(pods::node_name(other)));
-                self.events.warning(&reference(pod.as_ref()), "FailedAttachVolume", taken(name, pod, others));
+                self.events.warning(
+                    &reference(pod.as_ref()),
+                    "FailedAttachVolume",
+                    taken(name, pod, others),
+                );
                 continue;
             }
             let called = plan::name(&source.driver, &source.volume_handle, node);
@@ -166,7 +215,12 @@ impl Attachments {
             attachment.spec.attacher.clone_from(&source.driver);
             attachment.spec.node_name = node.to_owned();
             attachment.spec.source.persistent_volume_name = Some(name.to_owned());
-            match self.client.all::<VolumeAttachment>().create(&attachment).await {
+            match self
+                .client
+                .all::<VolumeAttachment>()
+                .create(&attachment)
+                .await
+            {
                 Err(error) if error.is_already_exists() => again = Some(AGAIN),
                 outcome => drop(outcome?),
             }
@@ -177,11 +231,23 @@ impl Attachments {
     }
 
     async fn settle_volume(&self, name: &str) -> Result<Option<Duration>, Error> {
-        let disk = self.volumes.get("", name).and_then(|volume| disk_key(&volume)).unwrap_or_default();
-        let (users, present) = (self.users_of_disk(&disk), self.attachments.by_index(VOLUME, name));
+        let disk = self
+            .volumes
+            .get("", name)
+            .and_then(|volume| disk_key(&volume))
+            .unwrap_or_default();
+        let (users, present) = (
+            self.users_of_disk(&disk),
+            self.attachments.by_index(VOLUME, name),
+        );
         let mut again = None;
-        for attachment in present.iter().filter(|one| plan::is_ours(one) && one.metadata.deletion_timestamp.is_none()) {
-            let has_user = users.iter().any(|(pod, _)| pods::node_name(pod) == attachment.spec.node_name);
+        for attachment in present
+            .iter()
+            .filter(|one| plan::is_ours(one) && one.metadata.deletion_timestamp.is_none())
+        {
+            let has_user = users
+                .iter()
+                .any(|(pod, _)| pods::node_name(pod) == attachment.spec.node_name);
             if has_user && plan::is_of(attachment, &disk) {
                 self.forget(attachment);
             } else if !self.detach(attachment).await? {
@@ -194,20 +260,34 @@ impl Attachments {
     /// False while its node holds on to it.
     async fn detach(&self, attachment: &VolumeAttachment) -> Result<bool, Error> {
         let name = meta::name(&attachment.metadata);
-        let unwanted = self.unwanted.lock().entry(name.to_owned()).or_insert_with(Instant::now).elapsed();
+        let unwanted = self
+            .unwanted
+            .lock()
+            .entry(name.to_owned())
+            .or_insert_with(Instant::now)
+            .elapsed();
         // Not the cache's, which may be from before the agent began to mount.
-        let node = self.client.all::<Node>().find(&attachment.spec.node_name).await?;
+        let node = self
+            .client
+            .all::<Node>()
+            .find(&attachment.spec.node_name)
+            .await?;
         let was_left_free = node.is_none() && self.left_free.lock().contains(name);
         if !was_left_free && !Usage::of(attachment, node.as_ref()).allows_detach(unwanted) {
             return Ok(false);
         }
         let this_one = DeleteOptions::of_uid(meta::uid(&attachment.metadata));
-        self.client.all::<VolumeAttachment>().delete(name, &this_one).await?;
+        self.client
+            .all::<VolumeAttachment>()
+            .delete(name, &this_one)
+            .await?;
         Ok(true)
     }
 
     async fn settle_node(&self, name: &str) -> Result<(), Error> {
-        let Some(node) = self.nodes.get("", name) else { return Ok(()) };
+        let Some(node) = self.nodes.get("", name) else {
+            return Ok(());
+        };
         let attachments = self.attachments.by_index(NODE, name);
         let attached: BTreeSet<String> = attachments
             .iter()
@@ -215,12 +295,21 @@ impl Attachments {
             .filter_map(|one| self.volume_of(one))
             .filter_map(|volume| disk_key(&volume))
             .collect();
-        let listed = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
+        let listed = node
+            .status
+            .iter()
+            .flat_map(|status| status.volumes_attached.iter().flatten());
         if !listed.map(|volume| &volume.name).eq(&attached) {
-            let list: Vec<_> = attached.iter().map(|name| json!({"name": name, "devicePath": ""})).collect();
+            let list: Vec<_> = attached
+                .iter()
+                .map(|name| json!({"name": name, "devicePath": ""}))
+                .collect();
             self.client
                 .all::<Node>()
-                .patch_status(name, &Patch::Merge(json!({"status": {"volumesAttached": list}})))
+                .patch_status(
+                    name,
+                    &Patch::Merge(json!({"status": {"volumesAttached": list}})),
+                )
                 .await?;
         }
         Ok(())
@@ -229,8 +318,13 @@ impl Attachments {
 
 /// Upstream's message, which names no pod of another namespace.
 fn taken<'a>(volume: &str, pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> String {
-    let (own, foreign): (Vec<_>, Vec<_>) = others.partition(|other| other.metadata.namespace == pod.metadata.namespace);
-    let names = own.iter().map(|other| meta::name(&other.metadata)).collect::<Vec<_>>().join(", ");
+    let (own, foreign): (Vec<_>, Vec<_>) =
+        others.partition(|other| other.metadata.namespace == pod.metadata.namespace);
+    let names = own
+        .iter()
+        .map(|other| meta::name(&other.metadata))
+        .collect::<Vec<_>>()
+        .join(", ");
     let why = match (own.len(), foreign.len()) {
         (0, 0) => "exclusively attached to one node and can't be attached to another".to_owned(),
         (_, 0) => format!("used by pod(s) {names}"),

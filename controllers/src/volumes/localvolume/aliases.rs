@@ -1,7 +1,7 @@
 //! Aliases of a StorageClass, such as k3s's `local-path`. Nothing here does I/O.
 //!
-//! The class for an alias is created only when a claim asks for it. Until then the name is free for another provisioner's
-//! manifests, which could not change an existing class of that name.
+//! The class for an alias is created only when a claim asks for it. Until then the name is free for
+//! another provisioner's manifests, which could not change an existing class of that name.
 
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -20,8 +20,15 @@ pub fn names(class: &StorageClass) -> impl Iterator<Item = &str> {
 pub fn copy(original: &StorageClass, name: &str) -> StorageClass {
     let kept = meta::annotation(&original.metadata, KEEP_DELETED);
     let annotations = kept.map(|period| [(KEEP_DELETED.to_owned(), period.to_owned())].into());
-    let metadata = ObjectMeta { name: Some(name.to_owned()), annotations, ..ObjectMeta::default() };
-    StorageClass { metadata, ..original.clone() }
+    let metadata = ObjectMeta {
+        name: Some(name.to_owned()),
+        annotations,
+        ..ObjectMeta::default()
+    };
+    StorageClass {
+        metadata,
+        ..original.clone()
+    }
 }
 
 /// Returns advice for the user of a claim whose class neither exists nor is an alias.

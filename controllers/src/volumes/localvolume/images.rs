@@ -1,9 +1,13 @@
-//! Keeps an image's PersistentVolume and its claim in step with each other and with the agent's reports. Pure.
+//! Keeps an image's PersistentVolume and its claim in step with each other and with the agent's
+//! reports. Pure.
 //!
-//! Each function returns one write at most. That write queues its object again, and so leads to the next.
+//! Each function returns one write at most. That write queues its object again, and so leads to the
+//! next.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition};
+use k8s_openapi::api::core::v1::{
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition,
+};
 use keelson_client::local_volumes::{shape, state_of};
 use keelson_client::storage::{capacity, class_of_volume};
 use keelson_volumes::image::{GROW_TO, SOURCE};
@@ -21,21 +25,40 @@ const RESIZING: &str = "Resizing";
 /// Records that the agent has created or grown the image.
 pub fn follow_report(volume: &PersistentVolume) -> Option<Write> {
     let (shape, state) = (shape(volume)?, state_of(volume).image);
-    let grown = state.report.grown.map(|grown| shape.mode.capacity_for(grown));
+    let grown = state
+        .report
+        .grown
+        .map(|grown| shape.mode.capacity_for(grown));
     if let Some(grown) = grown.filter(|grown| *grown > shape.capacity) {
-        return Some(Write::patch(volume, json!({"spec": {"capacity": {"storage": quantity(grown)}}})));
+        return Some(Write::patch(
+            volume,
+            json!({"spec": {"capacity": {"storage": quantity(grown)}}}),
+        ));
     }
-    let is_copied = state.source.is_some() && meta::annotation(&volume.metadata, directories::CREATE) == Some("false");
+    let is_copied = state.source.is_some()
+        && meta::annotation(&volume.metadata, directories::CREATE) == Some("false");
     is_copied.then(|| Write::annotate(volume, json!({SOURCE: null})))
 }
 
-/// Shows the volume's capacity on its claim, and asks the agent for what the claim requests beyond that.
-pub fn resize(claim: &PersistentVolumeClaim, volume: &PersistentVolume, now: Timestamp) -> Option<Write> {
-    let status = claim.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"))?;
+/// Shows the volume's capacity on its claim, and asks the agent for what the claim requests beyond
+/// that.
+pub fn resize(
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+    now: Timestamp,
+) -> Option<Write> {
+    let status = claim
+        .status
+        .as_ref()
+        .filter(|status| status.phase.as_deref() == Some("Bound"))?;
     let (present, wanted) = (shape(volume)?.capacity, requested_shape(claim).capacity);
     let grow_to = (wanted > present).then_some(wanted);
-    let (resizing, mut conditions): (Vec<_>, Vec<_>) =
-        status.conditions.iter().flatten().cloned().partition(|condition| condition.type_ == RESIZING);
+    let (resizing, mut conditions): (Vec<_>, Vec<_>) = status
+        .conditions
+        .iter()
+        .flatten()
+        .cloned()
+        .partition(|condition| condition.type_ == RESIZING);
     // As upstream, a claim has allocatedResources from its first growth on.
     let allocated = (grow_to.is_some() || status.allocated_resources.is_some())
         .then(|| json!({"storage": quantity(wanted.max(present))}));
@@ -54,18 +77,23 @@ pub fn resize(claim: &PersistentVolumeClaim, volume: &PersistentVolume, now: Tim
             "allocatedResources": allocated});
         return Some(Write::new(claim, Verb::Status(status)));
     }
-    (state_of(volume).image.grow_to != grow_to)
-        .then(|| Write::annotate(volume, json!({GROW_TO: grow_to.map(|bytes| bytes.to_string())})))
+    (state_of(volume).image.grow_to != grow_to).then(|| {
+        Write::annotate(
+            volume,
+            json!({GROW_TO: grow_to.map(|bytes| bytes.to_string())}),
+        )
+    })
 }
 
-/// Gives the claim of a converted volume its new class. `provisioner` is that of the claim's present class.
+/// Gives the claim of a converted volume its new class. `provisioner` is that of the claim's
+/// present class.
 pub fn reclassify(
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,
     provisioner: Option<&str>,
 ) -> Option<Write> {
-    let was_directory =
-        [meta::annotation(&claim.metadata, PROVISIONER), provisioner].contains(&Some(directories::PROVISIONER));
+    let was_directory = [meta::annotation(&claim.metadata, PROVISIONER), provisioner]
+        .contains(&Some(directories::PROVISIONER));
     was_directory.then(|| {
         let annotations = json!({PROVISIONER: sized::PROVISIONER, BETA_PROVISIONER: sized::PROVISIONER,
             BETA_CLASS: null, OPERATION_FAILURE: null});
@@ -95,14 +123,23 @@ mod tests {
             ("3Gi", Some(2u64 << 30), Some("3221225472"), "2Gi"),
             ("3Gi", Some(3 << 30), None, "3Gi"),
         ] {
-            cluster.patch("data", json!({"spec": {"resources": {"requests": {"storage": request}}}}));
-            cluster.annotate("pv-data", json!({keelson_volumes::image::REPORT: {"grown": grown}}));
+            cluster.patch(
+                "data",
+                json!({"spec": {"resources": {"requests": {"storage": request}}}}),
+            );
+            cluster.annotate(
+                "pv-data",
+                json!({keelson_volumes::image::REPORT: {"grown": grown}}),
+            );
             cluster.settle(plan);
             let status = &cluster.get("data")["status"];
             assert_eq!(cluster.annotation("pv-data", GROW_TO), grow_to);
             assert_eq!(status["capacity"]["storage"], shown);
             assert_eq!(status["allocatedResources"]["storage"], request);
-            assert_eq!(status["conditions"][0]["type"] == RESIZING, grow_to.is_some());
+            assert_eq!(
+                status["conditions"][0]["type"] == RESIZING,
+                grow_to.is_some()
+            );
         }
     }
 

@@ -43,13 +43,29 @@ pub fn name(claim: &PersistentVolumeClaim) -> String {
 
 /// Returns the shape of the image that the claim asks for.
 pub fn requested_shape(claim: &PersistentVolumeClaim) -> Shape {
-    let mode = Mode::parse(claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()));
-    Shape { mode, capacity: mode.capacity_for(request(claim).value().max(0).unsigned_abs()) }
+    let mode = Mode::parse(
+        claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.volume_mode.as_deref()),
+    );
+    Shape {
+        mode,
+        capacity: mode.capacity_for(request(claim).value().max(0).unsigned_abs()),
+    }
 }
 
 /// Returns the capacity in the claim's status.
 pub fn granted(claim: &PersistentVolumeClaim) -> Option<Quantity> {
-    claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0.parse().ok()
+    claim
+        .status
+        .as_ref()?
+        .capacity
+        .as_ref()?
+        .get("storage")?
+        .0
+        .parse()
+        .ok()
 }
 
 fn why_unusable(node: &Node) -> Option<String> {
@@ -62,14 +78,20 @@ fn why_unusable(node: &Node) -> Option<String> {
 
 /// Returns what the nodes lack, if there are some and none of them can keep images.
 pub fn why_no_node_is_usable<'a>(nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
-    let reasons = nodes.map(|node| Some(format!("{}: {}", meta::name(&node.metadata), why_unusable(node)?)));
+    let reasons = nodes.map(|node| {
+        Some(format!(
+            "{}: {}",
+            meta::name(&node.metadata),
+            why_unusable(node)?
+        ))
+    });
     let mut reasons: Vec<String> = reasons.collect::<Option<_>>()?;
     reasons.truncate(MAX_LISTED_NODES);
     (!reasons.is_empty()).then(|| format!("no node can keep sized volumes: {}", reasons.join("; ")))
 }
 
-/// Returns the volume for a claim, on the node that the scheduler chose for it. `node` finds a node by its name, and `origin` is
-/// the verified data source.
+/// Returns the volume for a claim, on the node that the scheduler chose for it. `node` finds a node
+/// by its name, and `origin` is the verified data source.
 pub fn volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
@@ -80,31 +102,53 @@ pub fn volume(
     let image = (class.provisioner == sized::PROVISIONER).then(|| requested_shape(claim));
     let mode = image.map(|image| image.mode);
     if image.is_none() && request.volume_mode.as_deref() == Some("Block") {
-        return Err(Rejection::Never("a directory is no block device: volumeMode has to be Filesystem"));
+        return Err(Rejection::Never(
+            "a directory is no block device: volumeMode has to be Filesystem",
+        ));
     }
     if origin.is_none() && (request.data_source.is_some() || request.data_source_ref.is_some()) {
-        return Err(Rejection::Never("directories are made empty: there can be no dataSource"));
+        return Err(Rejection::Never(
+            "directories are made empty: there can be no dataSource",
+        ));
     }
-    // A claim with a selector wants an existing volume's data, and its user would mistake an empty volume for that.
+    // A claim with a selector wants an existing volume's data, and its user would mistake an empty
+    // volume for that.
     let selector = request.selector.unwrap_or_default();
-    if selector.match_labels.iter().flatten().count() + selector.match_expressions.iter().flatten().count() > 0 {
-        return Err(Rejection::Never("a claim with a selector is for a volume that exists, and none matches it"));
+    if selector.match_labels.iter().flatten().count()
+        + selector.match_expressions.iter().flatten().count()
+        > 0
+    {
+        return Err(Rejection::Never(
+            "a claim with a selector is for a volume that exists, and none matches it",
+        ));
     }
     let chosen = meta::annotation(&claim.metadata, SELECTED_NODE).ok_or(Rejection::Unscheduled)?;
     let node = node(chosen).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
-    let path = path_on(&node, &name(claim), mode).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
-    let elsewhere =
-        origin.filter(|origin| origin.node != chosen).map(|it| format!("its data source is on {}", it.node));
+    let path =
+        path_on(&node, &name(claim), mode).ok_or_else(|| Rejection::Node(chosen.to_owned()))?;
+    let elsewhere = origin
+        .filter(|origin| origin.node != chosen)
+        .map(|it| format!("its data source is on {}", it.node));
     if let Some(why) = image.and_then(|_| why_unusable(&node)).or(elsewhere) {
         return Err(Rejection::Unsuited(chosen.to_owned(), why));
     }
-    let source = origin.map(|origin| (SOURCE.to_owned(), serde_json::json!(origin.source).to_string()));
+    let source = origin.map(|origin| {
+        (
+            SOURCE.to_owned(),
+            serde_json::json!(origin.source).to_string(),
+        )
+    });
     let capacity = image.map(|image| [("storage".to_owned(), quantity(image.capacity))].into());
-    let policy = class.reclaim_policy.clone().unwrap_or_else(|| "Delete".to_owned());
+    let policy = class
+        .reclaim_policy
+        .clone()
+        .unwrap_or_else(|| "Delete".to_owned());
     let name = name(claim);
-    // Only a node that confirms directories gets CREATE. An agent of an earlier release would leave it at `true`, and after an
-    // upgrade the agent would then replace lost data by an empty directory.
-    let create = meta::annotation(&node.metadata, CONFIRMS).map(|_| (CREATE.to_owned(), "true".to_owned()));
+    // Only a node that confirms directories gets CREATE. An agent of an earlier release would leave
+    // it at `true`, and after an upgrade the agent would then replace lost data by an empty
+    // directory.
+    let create =
+        meta::annotation(&node.metadata, CONFIRMS).map(|_| (CREATE.to_owned(), "true".to_owned()));
     let is_shared = wants_sharing(claim) && mode != Some(Mode::Block) && can_share(&node);
     let clients = is_shared.then(|| (sharing::CLIENTS.to_owned(), "[]".to_owned()));
     Ok(PersistentVolume {
@@ -153,10 +197,18 @@ pub enum Step {
 }
 
 pub fn upkeep(volume: &PersistentVolume) -> Step {
-    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
-    let (is_deleted_with_claim, is_leaving) = (policy == Some("Delete"), volume.metadata.deletion_timestamp.is_some());
+    let policy = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    let (is_deleted_with_claim, is_leaving) = (
+        policy == Some("Delete"),
+        volume.metadata.deletion_timestamp.is_some(),
+    );
     let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
-    let held = finalizers.iter().position(|finalizer| finalizer == FINALIZER);
+    let held = finalizers
+        .iter()
+        .position(|finalizer| finalizer == FINALIZER);
     match held {
         Some(requirement) if !is_deleted_with_claim => {
             finalizers.remove(requirement);
@@ -168,7 +220,10 @@ pub fn upkeep(volume: &PersistentVolume) -> Step {
         }
         _ => {}
     }
-    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    let phase = volume
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
     match phase {
         Some("Released") if is_deleted_with_claim && !is_leaving => Step::Reclaim,
         _ => Step::Nothing,
@@ -190,33 +245,46 @@ mod tests {
             "annotations": chosen.map(|node| json!({SELECTED_NODE: node}))}, "spec": spec});
         let claim = object(claim);
         let class = object(json!({"metadata": {"name": "standard"}, "provisioner": PROVISIONER}));
-        let node =
-            json!({"metadata": {"annotations": {FOLDER: "/data"}, "labels": {"kubernetes.io/hostname": "host-a"}}});
+        let node = json!({"metadata": {"annotations": {FOLDER: "/data"}, "labels": {"kubernetes.io/hostname": "host-a"}}});
         let node: Node = object(node);
-        volume(&claim, &class, None, |name| (name == "a").then(|| Arc::new(node)))
+        volume(&claim, &class, None, |name| {
+            (name == "a").then(|| Arc::new(node))
+        })
     }
 
     #[test]
     fn a_volume_is_a_directory_of_the_chosen_node() {
         let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-        let made = serde_json::to_value(provisioned(spec, Some("a")).expect("a volume")).expect("JSON");
+        let made =
+            serde_json::to_value(provisioned(spec, Some("a")).expect("a volume")).expect("JSON");
         assert_eq!(made["spec"]["local"]["path"], "/data/pvc-7");
         assert_eq!(made["metadata"]["labels"][NODE], "a");
         assert_eq!(made["metadata"]["finalizers"], json!([FINALIZER]));
-        let requirement = &made["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0];
+        let requirement = &made["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"]
+            [0];
         assert_eq!(requirement["values"], json!(["host-a"]));
 
-        assert_eq!(provisioned(json!({}), Some("b")), Err(Rejection::Node("b".to_owned())));
+        assert_eq!(
+            provisioned(json!({}), Some("b")),
+            Err(Rejection::Node("b".to_owned()))
+        );
         assert_eq!(provisioned(json!({}), None), Err(Rejection::Unscheduled));
         let selecting = json!({"selector": {"matchLabels": {"data": "old"}}});
-        for (spec, chosen) in [(json!({"volumeMode": "Block"}), Some("a")), (selecting, Some("a"))] {
-            assert!(matches!(provisioned(spec, chosen), Err(Rejection::Never(_))));
+        for (spec, chosen) in [
+            (json!({"volumeMode": "Block"}), Some("a")),
+            (selecting, Some("a")),
+        ] {
+            assert!(matches!(
+                provisioned(spec, chosen),
+                Err(Rejection::Never(_))
+            ));
         }
     }
 
     #[test]
     fn a_file_system_for_many_nodes_is_shared_if_its_node_has_nfs() {
-        let class = object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
+        let class =
+            object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
         for (access, mode, label, expected) in [
             ("ReadWriteMany", Mode::Filesystem, Some("true"), true),
             ("ReadOnlyMany", Mode::Filesystem, Some("true"), true),
@@ -227,30 +295,48 @@ mod tests {
         ] {
             let claim = object(json!({"metadata": {"annotations": {SELECTED_NODE: "a"}},
                 "spec": {"accessModes": [access], "volumeMode": mode}}));
-            let node: Node =
-                object(json!({"metadata": {"name": "a", "labels": label.map(|it| json!({sharing::CAPABLE: it})),
-                "annotations": {FOLDER: "/data", sized::ROOM: json!(Room::Bytes(0)).to_string()}}}));
+            let node: Node = object(
+                json!({"metadata": {"name": "a", "labels": label.map(|it| json!({sharing::CAPABLE: it})),
+                "annotations": {FOLDER: "/data", sized::ROOM: json!(Room::Bytes(0)).to_string()}}}),
+            );
             let made = volume(&claim, &class, None, |_| Some(Arc::new(node))).expect("a volume");
             let of_other_node = |key: &str| (key == sharing::CAPABLE).then_some("true");
-            assert_eq!(keelson_client::local_volumes::is_shared(&made), expected, "{access} {mode:?} {label:?}");
-            assert_eq!(keelson_client::storage::is_reachable(&made, of_other_node), expected);
+            assert_eq!(
+                keelson_client::local_volumes::is_shared(&made),
+                expected,
+                "{access} {mode:?} {label:?}"
+            );
+            assert_eq!(
+                keelson_client::storage::is_reachable(&made, of_other_node),
+                expected
+            );
         }
     }
 
     #[test]
     fn an_image_needs_a_usable_node_that_has_its_source() {
-        let class = object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
+        let class =
+            object(json!({"metadata": {"name": "sized"}, "provisioner": sized::PROVISIONER}));
         for (mode, room, source_node, capacity) in [
             (Mode::Filesystem, Room::Bytes(0), "a", Some(208 << 20)),
             (Mode::Block, Room::Bytes(0), "a", Some(1 << 20)),
             (Mode::Block, Room::Bytes(0), "b", None),
-            (Mode::Block, Room::Unusable("no loop devices".into()), "a", None),
+            (
+                Mode::Block,
+                Room::Unusable("no loop devices".into()),
+                "a",
+                None,
+            ),
         ] {
             let claim = object(json!({"metadata": {"annotations": {SELECTED_NODE: "a"}},
                 "spec": {"volumeMode": mode, "resources": {"requests": {"storage": "1k"}}}}));
-            let node: Node =
-                object(json!({"metadata": {"annotations": {FOLDER: "/data", sized::ROOM: json!(room).to_string()}}}));
-            assert_eq!(why_no_node_is_usable([&node].into_iter()).is_none(), room == Room::Bytes(0));
+            let node: Node = object(
+                json!({"metadata": {"annotations": {FOLDER: "/data", sized::ROOM: json!(room).to_string()}}}),
+            );
+            assert_eq!(
+                why_no_node_is_usable([&node].into_iter()).is_none(),
+                room == Room::Bytes(0)
+            );
             let origin = Origin {
                 source: keelson_volumes::image::Source::Volume("v".into()),
                 node: source_node.into(),
@@ -272,9 +358,18 @@ mod tests {
             upkeep(&object(volume))
         };
         assert_eq!(step("Delete", "Bound", json!([FINALIZER])), Step::Nothing);
-        assert_eq!(step("Delete", "Released", json!([FINALIZER])), Step::Reclaim);
+        assert_eq!(
+            step("Delete", "Released", json!([FINALIZER])),
+            Step::Reclaim
+        );
         assert_eq!(step("Retain", "Released", json!([])), Step::Nothing);
-        assert_eq!(step("Retain", "Bound", json!(["x", FINALIZER])), Step::Finalizers(vec!["x".to_owned()]));
-        assert_eq!(step("Delete", "Bound", json!([])), Step::Finalizers(vec![FINALIZER.to_owned()]));
+        assert_eq!(
+            step("Retain", "Bound", json!(["x", FINALIZER])),
+            Step::Finalizers(vec!["x".to_owned()])
+        );
+        assert_eq!(
+            step("Delete", "Bound", json!([])),
+            Step::Finalizers(vec![FINALIZER.to_owned()])
+        );
     }
 }

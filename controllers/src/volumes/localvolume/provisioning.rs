@@ -24,12 +24,16 @@ use crate::volumes::origins::{DataSource, Origin, OriginError, is_created};
 use crate::volumes::writes::Write;
 
 const FAILED: &str = "ProvisioningFailed";
-/// A claim that waits for an image is polled, because snapshots have no shared cache. The interval grows with the claim's age.
+/// A claim that waits for an image is polled, because snapshots have no shared cache. The interval
+/// grows with the claim's age.
 const MIN_POLL: Duration = Duration::from_secs(1);
 const MAX_POLL: Duration = Duration::from_secs(10);
 
 fn failure(class: &StorageClass, why: &str) -> String {
-    format!("failed to provision volume with StorageClass {:?}: {why}", meta::name(&class.metadata))
+    format!(
+        "failed to provision volume with StorageClass {:?}: {why}",
+        meta::name(&class.metadata)
+    )
 }
 
 fn why_not_shared(volume: &PersistentVolume) -> String {
@@ -46,17 +50,27 @@ fn why_not_shared(volume: &PersistentVolume) -> String {
 }
 
 impl Provisioner {
-    /// Creates the volume for a claim, if its class is a built-in one. Returns when the claim has to be checked again.
-    pub(super) async fn provision(&self, claim: &PersistentVolumeClaim) -> Result<Option<Duration>, Error> {
-        if claim.metadata.deletion_timestamp.is_some() || self.volumes.get("", &plan::name(claim)).is_some() {
+    /// Creates the volume for a claim, if its class is a built-in one. Returns when the claim has
+    /// to be checked again.
+    pub(super) async fn provision(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<Option<Duration>, Error> {
+        if claim.metadata.deletion_timestamp.is_some()
+            || self.volumes.get("", &plan::name(claim)).is_some()
+        {
             return Ok(None);
         }
-        let Some(class) = self.class_of(claim) else { return self.create_alias(claim).await.map(|()| None) };
+        let Some(class) = self.class_of(claim) else {
+            return self.create_alias(claim).await.map(|()| None);
+        };
         match class.provisioner.as_str() {
             directories::PROVISIONER => self.create(claim, &class, None).await.map(|()| None),
             sized::PROVISIONER => {
                 self.provision_image(claim, &class).await?;
-                let age = Timestamp::now().duration_since(meta::created(&claim.metadata)).unsigned_abs();
+                let age = Timestamp::now()
+                    .duration_since(meta::created(&claim.metadata))
+                    .unsigned_abs();
                 Ok(Some((age / 10).clamp(MIN_POLL, MAX_POLL)))
             }
             _ => Ok(None),
@@ -65,21 +79,37 @@ impl Provisioner {
 
     /// Creates the missing class of a claim, if that is an alias of another.
     async fn create_alias(&self, claim: &PersistentVolumeClaim) -> Result<(), Error> {
-        let Some(name) = class_of_claim(claim) else { return Ok(()) };
-        let original = self.classes.store().values().find(|class| aliases::names(class).any(|it| it == name)).cloned();
+        let Some(name) = class_of_claim(claim) else {
+            return Ok(());
+        };
+        let original = self
+            .classes
+            .store()
+            .values()
+            .find(|class| aliases::names(class).any(|it| it == name))
+            .cloned();
         let Some(original) = original else {
             if let Some(advice) = aliases::advice(name) {
                 self.events.warning(&reference(claim), FAILED, advice);
             }
             return Ok(());
         };
-        match self.client.all::<StorageClass>().create(&aliases::copy(&original, name)).await {
+        match self
+            .client
+            .all::<StorageClass>()
+            .create(&aliases::copy(&original, name))
+            .await
+        {
             Err(error) if !error.is_already_exists() => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    async fn provision_image(&self, claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), Error> {
+    async fn provision_image(
+        &self,
+        claim: &PersistentVolumeClaim,
+        class: &StorageClass,
+    ) -> Result<(), Error> {
         let warning = |why: String| Write::warn(claim, FAILED, failure(class, &why));
         let unusable = plan::why_no_node_is_usable(self.nodes.store().values().map(|node| &**node));
         if let Some(why) = unusable {
@@ -90,12 +120,16 @@ impl Provisioner {
             Err(OriginError::Unusable(why)) => (None, Some(why)),
             Err(OriginError::Api(error)) => return Err(error.into()),
         };
-        // A tenant can write the annotation SOURCE_NODE too, so it is only ever a hint for the scheduler.
+        // A tenant can write the annotation SOURCE_NODE too, so it is only ever a hint for the
+        // scheduler.
         let node = origin.as_ref().map(|origin| origin.node.as_str());
         if meta::annotation(&claim.metadata, SOURCE_NODE) != node {
             return Ok(self
                 .writer
-                .apply(Write::annotate(claim, json!({SOURCE_NODE: node, SELECTED_NODE: null})))
+                .apply(Write::annotate(
+                    claim,
+                    json!({SOURCE_NODE: node, SELECTED_NODE: null}),
+                ))
                 .await?);
         }
         match objection {
@@ -105,7 +139,10 @@ impl Provisioner {
     }
 
     /// Finds and validates the claim's data source. Returns `None` if the claim has none.
-    async fn find_origin(&self, claim: &PersistentVolumeClaim) -> Result<Option<Origin>, OriginError> {
+    async fn find_origin(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<Option<Origin>, OriginError> {
         let namespace = meta::namespace(&claim.metadata);
         let origin = match DataSource::of(claim) {
             None => return Ok(None),
@@ -126,7 +163,10 @@ impl Provisioner {
                     .to_owned())
             }
         };
-        origin.and_then(|origin| origin.fitting(plan::requested_shape(claim))).map(Some).map_err(OriginError::Unusable)
+        origin
+            .and_then(|origin| origin.fitting(plan::requested_shape(claim)))
+            .map(Some)
+            .map_err(OriginError::Unusable)
     }
 
     async fn create(
@@ -144,10 +184,13 @@ impl Provisioner {
             Ok(volume) => volume,
             Err(Rejection::Unscheduled) => return Ok(()),
             Err(rejection) => {
-                self.events.warning(&about, FAILED, failure(class, &rejection.to_string()));
+                self.events
+                    .warning(&about, FAILED, failure(class, &rejection.to_string()));
                 if !matches!(rejection, Rejection::Never(_)) {
                     // Without the annotation, the scheduler chooses a node again.
-                    self.writer.apply(Write::annotate(claim, json!({SELECTED_NODE: null}))).await?;
+                    self.writer
+                        .apply(Write::annotate(claim, json!({SELECTED_NODE: null})))
+                        .await?;
                 }
                 return Ok(());
             }
@@ -155,18 +198,27 @@ impl Provisioner {
         let period = keeping::period(claim, Some(class));
         let owner = kept::owner(meta::uid(&self.namespace_of(claim).await?.metadata));
         let annotations = volume.metadata.annotations.get_or_insert_default();
-        annotations.extend([(KEEP_DELETED.to_owned(), durations::text(period)), (OWNER.to_owned(), owner)]);
+        annotations.extend([
+            (KEEP_DELETED.to_owned(), durations::text(period)),
+            (OWNER.to_owned(), owner),
+        ]);
         match self.client.all::<PersistentVolume>().create(&volume).await {
             Err(error) if error.is_already_exists() => Ok(()),
             Err(error) => Err(error.into()),
             Ok(volume) => {
-                let message = format!("Successfully provisioned volume {}", meta::name(&volume.metadata));
+                let message = format!(
+                    "Successfully provisioned volume {}",
+                    meta::name(&volume.metadata)
+                );
                 self.events.normal(&about, "ProvisioningSucceeded", message);
                 if wants_sharing(claim) && !is_shared(&volume) {
-                    self.events.warning(&about, "VolumeNotShared", why_not_shared(&volume));
+                    self.events
+                        .warning(&about, "VolumeNotShared", why_not_shared(&volume));
                 }
-                let (_, ignored) =
-                    mount_options::parse(class.mount_options.as_deref().unwrap_or_default(), image_mode(&volume));
+                let (_, ignored) = mount_options::parse(
+                    class.mount_options.as_deref().unwrap_or_default(),
+                    image_mode(&volume),
+                );
                 if !ignored.is_empty() {
                     let message = format!(
                         "These mountOptions of the class have no effect on this volume: {:.300}",

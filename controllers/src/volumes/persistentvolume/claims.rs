@@ -5,7 +5,8 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::storage::{
-    capacity, claim_of, class_of_claim, is_kept_for, mismatches, request, volume_name, waits_for_consumer,
+    capacity, claim_of, class_of_claim, is_kept_for, mismatches, request, volume_name,
+    waits_for_consumer,
 };
 use keelson_volumes::storage::SELECTED_NODE;
 
@@ -68,15 +69,26 @@ pub fn seek(search: &Search<'_>) -> Step {
 
 fn waits_for_a_pod(pods: &[String]) -> Notice {
     match pods {
-        [] => Notice::normal("WaitForFirstConsumer", "waiting for first consumer to be created before binding"),
-        [pod] => Notice::normal("WaitForPodScheduled", format!("waiting for pod {pod} to be scheduled")),
-        pods => Notice::normal("WaitForPodScheduled", format!("waiting for pods {} to be scheduled", pods.join(","))),
+        [] => Notice::normal(
+            "WaitForFirstConsumer",
+            "waiting for first consumer to be created before binding",
+        ),
+        [pod] => Notice::normal(
+            "WaitForPodScheduled",
+            format!("waiting for pod {pod} to be scheduled"),
+        ),
+        pods => Notice::normal(
+            "WaitForPodScheduled",
+            format!("waiting for pods {} to be scheduled", pods.join(",")),
+        ),
     }
 }
 
 /// The user named a volume.
 pub fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>) -> Step {
-    let Some(volume) = volume else { return Step::Wait(None) };
+    let Some(volume) = volume else {
+        return Step::Wait(None);
+    };
     let name = meta::name(&volume.metadata);
     if is_kept_for(volume, claim) {
         return Step::Bind(volume.clone());
@@ -99,25 +111,39 @@ pub fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>
     let lost = |reason, message| Step::Lose(Notice::warning(reason, message));
     let Some(volume) = volume else {
         let message = match volume_name(claim) {
-            None => "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!",
+            None => {
+                "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!"
+            }
             Some(_) => "Bound claim has lost its PersistentVolume. Data on the volume is lost!",
         };
         return lost("ClaimLost", message);
     };
     match claim_of(volume) {
-        Some(other) if other.uid != claim.metadata.uid => {
-            lost("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly")
-        }
+        Some(other) if other.uid != claim.metadata.uid => lost(
+            "ClaimMisbound",
+            "Two claims are bound to the same volume, this one is bound incorrectly",
+        ),
         _ => Step::Bind(volume.clone()),
     }
 }
 
 /// A bound claim asks for more than its volume has, and no resizer has taken that up.
 pub fn awaited_growth(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Notice> {
-    let status = claim.status.as_ref().filter(|status| status.phase.as_deref() == Some("Bound"))?;
-    let is_taken_up = status.conditions.iter().flatten().any(|condition| condition.type_ == "Resizing");
-    (!is_taken_up && request(claim) > capacity(volume))
-        .then(|| Notice::normal("ExternalExpanding", "waiting for an external controller to expand this PVC"))
+    let status = claim
+        .status
+        .as_ref()
+        .filter(|status| status.phase.as_deref() == Some("Bound"))?;
+    let is_taken_up = status
+        .conditions
+        .iter()
+        .flatten()
+        .any(|condition| condition.type_ == "Resizing");
+    (!is_taken_up && request(claim) > capacity(volume)).then(|| {
+        Notice::normal(
+            "ExternalExpanding",
+            "waiting for an external controller to expand this PVC",
+        )
+    })
 }
 
 #[cfg(test)]

@@ -27,15 +27,25 @@ pub async fn follow_claims(
             }
             Event::Deleted(claim) => queue_volumes(&claim, &volumes, &queue),
             Event::Resync => {
-                claims.store().iter().for_each(|(key, _)| queue.add(Item::Claim(key.clone())));
-                volumes.store().iter().for_each(|(key, _)| queue.add(Item::Volume(key.clone())));
+                claims
+                    .store()
+                    .iter()
+                    .for_each(|(key, _)| queue.add(Item::Claim(key.clone())));
+                volumes
+                    .store()
+                    .iter()
+                    .for_each(|(key, _)| queue.add(Item::Volume(key.clone())));
             }
         }
     }
 }
 
 /// Volumes know their claim before it knows them, and it may go or take another one in between.
-fn queue_volumes(claim: &PersistentVolumeClaim, volumes: &Informer<PersistentVolume>, queue: &WorkQueue<Item>) {
+fn queue_volumes(
+    claim: &PersistentVolumeClaim,
+    volumes: &Informer<PersistentVolume>,
+    queue: &WorkQueue<Item>,
+) {
     volumes
         .by_index(CLAIM, &meta::key(&claim.metadata))
         .iter()
@@ -63,7 +73,10 @@ pub async fn follow_volumes(
                 }
             }
             Event::Deleted(volume) => queue_claim(&volume, &queue),
-            Event::Resync => volumes.store().iter().for_each(|(key, _)| queue.add(Item::Volume(key.clone()))),
+            Event::Resync => volumes
+                .store()
+                .iter()
+                .for_each(|(key, _)| queue.add(Item::Volume(key.clone()))),
         }
     }
 }
@@ -71,12 +84,18 @@ pub async fn follow_volumes(
 fn queue_claim(volume: &PersistentVolume, queue: &WorkQueue<Item>) {
     if let Some(claim) = claim_of(volume) {
         let (namespace, name) = (claim.namespace.as_deref(), claim.name.as_deref());
-        queue.add(Item::Claim(ObjectKey::new(namespace.unwrap_or_default(), name.unwrap_or_default())));
+        queue.add(Item::Claim(ObjectKey::new(
+            namespace.unwrap_or_default(),
+            name.unwrap_or_default(),
+        )));
     }
 }
 
 fn queue_waiting(claims: &Informer<PersistentVolumeClaim>, class: &str, queue: &WorkQueue<Item>) {
-    claims.by_index(WAITING, class).iter().for_each(|claim| queue.add(Item::Claim(claim.key())));
+    claims
+        .by_index(WAITING, class)
+        .iter()
+        .for_each(|claim| queue.add(Item::Claim(claim.key())));
 }
 
 /// A class may be what claims wait for, also those that name none.
@@ -96,6 +115,8 @@ pub async fn follow_classes(
         if !names.is_empty() {
             queue_waiting(&claims, "", &queue);
         }
-        names.iter().for_each(|name| queue_waiting(&claims, name, &queue));
+        names
+            .iter()
+            .for_each(|name| queue_waiting(&claims, name, &queue));
     }
 }

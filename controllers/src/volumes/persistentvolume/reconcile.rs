@@ -7,7 +7,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use keelson_client::events::EventRecorder;
 use keelson_client::informer::Informer;
-use keelson_client::storage::{best_match, claim_of, class_of_claim, default_class, volume_name, waits_for_consumer};
+use keelson_client::storage::{
+    best_match, claim_of, class_of_claim, default_class, volume_name, waits_for_consumer,
+};
 use keelson_client::workqueue::WorkQueue;
 use keelson_client::{Cached, Client, Object, reference};
 use keelson_volumes::storage::BIND_COMPLETED;
@@ -66,8 +68,11 @@ impl Binder {
                 }
             }
             claims::Step::Classify(class) => {
-                let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
-                api.patch(meta::name(&claim.metadata), &writes::class(claim, &class)).await?;
+                let api = self
+                    .client
+                    .namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
+                api.patch(meta::name(&claim.metadata), &writes::class(claim, &class))
+                    .await?;
             }
             claims::Step::Provision(provisioner) => self.ask(claim, &provisioner).await?,
             claims::Step::Lose(notice) => {
@@ -93,10 +98,13 @@ impl Binder {
         let is_late = class.as_deref().is_some_and(waits_for_consumer);
         let key = meta::key(&claim.metadata);
         let volumes = self.volumes.store();
-        let candidates = volumes.by_index(CLAIM, &key).chain(volumes.by_index(FREE, name.unwrap_or_default()));
+        let candidates = volumes
+            .by_index(CLAIM, &key)
+            .chain(volumes.by_index(FREE, name.unwrap_or_default()));
         let found = best_match(claim, candidates, |_| !is_late).cloned();
         let classes = self.classes.store();
-        let default = default_class(classes.values()).and_then(|class| class.metadata.name.as_deref());
+        let default =
+            default_class(classes.values()).and_then(|class| class.metadata.name.as_deref());
         let users = self.pods.by_index(CLAIM, &key);
         let mut waiting_pods: Vec<String> = users
             .iter()
@@ -105,16 +113,31 @@ impl Binder {
             .collect();
         waiting_pods.sort();
         let class = class.as_deref();
-        claims::seek(&Search { claim, class, default_class: default, found, waiting_pods: &waiting_pods })
+        claims::seek(&Search {
+            claim,
+            class,
+            default_class: default,
+            found,
+            waiting_pods: &waiting_pods,
+        })
     }
 
     /// Each write depends on the state that the decision saw, so two claims never get one volume.
-    async fn bind(&self, volume: &Arc<PersistentVolume>, claim: &PersistentVolumeClaim) -> Result<(), Error> {
+    async fn bind(
+        &self,
+        volume: &Arc<PersistentVolume>,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<(), Error> {
         let volumes = self.client.all::<PersistentVolume>();
-        let claims = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
+        let claims = self
+            .client
+            .namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
         let mut volume = volume.as_ref().clone();
         let mut claim = claim.clone();
-        let (of_volume, of_claim) = (meta::name(&volume.metadata).to_owned(), meta::name(&claim.metadata).to_owned());
+        let (of_volume, of_claim) = (
+            meta::name(&volume.metadata).to_owned(),
+            meta::name(&claim.metadata).to_owned(),
+        );
         if let Some(patch) = writes::of_volume(&volume, &claim) {
             volume = volumes.patch(&of_volume, &patch).await?;
         }
@@ -125,12 +148,16 @@ impl Binder {
             claim = claims.patch(&of_claim, &patch).await?;
             tracing::info!(claim = %meta::key(&claim.metadata), volume = of_volume, "bound");
         }
-        self.write_status(&claim, "Bound", Some(&volume)).await.map(drop)
+        self.write_status(&claim, "Bound", Some(&volume))
+            .await
+            .map(drop)
     }
 
     async fn ask(&self, claim: &PersistentVolumeClaim, provisioner: &str) -> Result<(), Error> {
         if let Some(patch) = writes::provisioner(claim, provisioner) {
-            let api = self.client.namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
+            let api = self
+                .client
+                .namespaced::<PersistentVolumeClaim>(meta::namespace(&claim.metadata));
             api.patch(meta::name(&claim.metadata), &patch).await?;
         }
         let message = format!(
@@ -149,13 +176,19 @@ impl Binder {
     ) -> Result<bool, Error> {
         let (before, after) = (claim.status.as_ref(), writes::status(claim, phase, volume));
         patching::write_status(&self.client, claim, before, &after).await?;
-        Ok(before != Some(&after) && before.and_then(|before| before.phase.as_deref()) != Some(phase))
+        Ok(before != Some(&after)
+            && before.and_then(|before| before.phase.as_deref()) != Some(phase))
     }
 
-    /// The claim that the volume names. The caches follow the API server at their own pace, and what is not there is
-    /// perhaps not there yet: the volume's content depends on the response.
-    async fn claim_of(&self, volume: &PersistentVolume) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
-        let Some(named) = claim_of(volume) else { return Ok(None) };
+    /// The claim that the volume names. The caches follow the API server at their own pace, and
+    /// what is not there is perhaps not there yet: the volume's content depends on the response.
+    async fn claim_of(
+        &self,
+        volume: &PersistentVolume,
+    ) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
+        let Some(named) = claim_of(volume) else {
+            return Ok(None);
+        };
         let namespace = named.namespace.as_deref().unwrap_or_default();
         let name = named.name.as_deref().unwrap_or_default();
         let is_it = |claim: &Arc<PersistentVolumeClaim>| claim.metadata.uid == named.uid;
@@ -163,21 +196,34 @@ impl Binder {
         if cached.is_some() || matches!(volumes::phase(volume), "Released" | "Failed") {
             return Ok(cached);
         }
-        let live = self.client.namespaced::<PersistentVolumeClaim>(namespace).find(name).await?;
+        let live = self
+            .client
+            .namespaced::<PersistentVolumeClaim>(namespace)
+            .find(name)
+            .await?;
         Ok(live.map(Arc::new).filter(is_it))
     }
 
     async fn sync_volume(&self, volume: &PersistentVolume) -> Result<(), Error> {
-        let claim = if volumes::is_taken(volume) { self.claim_of(volume).await? } else { None };
+        let claim = if volumes::is_taken(volume) {
+            self.claim_of(volume).await?
+        } else {
+            None
+        };
         match volumes::plan(volume, claim.as_deref()) {
             volumes::Step::Offer => self.write_phase(volume, "Available").await,
             volumes::Step::Confirm => self.write_phase(volume, "Bound").await,
             volumes::Step::AskClaim => {
-                claim.iter().for_each(|claim| self.queue.add(Item::Claim(claim.key())));
+                claim
+                    .iter()
+                    .for_each(|claim| self.queue.add(Item::Claim(claim.key())));
                 Ok(())
             }
             volumes::Step::Refuse => {
-                let (name, claim) = (meta::name(&volume.metadata), claim.as_deref().cloned().unwrap_or_default());
+                let (name, claim) = (
+                    meta::name(&volume.metadata),
+                    claim.as_deref().cloned().unwrap_or_default(),
+                );
                 let asked = meta::name(&claim.metadata);
                 let message = format!(
                     "Cannot bind PersistentVolume to requested PersistentVolumeClaim {asked:?} due to incompatible volumeMode."
@@ -192,7 +238,9 @@ impl Binder {
             volumes::Step::Release => self.release(volume).await,
             volumes::Step::Unbind => {
                 let api = self.client.all::<PersistentVolume>();
-                let volume = api.patch(meta::name(&volume.metadata), &writes::release(volume)).await?;
+                let volume = api
+                    .patch(meta::name(&volume.metadata), &writes::release(volume))
+                    .await?;
                 self.write_phase(&volume, "Available").await
             }
         }
@@ -200,7 +248,10 @@ impl Binder {
 
     async fn write_phase(&self, volume: &PersistentVolume, phase: &str) -> Result<(), Error> {
         if let Some(patch) = writes::phase(volume, phase, "") {
-            self.client.all::<PersistentVolume>().patch_status(meta::name(&volume.metadata), &patch).await?;
+            self.client
+                .all::<PersistentVolume>()
+                .patch_status(meta::name(&volume.metadata), &patch)
+                .await?;
         }
         Ok(())
     }
@@ -213,7 +264,10 @@ impl Binder {
             return self.write_phase(volume, "Released").await;
         };
         if let Some(patch) = writes::phase(volume, "Failed", &failure.message) {
-            self.client.all::<PersistentVolume>().patch_status(meta::name(&volume.metadata), &patch).await?;
+            self.client
+                .all::<PersistentVolume>()
+                .patch_status(meta::name(&volume.metadata), &patch)
+                .await?;
             self.tell(volume, &failure);
         }
         Ok(())

@@ -24,11 +24,18 @@ pub enum Step {
 }
 
 pub fn phase(volume: &PersistentVolume) -> &str {
-    volume.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
+    volume
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref())
+        .unwrap_or_default()
 }
 
 fn policy(volume: &PersistentVolume) -> &str {
-    let policy = volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
+    let policy = volume
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
     policy.unwrap_or_default()
 }
 
@@ -42,26 +49,34 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) ->
     if !is_taken(volume) {
         return Step::Offer;
     }
-    let Some(claim) = claim else { return Step::Release };
+    let Some(claim) = claim else {
+        return Step::Release;
+    };
     match volume_name(claim) {
-        None if mismatches(volume, claim).any(|mismatch| mismatch == Mismatch::VolumeMode) => Step::Refuse,
+        None if mismatches(volume, claim).any(|mismatch| mismatch == Mismatch::VolumeMode) => {
+            Step::Refuse
+        }
         None => Step::AskClaim,
         Some(name) if name == meta::name(&volume.metadata) => Step::Confirm,
         // It was made for this claim, and so nobody else can want it.
-        Some(_) if meta::annotation(&volume.metadata, PROVISIONED_BY).is_some() && policy(volume) == "Delete" => {
+        Some(_)
+            if meta::annotation(&volume.metadata, PROVISIONED_BY).is_some()
+                && policy(volume) == "Delete" =>
+        {
             Step::Release
         }
         Some(_) => Step::Unbind,
     }
 }
 
-/// Whether the binding that is given up was the controller's own: a volume that a user keeps for a claim stays kept.
+/// Whether the binding that is given up was the controller's own: a volume that a user keeps for a
+/// claim stays kept.
 pub fn was_bound_by_controller(volume: &PersistentVolume) -> bool {
     meta::annotation(&volume.metadata, BOUND_BY_CONTROLLER).is_some()
 }
 
-/// Why a released volume cannot be reclaimed as it should be; nothing where it stays as it is, or where it is for somebody
-/// else to remove.
+/// Why a released volume cannot be reclaimed as it should be; nothing where it stays as it is, or
+/// where it is for somebody else to remove.
 pub fn failure_to_reclaim(volume: &PersistentVolume) -> Option<Notice> {
     let name = meta::name(&volume.metadata);
     let is_external = meta::annotation(&volume.metadata, PROVISIONED_BY)
@@ -75,7 +90,10 @@ pub fn failure_to_reclaim(volume: &PersistentVolume) -> Option<Notice> {
             let message = format!("error getting deleter volume plugin for volume {name:?}: {why}");
             Some(Notice::warning("VolumeFailedDelete", message))
         }
-        "Recycle" => Some(Notice::warning("VolumeFailedRecycle", "No recycler plugin found for the volume!")),
+        "Recycle" => Some(Notice::warning(
+            "VolumeFailedRecycle",
+            "No recycler plugin found for the volume!",
+        )),
         _ => {
             let message = "Volume has unrecognized PersistentVolumeReclaimPolicy";
             Some(Notice::warning("VolumeUnknownReclaimPolicy", message))
@@ -96,7 +114,9 @@ mod tests {
     }
 
     fn claim(volume: &str, mode: &str) -> PersistentVolumeClaim {
-        object(json!({"metadata": {"uid": "1"}, "spec": {"volumeName": volume, "volumeMode": mode}}))
+        object(
+            json!({"metadata": {"uid": "1"}, "spec": {"volumeName": volume, "volumeMode": mode}}),
+        )
     }
 
     #[test]
@@ -107,27 +127,68 @@ mod tests {
             (Value::Null, &none, "Retain", None, Step::Offer),
             (kept, &none, "Retain", None, Step::Offer),
             (taken.clone(), &none, "Retain", None, Step::Release),
-            (taken.clone(), &none, "Retain", Some(claim("", "Filesystem")), Step::AskClaim),
-            (taken.clone(), &none, "Retain", Some(claim("", "Block")), Step::Refuse),
-            (taken.clone(), &none, "Retain", Some(claim("v", "Filesystem")), Step::Confirm),
-            (taken.clone(), &none, "Delete", Some(claim("w", "Filesystem")), Step::Unbind),
-            (taken, &ours, "Delete", Some(claim("w", "Filesystem")), Step::Release),
+            (
+                taken.clone(),
+                &none,
+                "Retain",
+                Some(claim("", "Filesystem")),
+                Step::AskClaim,
+            ),
+            (
+                taken.clone(),
+                &none,
+                "Retain",
+                Some(claim("", "Block")),
+                Step::Refuse,
+            ),
+            (
+                taken.clone(),
+                &none,
+                "Retain",
+                Some(claim("v", "Filesystem")),
+                Step::Confirm,
+            ),
+            (
+                taken.clone(),
+                &none,
+                "Delete",
+                Some(claim("w", "Filesystem")),
+                Step::Unbind,
+            ),
+            (
+                taken,
+                &ours,
+                "Delete",
+                Some(claim("w", "Filesystem")),
+                Step::Release,
+            ),
         ];
         for (reference, annotations, policy, claim, expected) in table {
             let volume = volume(reference, annotations.clone(), policy);
-            assert_eq!(plan(&volume, claim.as_ref()), expected, "{volume:?} {claim:?}");
+            assert_eq!(
+                plan(&volume, claim.as_ref()),
+                expected,
+                "{volume:?} {claim:?}"
+            );
         }
     }
 
     #[test]
     fn what_nobody_can_remove_is_said() {
         let reason = |annotations, policy| {
-            failure_to_reclaim(&volume(Value::Null, annotations, policy)).map(|notice| notice.reason)
+            failure_to_reclaim(&volume(Value::Null, annotations, policy))
+                .map(|notice| notice.reason)
         };
         assert_eq!(reason(json!({}), "Retain"), None);
-        assert_eq!(reason(json!({PROVISIONED_BY: "example.com/disks"}), "Delete"), None);
+        assert_eq!(
+            reason(json!({PROVISIONED_BY: "example.com/disks"}), "Delete"),
+            None
+        );
         assert_eq!(reason(json!({}), "Delete"), Some("VolumeFailedDelete"));
         assert_eq!(reason(json!({}), "Recycle"), Some("VolumeFailedRecycle"));
-        assert_eq!(reason(json!({}), "Burn"), Some("VolumeUnknownReclaimPolicy"));
+        assert_eq!(
+            reason(json!({}), "Burn"),
+            Some("VolumeUnknownReclaimPolicy")
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Claims that pods use and volumes that claims have are not deleted from under them: a finalizer holds each until nobody
-//! needs it.
+//! Claims that pods use and volumes that claims have are not deleted from under them: a finalizer
+//! holds each until nobody needs it.
 
 mod claims;
 mod volumes;
@@ -22,7 +22,11 @@ enum Step {
 }
 
 fn plan(metadata: &ObjectMeta, finalizer: &str) -> Step {
-    let is_held = metadata.finalizers.iter().flatten().any(|present| present == finalizer);
+    let is_held = metadata
+        .finalizers
+        .iter()
+        .flatten()
+        .any(|present| present == finalizer);
     match (metadata.deletion_timestamp.is_some(), is_held) {
         (true, true) => Step::Evaluate,
         (false, false) => Step::Protect,
@@ -32,10 +36,17 @@ fn plan(metadata: &ObjectMeta, finalizer: &str) -> Step {
 
 /// The same object with the finalizer, or without it.
 fn patch(metadata: &ObjectMeta, finalizer: &str, is_held: bool) -> Patch {
-    let others = metadata.finalizers.iter().flatten().filter(|present| *present != finalizer).cloned();
+    let others = metadata
+        .finalizers
+        .iter()
+        .flatten()
+        .filter(|present| *present != finalizer)
+        .cloned();
     let mut finalizers: Vec<String> = others.collect();
     finalizers.extend(is_held.then(|| finalizer.to_owned()));
-    Patch::Merge(json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}}))
+    Patch::Merge(
+        json!({"metadata": {"resourceVersion": metadata.resource_version, "finalizers": finalizers}}),
+    )
 }
 
 #[cfg(test)]
@@ -45,7 +56,8 @@ mod tests {
     #[test]
     fn who_is_held_and_who_is_evaluated() {
         let metadata = |is_leaving: bool, finalizers: &[&str]| ObjectMeta {
-            deletion_timestamp: is_leaving.then(|| crate::objects::meta::time(jiff::Timestamp::UNIX_EPOCH)),
+            deletion_timestamp: is_leaving
+                .then(|| crate::objects::meta::time(jiff::Timestamp::UNIX_EPOCH)),
             finalizers: Some(finalizers.iter().map(|one| (*one).to_owned()).collect()),
             ..Default::default()
         };
@@ -56,9 +68,15 @@ mod tests {
             (true, &["y"], Step::Nothing),
         ];
         for (is_leaving, finalizers, expected) in table {
-            assert_eq!(plan(&metadata(is_leaving, finalizers), "x"), expected, "{is_leaving} {finalizers:?}");
+            assert_eq!(
+                plan(&metadata(is_leaving, finalizers), "x"),
+                expected,
+                "{is_leaving} {finalizers:?}"
+            );
         }
-        let Patch::Merge(patch) = patch(&metadata(true, &["y", "x"]), "x", false) else { panic!("a merge patch") };
+        let Patch::Merge(patch) = patch(&metadata(true, &["y", "x"]), "x", false) else {
+            panic!("a merge patch")
+        };
         assert_eq!(patch["metadata"]["finalizers"], json!(["y"]));
     }
 }

@@ -10,8 +10,9 @@ const CONFIRMATION_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 
 /// Returns the grace period of the deletion that is due, if one is.
 ///
-/// A disk that has failed may also have had the files of containerd and the agent, which then never confirms anything. So a pod that
-/// `cannot_write` to any of its claims is deleted by force in the end.
+/// A disk that has failed may also have had the files of containerd and the agent, which then never
+/// confirms anything. So a pod that `cannot_write` to any of its claims is deleted by force in the
+/// end.
 pub fn grace_period(pod: &ObjectMeta, cannot_write: bool, now: Timestamp) -> Option<i64> {
     match (pod.deletion_grace_period_seconds, &pod.deletion_timestamp) {
         (Some(0), _) => None,
@@ -38,9 +39,18 @@ mod tests {
             (Some(1), 600, false, None),
             (Some(0), 600, true, None),
         ] {
-            let deletion_timestamp = grace.map(|_| meta::time(now - SignedDuration::from_secs(age)));
-            let pod = ObjectMeta { deletion_grace_period_seconds: grace, deletion_timestamp, ..ObjectMeta::default() };
-            assert_eq!(grace_period(&pod, cannot_write, now), expected, "{grace:?}, {age} s ago, {cannot_write}");
+            let deletion_timestamp =
+                grace.map(|_| meta::time(now - SignedDuration::from_secs(age)));
+            let pod = ObjectMeta {
+                deletion_grace_period_seconds: grace,
+                deletion_timestamp,
+                ..ObjectMeta::default()
+            };
+            assert_eq!(
+                grace_period(&pod, cannot_write, now),
+                expected,
+                "{grace:?}, {age} s ago, {cannot_write}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The caches of the snapshot controller. The kinds of snapshots are watched only while the cluster serves them.
+//! The caches of the snapshot controller. The kinds of snapshots are watched only while the cluster
+//! serves them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::objects::{Pod, meta, pods};
 pub const CLUSTER: &str = "";
 /// The index of custom resources by their [`Queued::keys`].
 const KEY: &str = "key";
-/// The longest wait for the caches to show this controller's writes. A cache whose kind is no longer served never shows them.
+/// The longest wait for the caches to show this controller's writes. A cache whose kind is no
+/// longer served never shows them.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 trait Queued: Object {
@@ -42,13 +44,23 @@ impl Queued for VolumeSnapshotClass {}
 
 impl Queued for VolumeSnapshotContent {
     fn keys(&self) -> Vec<String> {
-        Vec::from_iter(self.spec.volume_snapshot_ref.namespace.clone().filter(|_| self.spec.driver == PROVISIONER))
+        Vec::from_iter(
+            self.spec
+                .volume_snapshot_ref
+                .namespace
+                .clone()
+                .filter(|_| self.spec.driver == PROVISIONER),
+        )
     }
 }
 
 impl Queued for PersistentVolume {
     fn keys(&self) -> Vec<String> {
-        Vec::from_iter(claim_of(self).filter(|_| is_local(self)).and_then(|claim| claim.namespace.clone()))
+        Vec::from_iter(
+            claim_of(self)
+                .filter(|_| is_local(self))
+                .and_then(|claim| claim.namespace.clone()),
+        )
     }
 }
 
@@ -60,16 +72,22 @@ fn keys_of<K: Queued>(event: &Event<K>) -> Vec<String> {
 }
 
 fn keys_of_volume(event: &Event<PersistentVolume>) -> Vec<String> {
-    let is_new_image =
-        matches!(event, Event::Applied { old, new } if image_mode(new) != old.as_deref().and_then(image_mode));
-    keys_of(event).into_iter().chain(is_new_image.then(|| CLUSTER.to_owned())).collect()
+    let is_new_image = matches!(event, Event::Applied { old, new } if image_mode(new) != old.as_deref().and_then(image_mode));
+    keys_of(event)
+        .into_iter()
+        .chain(is_new_image.then(|| CLUSTER.to_owned()))
+        .collect()
 }
 
 fn keys_of_node(event: &Event<Node>) -> Vec<String> {
     Vec::from_iter(matches!(event, Event::Deleted(_) | Event::Resync).then(|| CLUSTER.to_owned()))
 }
 
-async fn follow<K: Cached>(informer: Informer<K>, keys: fn(&Event<K>) -> Vec<String>, queue: WorkQueue<String>) {
+async fn follow<K: Cached>(
+    informer: Informer<K>,
+    keys: fn(&Event<K>) -> Vec<String>,
+    queue: WorkQueue<String>,
+) {
     let mut changes = informer.subscribe();
     while let Some(event) = changes.next().await {
         keys(&event).into_iter().for_each(|key| queue.add(key));
@@ -77,7 +95,10 @@ async fn follow<K: Cached>(informer: Informer<K>, keys: fn(&Event<K>) -> Vec<Str
 }
 
 fn by_name<K: Object>(objects: impl IntoIterator<Item = Arc<K>>) -> BTreeMap<String, Arc<K>> {
-    objects.into_iter().map(|object| (meta::name(object.metadata()).to_owned(), object)).collect()
+    objects
+        .into_iter()
+        .map(|object| (meta::name(object.metadata()).to_owned(), object))
+        .collect()
 }
 
 fn has_schedule(claim: &PersistentVolumeClaim) -> bool {
@@ -92,13 +113,14 @@ pub struct Caches {
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     definitions: Watch<Definition>,
-    /// The UIDs of the CustomResourceDefinitions for which the following watches were started, by resource.
+    /// The UIDs of the CustomResourceDefinitions for which the following watches were started, by
+    /// resource.
     served: BTreeMap<String, String>,
     snapshots: Option<Watch<VolumeSnapshot>>,
     contents: Option<Watch<VolumeSnapshotContent>>,
     classes: Option<Watch<VolumeSnapshotClass>>,
-    /// Tracks this controller's writes to the three kinds of snapshots. The framework tracks writes only for caches that are never
-    /// replaced.
+    /// Tracks this controller's writes to the three kinds of snapshots. The framework tracks writes
+    /// only for caches that are never replaced.
     pub own_writes: OwnWrites,
 }
 
@@ -106,7 +128,11 @@ impl Caches {
     pub async fn start(context: &Context, name: &'static str, queue: &WorkQueue<String>) -> Caches {
         let woken = queue.clone();
         let wake = Arc::new(move || woken.add(CLUSTER.to_owned()));
-        let watcher = Watcher { client: context.client.clone(), shutdown: context.shutdown.clone(), wake };
+        let watcher = Watcher {
+            client: context.client.clone(),
+            shutdown: context.shutdown.clone(),
+            wake,
+        };
         let caches = Caches {
             definitions: watcher.watch(&Definition::resource(), InformerOptions::default()),
             watcher,
@@ -121,10 +147,21 @@ impl Caches {
             classes: None,
             own_writes: OwnWrites::default(),
         };
-        tokio::join!(caches.claims.synced(), caches.volumes.synced(), caches.nodes.synced(), caches.pods.synced());
+        tokio::join!(
+            caches.claims.synced(),
+            caches.volumes.synced(),
+            caches.nodes.synced(),
+            caches.pods.synced()
+        );
         context.spawn_vital(name, follow(caches.claims.clone(), keys_of, queue.clone()));
-        context.spawn_vital(name, follow(caches.volumes.clone(), keys_of_volume, queue.clone()));
-        context.spawn_vital(name, follow(caches.nodes.clone(), keys_of_node, queue.clone()));
+        context.spawn_vital(
+            name,
+            follow(caches.volumes.clone(), keys_of_volume, queue.clone()),
+        );
+        context.spawn_vital(
+            name,
+            follow(caches.nodes.clone(), keys_of_node, queue.clone()),
+        );
         caches
     }
 
@@ -137,10 +174,16 @@ impl Caches {
             let (resource, version) = definition.served_in(GROUP)?;
             (version == "v1").then(|| (resource, definition.uid().to_owned()))
         };
-        let served: BTreeMap<_, _> = self.definitions.store().values().filter_map(uid_by_resource).collect();
+        let served: BTreeMap<_, _> = self
+            .definitions
+            .store()
+            .values()
+            .filter_map(uid_by_resource)
+            .collect();
         if served != self.served {
             (self.served, self.own_writes) = (served, OwnWrites::default());
-            (self.snapshots, self.contents, self.classes) = (self.watch(), self.watch(), self.watch());
+            (self.snapshots, self.contents, self.classes) =
+                (self.watch(), self.watch(), self.watch());
         }
         self.snapshots.iter().all(|watch| watch.has_synced())
             && self.contents.iter().all(|watch| watch.has_synced())
@@ -149,18 +192,26 @@ impl Caches {
 
     fn watch<K: Queued>(&self) -> Option<Watch<K>> {
         self.served.get(K::URL_PATH_SEGMENT)?;
-        let (queue, options) = (self.queue.clone(), InformerOptions::default().index(KEY, K::keys));
-        let watch = self.watcher.watch_if(&Resource::of::<K>(), options, move |event| {
-            keys_of(event).into_iter().for_each(|key| queue.add(key));
-            false
-        });
+        let (queue, options) = (
+            self.queue.clone(),
+            InformerOptions::default().index(KEY, K::keys),
+        );
+        let watch = self
+            .watcher
+            .watch_if(&Resource::of::<K>(), options, move |event| {
+                keys_of(event).into_iter().for_each(|key| queue.add(key));
+                false
+            });
         self.own_writes.follow(watch.freshness());
         Some(watch)
     }
 
     pub async fn wait_for_own_writes(&self) -> Result<(), Error> {
         let visible = tokio::time::timeout(WRITE_TIMEOUT, self.own_writes.visible()).await;
-        Ok(visible.map_err(|_| Error::Again("the caches of snapshots are behind".to_owned()))??)
+        Ok(
+            visible
+                .map_err(|_| Error::Again("the caches of snapshots are behind".to_owned()))??,
+        )
     }
 
     pub fn has_definition(&self, name: &str) -> bool {
@@ -168,7 +219,10 @@ impl Caches {
     }
 
     pub fn has_image(&self) -> bool {
-        self.volumes.store().values().any(|volume| image_mode(volume).is_some())
+        self.volumes
+            .store()
+            .values()
+            .any(|volume| image_mode(volume).is_some())
     }
 
     /// Returns the VolumeSnapshotClasses by name, or `None` if the kind is not served.
@@ -179,26 +233,52 @@ impl Caches {
     /// Returns the namespaces that have a [view](Self::view).
     pub fn namespaces(&self) -> BTreeSet<String> {
         let claims = self.claims.store();
-        let mut all: BTreeSet<_> = claims.values().filter(|it| has_schedule(it)).flat_map(|it| it.keys()).collect();
-        self.snapshots.iter().for_each(|watch| all.extend(watch.store().values().flat_map(|it| it.keys())));
-        self.contents.iter().for_each(|watch| all.extend(watch.store().values().flat_map(|it| it.keys())));
+        let mut all: BTreeSet<_> = claims
+            .values()
+            .filter(|it| has_schedule(it))
+            .flat_map(|it| it.keys())
+            .collect();
+        self.snapshots
+            .iter()
+            .for_each(|watch| all.extend(watch.store().values().flat_map(|it| it.keys())));
+        self.contents
+            .iter()
+            .for_each(|watch| all.extend(watch.store().values().flat_map(|it| it.keys())));
         all.remove(CLUSTER);
         all
     }
 
     /// Returns `None` if the namespace has no snapshot, content or schedule.
     pub fn view(&self, namespace: &str) -> Option<View> {
-        let snapshots = by_name(self.snapshots.iter().flat_map(|watch| watch.by_index(KEY, namespace)));
-        let contents = by_name(self.contents.iter().flat_map(|watch| watch.by_index(KEY, namespace)));
-        let (claims, volumes, nodes) = (self.claims.store(), self.volumes.store(), self.nodes.store());
-        let scheduled: Vec<_> = claims.namespace(namespace).filter(|claim| has_schedule(claim)).collect();
+        let snapshots = by_name(
+            self.snapshots
+                .iter()
+                .flat_map(|watch| watch.by_index(KEY, namespace)),
+        );
+        let contents = by_name(
+            self.contents
+                .iter()
+                .flat_map(|watch| watch.by_index(KEY, namespace)),
+        );
+        let (claims, volumes, nodes) = (
+            self.claims.store(),
+            self.volumes.store(),
+            self.nodes.store(),
+        );
+        let scheduled: Vec<_> = claims
+            .namespace(namespace)
+            .filter(|claim| has_schedule(claim))
+            .collect();
         if snapshots.is_empty() && contents.is_empty() && scheduled.is_empty() {
             return None;
         }
         let mut claims_by_pod = BTreeMap::<String, BTreeSet<String>>::new();
         for claim in scheduled {
             let users = self.pods.by_index(CLAIM, &meta::key(&claim.metadata));
-            for pod in users.iter().filter(|pod| !pods::is_finished(pod) && !pods::node_name(pod).is_empty()) {
+            for pod in users
+                .iter()
+                .filter(|pod| !pods::is_finished(pod) && !pods::node_name(pod).is_empty())
+            {
                 claims_by_pod
                     .entry(meta::key(&pod.metadata))
                     .or_default()

@@ -1,6 +1,7 @@
 //! The CustomResourceDefinitions of snapshots, and our driver's default class.
 //!
-//! The schemas accept what those of the CSI external-snapshotter do, so that other drivers can use them or apply theirs over them.
+//! The schemas accept what those of the CSI external-snapshotter do, so that other drivers can use
+//! them or apply theirs over them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use serde_json::{Value, json};
 use crate::objects::meta;
 
 const DEFAULT_CLASS: &str = "snapshot.storage.kubernetes.io/is-default-class";
-/// The value of `api-approved.kubernetes.io`, with which a group under k8s.io must link to the review of its API.
+/// The value of `api-approved.kubernetes.io`, with which a group under k8s.io must link to the
+/// review of its API.
 const API_REVIEW: &str = "https://github.com/kubernetes-csi/external-snapshotter/pull/814";
 
 pub fn is_default(class: &VolumeSnapshotClass) -> bool {
@@ -21,14 +23,26 @@ pub fn is_default(class: &VolumeSnapshotClass) -> bool {
 }
 
 /// Returns the class to create, if our driver has no default one and the name is free.
-pub fn missing_class(classes: &BTreeMap<String, Arc<VolumeSnapshotClass>>) -> Option<VolumeSnapshotClass> {
-    if classes.iter().any(|(name, class)| name == CLASS || is_default(class)) {
+pub fn missing_class(
+    classes: &BTreeMap<String, Arc<VolumeSnapshotClass>>,
+) -> Option<VolumeSnapshotClass> {
+    if classes
+        .iter()
+        .any(|(name, class)| name == CLASS || is_default(class))
+    {
         return None;
     }
     let annotations = Some([(DEFAULT_CLASS.to_owned(), "true".to_owned())].into());
-    let class =
-        VolumeSnapshotClass::new(ObjectMeta { name: Some(CLASS.to_owned()), annotations, ..Default::default() });
-    Some(VolumeSnapshotClass { driver: PROVISIONER.to_owned(), deletion_policy: "Delete".to_owned(), ..class })
+    let class = VolumeSnapshotClass::new(ObjectMeta {
+        name: Some(CLASS.to_owned()),
+        annotations,
+        ..Default::default()
+    });
+    Some(VolumeSnapshotClass {
+        driver: PROVISIONER.to_owned(),
+        deletion_policy: "Delete".to_owned(),
+        ..class
+    })
 }
 
 pub fn definitions() -> [Value; 3] {
@@ -37,25 +51,49 @@ pub fn definitions() -> [Value; 3] {
 
 fn classes() -> Value {
     let parameters = json!({"type": "object", "additionalProperties": {"type": "string"}});
-    let schema = object(&["driver"], json!({"deletionPolicy": policy(), "parameters": parameters}));
-    let columns = [("Driver", "string", ".driver"), ("DeletionPolicy", "string", ".deletionPolicy")];
+    let schema = object(
+        &["driver"],
+        json!({"deletionPolicy": policy(), "parameters": parameters}),
+    );
+    let columns = [
+        ("Driver", "string", ".driver"),
+        ("DeletionPolicy", "string", ".deletionPolicy"),
+    ];
     let schema = requiring(&["deletionPolicy", "driver"], schema);
     definition::<VolumeSnapshotClass>("Cluster", &["vsclass", "vsclasses"], &columns, schema)
 }
 
 fn contents() -> Value {
-    let reference =
-        object(&["apiVersion", "fieldPath", "kind", "name", "namespace", "resourceVersion", "uid"], json!({}));
+    let reference = object(
+        &[
+            "apiVersion",
+            "fieldPath",
+            "kind",
+            "name",
+            "namespace",
+            "resourceVersion",
+            "uid",
+        ],
+        json!({}),
+    );
     let fields = json!({
         "deletionPolicy": policy(),
         "source": source("volumeHandle", "snapshotHandle"),
         "volumeSnapshotRef": requiring(&["name", "namespace"], reference),
     });
-    let mut spec = object(&["driver", "sourceVolumeMode", "volumeSnapshotClassName"], fields);
+    let mut spec = object(
+        &["driver", "sourceVolumeMode", "volumeSnapshotClassName"],
+        fields,
+    );
     spec["x-kubernetes-validations"] = json!([immutable("sourceVolumeMode")]);
-    let spec = requiring(&["deletionPolicy", "driver", "source", "volumeSnapshotRef"], spec);
-    let (time, size) =
-        (json!({"type": "integer", "format": "int64"}), json!({"type": "integer", "format": "int64", "minimum": 0}));
+    let spec = requiring(
+        &["deletionPolicy", "driver", "source", "volumeSnapshotRef"],
+        spec,
+    );
+    let (time, size) = (
+        json!({"type": "integer", "format": "int64"}),
+        json!({"type": "integer", "format": "int64", "minimum": 0}),
+    );
     let status = status(&["snapshotHandle", "volumeGroupSnapshotHandle"], time, size);
     let columns = [
         ("ReadyToUse", "boolean", ".status.readyToUse"),
@@ -65,7 +103,10 @@ fn contents() -> Value {
         ("Namespace", "string", ".spec.volumeSnapshotRef.namespace"),
         ("Snapshot", "string", ".spec.volumeSnapshotRef.name"),
     ];
-    let schema = requiring(&["spec"], object(&[], json!({"spec": spec, "status": status})));
+    let schema = requiring(
+        &["spec"],
+        object(&[], json!({"spec": spec, "status": status})),
+    );
     definition::<VolumeSnapshotContent>("Cluster", &["vsc", "vscs"], &columns, schema)
 }
 
@@ -76,14 +117,21 @@ fn snapshots() -> Value {
     });
     let spec = requiring(&["source"], object(&[], fields));
     let size = json!({"x-kubernetes-int-or-string": true});
-    let status = status(&["boundVolumeSnapshotContentName", "volumeGroupSnapshotName"], date_time(), size);
+    let status = status(
+        &["boundVolumeSnapshotContentName", "volumeGroupSnapshotName"],
+        date_time(),
+        size,
+    );
     let columns = [
         ("ReadyToUse", "boolean", ".status.readyToUse"),
         ("Claim", "string", ".spec.source.persistentVolumeClaimName"),
         ("RestoreSize", "string", ".status.restoreSize"),
         ("Class", "string", ".spec.volumeSnapshotClassName"),
     ];
-    let schema = requiring(&["spec"], object(&[], json!({"spec": spec, "status": status})));
+    let schema = requiring(
+        &["spec"],
+        object(&[], json!({"spec": spec, "status": status})),
+    );
     definition::<VolumeSnapshot>("Namespaced", &["vs"], &columns, schema)
 }
 
@@ -94,10 +142,17 @@ fn definition<K: k8s_openapi::Resource>(
     columns: &[(&str, &str, &str)],
     schema: Value,
 ) -> Value {
-    let columns = columns.iter().chain(&[("Age", "date", ".metadata.creationTimestamp")]);
-    let columns: Vec<_> =
-        columns.map(|(name, kind, path)| json!({"name": name, "type": kind, "jsonPath": path})).collect();
-    let subresources = if schema["properties"]["status"].is_null() { json!({}) } else { json!({"status": {}}) };
+    let columns = columns
+        .iter()
+        .chain(&[("Age", "date", ".metadata.creationTimestamp")]);
+    let columns: Vec<_> = columns
+        .map(|(name, kind, path)| json!({"name": name, "type": kind, "jsonPath": path}))
+        .collect();
+    let subresources = if schema["properties"]["status"].is_null() {
+        json!({})
+    } else {
+        json!({"status": {}})
+    };
     let version = json!({"name": K::VERSION, "served": true, "storage": true, "subresources": subresources,
         "additionalPrinterColumns": columns, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": K::KIND, "plural": K::URL_PATH_SEGMENT, "shortNames": short_names});
@@ -124,14 +179,19 @@ fn requiring(fields: &[&str], mut schema: Value) -> Value {
 }
 
 fn source(one: &str, other: &str) -> Value {
-    let (rule, message) = (format!("has(self.{one}) != has(self.{other})"), format!("set either {one} or {other}"));
+    let (rule, message) = (
+        format!("has(self.{one}) != has(self.{other})"),
+        format!("set either {one} or {other}"),
+    );
     let mut schema = object(&[one, other], json!({}));
-    schema["x-kubernetes-validations"] = json!([{"rule": rule, "message": message}, immutable(one), immutable(other)]);
+    schema["x-kubernetes-validations"] =
+        json!([{"rule": rule, "message": message}, immutable(one), immutable(other)]);
     schema
 }
 
 fn immutable(field: &str) -> Value {
-    let rule = format!("!has(oldSelf.{field}) || (has(self.{field}) && self.{field} == oldSelf.{field})");
+    let rule =
+        format!("!has(oldSelf.{field}) || (has(self.{field}) && self.{field} == oldSelf.{field})");
     json!({"rule": rule, "message": format!("{field} is immutable")})
 }
 

@@ -1,4 +1,5 @@
-//! ConfigMaps and Secrets as far as a rollout depends on them: whether they say what they said before.
+//! ConfigMaps and Secrets as far as a rollout depends on them: whether they say what they said
+//! before.
 
 use std::collections::BTreeMap;
 
@@ -41,11 +42,20 @@ struct Metadata {
 }
 
 impl From<Wire> for Content {
-    fn from(Wire { metadata, data, binary_data }: Wire) -> Self {
+    fn from(
+        Wire {
+            metadata,
+            data,
+            binary_data,
+        }: Wire,
+    ) -> Self {
         let mut hash = Fnv64::default();
         for (key, value) in data.iter().flatten().chain(binary_data.iter().flatten()) {
             // No text holds a zero byte before its end is told.
-            hash.add(key.as_bytes()).add(&[0]).add(value.as_bytes()).add(&[0]);
+            hash.add(key.as_bytes())
+                .add(&[0])
+                .add(value.as_bytes())
+                .add(&[0]);
         }
         Self {
             key: ObjectKey::new(&metadata.namespace, &metadata.name),
@@ -86,16 +96,23 @@ pub struct Contents {
 impl Contents {
     pub async fn follow(context: &Context) -> Contents {
         let start = |resource: Resource| {
-            Informer::start_on(context.client.resource(&resource, ""), InformerOptions::default(), &context.shutdown)
+            Informer::start_on(
+                context.client.resource(&resource, ""),
+                InformerOptions::default(),
+                &context.shutdown,
+            )
         };
-        let contents =
-            Contents { config_maps: start(Resource::of::<ConfigMap>()), secrets: start(Resource::of::<Secret>()) };
+        let contents = Contents {
+            config_maps: start(Resource::of::<ConfigMap>()),
+            secrets: start(Resource::of::<Secret>()),
+        };
         contents.config_maps.synced().await;
         contents.secrets.synced().await;
         contents
     }
 
-    /// What is used as it is now, by kind and name. What is not there is left out, unless containers run without it.
+    /// What is used as it is now, by kind and name. What is not there is left out, unless
+    /// containers run without it.
     pub fn state(&self, namespace: &str, used: &Used<'_>) -> State {
         let mut state = State::new();
         for ((kind, name), is_optional) in used {
@@ -126,23 +143,63 @@ pub fn used(spec: &PodSpec) -> Used<'_> {
         let is_optional = used.entry((kind, name)).or_insert(true);
         *is_optional &= optional == Some(true);
     };
-    for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
+    for container in spec
+        .containers
+        .iter()
+        .chain(spec.init_containers.iter().flatten())
+    {
         for source in container.env_from.iter().flatten() {
-            source.config_map_ref.iter().for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
-            source.secret_ref.iter().for_each(|one| note(Kind::Secret, &one.name, one.optional));
+            source
+                .config_map_ref
+                .iter()
+                .for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
+            source
+                .secret_ref
+                .iter()
+                .for_each(|one| note(Kind::Secret, &one.name, one.optional));
         }
-        for source in container.env.iter().flatten().filter_map(|variable| variable.value_from.as_ref()) {
-            source.config_map_key_ref.iter().for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
-            source.secret_key_ref.iter().for_each(|one| note(Kind::Secret, &one.name, one.optional));
+        for source in container
+            .env
+            .iter()
+            .flatten()
+            .filter_map(|variable| variable.value_from.as_ref())
+        {
+            source
+                .config_map_key_ref
+                .iter()
+                .for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
+            source
+                .secret_key_ref
+                .iter()
+                .for_each(|one| note(Kind::Secret, &one.name, one.optional));
         }
     }
     for volume in spec.volumes.iter().flatten() {
-        volume.config_map.iter().for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
+        volume
+            .config_map
+            .iter()
+            .for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
         let secret = volume.secret.iter();
-        secret.for_each(|one| note(Kind::Secret, one.secret_name.as_deref().unwrap_or_default(), one.optional));
-        for source in volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten()) {
-            source.config_map.iter().for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
-            source.secret.iter().for_each(|one| note(Kind::Secret, &one.name, one.optional));
+        secret.for_each(|one| {
+            note(
+                Kind::Secret,
+                one.secret_name.as_deref().unwrap_or_default(),
+                one.optional,
+            )
+        });
+        for source in volume
+            .projected
+            .iter()
+            .flat_map(|projected| projected.sources.iter().flatten())
+        {
+            source
+                .config_map
+                .iter()
+                .for_each(|one| note(Kind::ConfigMap, &one.name, one.optional));
+            source
+                .secret
+                .iter()
+                .for_each(|one| note(Kind::Secret, &one.name, one.optional));
         }
     }
     used
@@ -156,13 +213,21 @@ mod tests {
 
     #[test]
     fn only_the_data_counts() {
-        let hash = |object: Value| serde_json::from_value::<Content>(object).expect("an object").hash;
-        let plain =
-            json!({"metadata": {"name": "a", "namespace": "n", "resourceVersion": "1"}, "data": {"k": "v", "l": ""}});
+        let hash = |object: Value| {
+            serde_json::from_value::<Content>(object)
+                .expect("an object")
+                .hash
+        };
+        let plain = json!({"metadata": {"name": "a", "namespace": "n", "resourceVersion": "1"}, "data": {"k": "v", "l": ""}});
         let mut labelled = plain.clone();
         labelled["metadata"] = json!({"name": "a", "resourceVersion": "2", "labels": {"x": "y"}});
         assert_eq!(hash(plain.clone()), hash(labelled));
-        for data in [json!({"k": "w", "l": ""}), json!({"k": "v"}), json!({"k": "vl"}), Value::Null] {
+        for data in [
+            json!({"k": "w", "l": ""}),
+            json!({"k": "v"}),
+            json!({"k": "vl"}),
+            Value::Null,
+        ] {
             let mut other = plain.clone();
             other["data"] = data;
             assert_ne!(hash(plain.clone()), hash(other.clone()), "{other}");
@@ -185,8 +250,27 @@ mod tests {
             ],
         }))
         .expect("a spec");
-        let names = |kind| used(&spec).keys().filter(|one| one.0 == kind).map(|one| one.1).collect::<String>();
-        assert_eq!((names(Kind::ConfigMap).as_str(), names(Kind::Secret).as_str()), ("aceg", "bdfh"));
-        assert_eq!(used(&spec).iter().filter(|one| *one.1).map(|one| one.0.1).collect::<Vec<_>>(), ["d"]);
+        let names = |kind| {
+            used(&spec)
+                .keys()
+                .filter(|one| one.0 == kind)
+                .map(|one| one.1)
+                .collect::<String>()
+        };
+        assert_eq!(
+            (
+                names(Kind::ConfigMap).as_str(),
+                names(Kind::Secret).as_str()
+            ),
+            ("aceg", "bdfh")
+        );
+        assert_eq!(
+            used(&spec)
+                .iter()
+                .filter(|one| *one.1)
+                .map(|one| one.0.1)
+                .collect::<Vec<_>>(),
+            ["d"]
+        );
     }
 }

@@ -1,8 +1,10 @@
-//! The config rollout controller: a workload that asks for it rolls when a ConfigMap or Secret that it uses changes.
+//! The config rollout controller: a workload that asks for it rolls when a ConfigMap or Secret that
+//! it uses changes.
 //!
-//! Kubernetes leaves running pods as they are, with the values with which they began. A Deployment, StatefulSet or
-//! DaemonSet with the annotation [`ROLL_ON_CONFIG_CHANGE`] set to `"true"` gets an annotation in its pod template at each change, which
-//! makes a rollout like any other: it keeps to the workload's strategy, and is in its history.
+//! Kubernetes leaves running pods as they are, with the values with which they began. A Deployment,
+//! StatefulSet or DaemonSet with the annotation [`ROLL_ON_CONFIG_CHANGE`] set to `"true"` gets an
+//! annotation in its pod template at each change, which makes a rollout like any other: it keeps to
+//! the workload's strategy, and is in its history.
 
 mod content;
 mod reconcile;
@@ -23,7 +25,10 @@ use reconcile::Rollouts;
 const CONTROLLER: &str = "config-rollout-controller";
 const WORKERS: usize = 2;
 
-pub const ENTRY: Entry = Entry { name: CONTROLLER, prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry {
+    name: CONTROLLER,
+    prepare: |_| entry::ready(start),
+};
 
 /// A kind that rolls its pods when their template changes.
 trait Rolling: Shared {
@@ -67,7 +72,12 @@ async fn start_for<O: Rolling>(context: &Arc<Context>, contents: &Known) {
     let queue = context.queue();
     let workloads: Informer<O> = context.informer();
     workloads.synced().await;
-    let controller = Arc::new(Rollouts::new(context, workloads.clone(), contents.clone(), queue.clone()));
+    let controller = Arc::new(Rollouts::new(
+        context,
+        workloads.clone(),
+        contents.clone(),
+        queue.clone(),
+    ));
     context.start_workers(CONTROLLER, WORKERS, &queue, controller);
     context.spawn_vital(CONTROLLER, follow::objects(workloads, queue));
 }

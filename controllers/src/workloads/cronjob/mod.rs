@@ -22,7 +22,8 @@ impl Shared for CronJob {}
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
-    let (crons, jobs): (Informer<CronJob>, Informer<Job>) = (context.informer(), context.informer());
+    let (crons, jobs): (Informer<CronJob>, Informer<Job>) =
+        (context.informer(), context.informer());
     let controller = Arc::new(CronJobs::new(&context));
     tokio::join!(crons.synced(), jobs.synced());
     context.start_workers(ENTRY.name, workers, &queue, controller);

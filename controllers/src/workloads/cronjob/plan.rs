@@ -43,9 +43,13 @@ impl Plan {
     }
 }
 
-/// Plans one CronJob. `jobs` are those that it controls, `missing` the uids of active ones that are known to be gone.
+/// Plans one CronJob. `jobs` are those that it controls, `missing` the uids of active ones that are
+/// known to be gone.
 pub fn plan(cron: &CronJob, jobs: &[Arc<Job>], missing: &HashSet<String>, now: Timestamp) -> Plan {
-    let mut plan = Plan { status: cron.status.clone().unwrap_or_default(), ..Default::default() };
+    let mut plan = Plan {
+        status: cron.status.clone().unwrap_or_default(),
+        ..Default::default()
+    };
     note_ends(&mut plan, jobs, missing);
     plan.surplus = surplus(&cron.spec, jobs);
     if cron.metadata.deletion_timestamp.is_none() {
@@ -62,10 +66,13 @@ fn note_ends(plan: &mut Plan, jobs: &[Arc<Job>], missing: &HashSet<String>) {
     for job in jobs {
         let (name, uid) = (meta::name(&job.metadata), meta::uid(&job.metadata));
         let active = plan.status.active.get_or_insert_default();
-        let listed = active.iter().position(|one| one.uid.as_deref() == Some(uid));
+        let listed = active
+            .iter()
+            .position(|one| one.uid.as_deref() == Some(uid));
         let Some(condition) = job::finished(job) else {
             if listed.is_none() {
-                let message = format!("Saw a job that the controller did not create or forgot: {name}");
+                let message =
+                    format!("Saw a job that the controller did not create or forgot: {name}");
                 plan.tell(EventType::Warning, "UnexpectedJob", message);
             }
             continue;
@@ -75,15 +82,20 @@ fn note_ends(plan: &mut Plan, jobs: &[Arc<Job>], missing: &HashSet<String>) {
             let message = format!("Saw completed job: {name}, condition: {}", condition.type_);
             plan.tell(EventType::Normal, "SawCompletedJob", message);
         }
-        let completed = job.status.as_ref().and_then(|status| status.completion_time.clone());
+        let completed = job
+            .status
+            .as_ref()
+            .and_then(|status| status.completion_time.clone());
         if condition.type_ == "Complete"
-            && completed.as_ref().map(|time| time.0) > plan.status.last_successful_time.as_ref().map(|time| time.0)
+            && completed.as_ref().map(|time| time.0)
+                > plan.status.last_successful_time.as_ref().map(|time| time.0)
         {
             plan.status.last_successful_time = completed;
         }
     }
     let active = plan.status.active.take().unwrap_or_default();
-    let is_missing = |one: &ObjectReference| one.uid.as_ref().is_some_and(|uid| missing.contains(uid));
+    let is_missing =
+        |one: &ObjectReference| one.uid.as_ref().is_some_and(|uid| missing.contains(uid));
     let (gone, active): (Vec<_>, Vec<_>) = active.into_iter().partition(is_missing);
     plan.status.active = Some(active);
     for job in gone {
@@ -95,13 +107,22 @@ fn note_ends(plan: &mut Plan, jobs: &[Arc<Job>], missing: &HashSet<String>) {
 /// The oldest Jobs that ended, as far as they are more than the history keeps.
 fn surplus(spec: &CronJobSpec, jobs: &[Arc<Job>]) -> Vec<Arc<Job>> {
     let mut surplus = Vec::new();
-    for (kind, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)]
-    {
-        let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { continue };
-        let is_meant = |job: &&Arc<Job>| job::finished(job).is_some_and(|condition| condition.type_ == kind);
+    for (kind, limit) in [
+        ("Complete", spec.successful_jobs_history_limit),
+        ("Failed", spec.failed_jobs_history_limit),
+    ] {
+        let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else {
+            continue;
+        };
+        let is_meant =
+            |job: &&Arc<Job>| job::finished(job).is_some_and(|condition| condition.type_ == kind);
         let mut ended: Vec<_> = jobs.iter().filter(is_meant).cloned().collect();
         let start = |job: &Job| {
-            let started = job.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
+            let started = job
+                .status
+                .as_ref()
+                .and_then(|status| status.start_time.as_ref())
+                .map(|time| time.0);
             started.unwrap_or(Timestamp::MAX)
         };
         ended.sort_by_key(|job| (start(job), job.metadata.name.clone()));
@@ -112,7 +133,11 @@ fn surplus(spec: &CronJobSpec, jobs: &[Arc<Job>]) -> Vec<Arc<Job>> {
 }
 
 fn schedule(cron: &CronJob, spec: &CronJobSpec, now: Timestamp, plan: &mut Plan) {
-    let zone = match spec.time_zone.as_deref().map(|name| (name, TimeZone::get(name))) {
+    let zone = match spec
+        .time_zone
+        .as_deref()
+        .map(|name| (name, TimeZone::get(name)))
+    {
         None => TimeZone::system(),
         Some((_, Ok(zone))) => zone,
         Some((name, Err(_))) => {
@@ -130,7 +155,11 @@ fn schedule(cron: &CronJob, spec: &CronJobSpec, now: Timestamp, plan: &mut Plan)
             return plan.tell(EventType::Warning, "UnparsableSchedule", message);
         }
     };
-    let until = |time: Timestamp| Duration::try_from(time.duration_since(now)).ok().map(|rest| rest + LATENESS);
+    let until = |time: Timestamp| {
+        Duration::try_from(time.duration_since(now))
+            .ok()
+            .map(|rest| rest + LATENESS)
+    };
     let Some(next) = schedule.next(now, &zone) else {
         // Upstream's words for a date that never comes.
         let why = "time difference between two schedules is less than 1 second";
@@ -144,15 +173,24 @@ fn schedule(cron: &CronJob, spec: &CronJobSpec, now: Timestamp, plan: &mut Plan)
     let Some(due) = due(cron, spec, &schedule, &zone, now, plan) else {
         return;
     };
-    let deadline = spec.starting_deadline_seconds.map(SignedDuration::from_secs);
-    if deadline.and_then(|deadline| due.checked_add(deadline).ok()).is_some_and(|deadline| deadline < now) {
+    let deadline = spec
+        .starting_deadline_seconds
+        .map(SignedDuration::from_secs);
+    if deadline
+        .and_then(|deadline| due.checked_add(deadline).ok())
+        .is_some_and(|deadline| deadline < now)
+    {
         let time = due.strftime("%a, %d %b %Y %H:%M:%S +0000");
         let message = format!("Missed scheduled time to start a job: {time}");
         return plan.tell(EventType::Warning, "MissSchedule", message);
     }
     let name = format!("{}-{}", meta::name(&cron.metadata), due.as_second() / 60);
     let active = plan.status.active.clone().unwrap_or_default();
-    let was_started = plan.status.last_schedule_time.as_ref().is_some_and(|last| last.0 == due)
+    let was_started = plan
+        .status
+        .last_schedule_time
+        .as_ref()
+        .is_some_and(|last| last.0 == due)
         || active.iter().any(|job| job.name.as_ref() == Some(&name));
     if was_started {
         return;
@@ -180,24 +218,47 @@ fn due(
     now: Timestamp,
     plan: &mut Plan,
 ) -> Option<Timestamp> {
-    let last = cron.status.as_ref().and_then(|status| status.last_schedule_time.as_ref()).map(|time| time.0);
+    let last = cron
+        .status
+        .as_ref()
+        .and_then(|status| status.last_schedule_time.as_ref())
+        .map(|time| time.0);
     let mut earliest = last.unwrap_or_else(|| meta::created(&cron.metadata));
     if let Some(deadline) = spec.starting_deadline_seconds {
-        earliest = earliest.max(now.checked_sub(SignedDuration::from_secs(deadline)).unwrap_or(earliest));
+        earliest = earliest.max(
+            now.checked_sub(SignedDuration::from_secs(deadline))
+                .unwrap_or(earliest),
+        );
     }
     let due = last_time(schedule, earliest, now, zone)?;
-    let missed = std::iter::successors(schedule.next(earliest, zone), |time| schedule.next(*time, zone));
-    if missed.take_while(|time| *time <= now).take(MANY_MISSED + 1).count() > MANY_MISSED {
+    let missed = std::iter::successors(schedule.next(earliest, zone), |time| {
+        schedule.next(*time, zone)
+    });
+    if missed
+        .take_while(|time| *time <= now)
+        .take(MANY_MISSED + 1)
+        .count()
+        > MANY_MISSED
+    {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         plan.tell(EventType::Warning, "TooManyMissedTimes", message);
     }
     Some(due)
 }
 
-fn new_job(cron: &CronJob, spec: &CronJobSpec, name: String, due: Timestamp, zone: &TimeZone) -> Job {
+fn new_job(
+    cron: &CronJob,
+    spec: &CronJobSpec,
+    name: String,
+    due: Timestamp,
+    zone: &TimeZone,
+) -> Job {
     let template = spec.job_template.metadata.clone().unwrap_or_default();
     let mut annotations = template.annotations.unwrap_or_default();
-    let time = due.to_zoned(zone.clone()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    let time = due
+        .to_zoned(zone.clone())
+        .strftime("%Y-%m-%dT%H:%M:%S%:z")
+        .to_string();
     annotations.insert(SCHEDULED.to_owned(), time.replace("+00:00", "Z"));
     Job {
         metadata: ObjectMeta {
@@ -205,7 +266,11 @@ fn new_job(cron: &CronJob, spec: &CronJobSpec, name: String, due: Timestamp, zon
             namespace: cron.metadata.namespace.clone(),
             labels: template.labels,
             annotations: Some(annotations),
-            owner_references: Some(vec![ownership::controller_reference(&cron.metadata, "batch/v1", "CronJob")]),
+            owner_references: Some(vec![ownership::controller_reference(
+                &cron.metadata,
+                "batch/v1",
+                "CronJob",
+            )]),
             ..Default::default()
         },
         spec: spec.job_template.spec.clone(),

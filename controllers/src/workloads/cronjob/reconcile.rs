@@ -35,24 +35,46 @@ impl CronJobs {
     }
 
     /// The CronJob as its Jobs know it: the cache may be behind what this controller itself wrote.
-    async fn current(&self, key: &ObjectKey, jobs: &[Arc<Job>]) -> Result<Option<Arc<CronJob>>, Error> {
+    async fn current(
+        &self,
+        key: &ObjectKey,
+        jobs: &[Arc<Job>],
+    ) -> Result<Option<Arc<CronJob>>, Error> {
         let Some(cron) = self.crons.get_key(key) else {
             return Ok(None);
         };
         let active = active(&cron);
         let is_known = |job: &Arc<Job>| active.iter().any(|one| one.uid == job.metadata.uid);
-        if jobs.iter().all(|job| job::finished(job).is_some() || is_known(job)) {
+        if jobs
+            .iter()
+            .all(|job| job::finished(job).is_some() || is_known(job))
+        {
             return Ok(Some(cron));
         }
-        Ok(self.client.namespaced::<CronJob>(&key.namespace).find(&key.name).await?.map(Arc::new))
+        Ok(self
+            .client
+            .namespaced::<CronJob>(&key.namespace)
+            .find(&key.name)
+            .await?
+            .map(Arc::new))
     }
 
-    /// The uids of active Jobs that are gone. The cache may not show a young one yet, so the API server is asked.
+    /// The uids of active Jobs that are gone. The cache may not show a young one yet, so the API
+    /// server is asked.
     async fn missing(&self, cron: &CronJob, jobs: &[Arc<Job>]) -> Result<HashSet<String>, Error> {
-        let api = self.client.namespaced::<Job>(meta::namespace(&cron.metadata));
+        let api = self
+            .client
+            .namespaced::<Job>(meta::namespace(&cron.metadata));
         let mut missing = HashSet::new();
-        for one in active(cron).iter().filter(|one| !jobs.iter().any(|job| job.metadata.uid == one.uid)) {
-            if api.find(one.name.as_deref().unwrap_or_default()).await?.is_none() {
+        for one in active(cron)
+            .iter()
+            .filter(|one| !jobs.iter().any(|job| job.metadata.uid == one.uid))
+        {
+            if api
+                .find(one.name.as_deref().unwrap_or_default())
+                .await?
+                .is_none()
+            {
                 missing.extend(one.uid.clone());
             }
         }
@@ -60,13 +82,18 @@ impl CronJobs {
     }
 
     async fn delete(&self, about: &ObjectReference, name: &str, uid: &str) -> Result<(), Error> {
-        let api = self.client.namespaced::<Job>(about.namespace.as_deref().unwrap_or_default());
+        let api = self
+            .client
+            .namespaced::<Job>(about.namespace.as_deref().unwrap_or_default());
         let options = DeleteOptions::of_uid(uid).propagation(Propagation::Background);
         match api.delete(name, &options).await {
-            Ok(()) => self.events.normal(about, "SuccessfulDelete", format!("Deleted job {name}")),
+            Ok(()) => self
+                .events
+                .normal(about, "SuccessfulDelete", format!("Deleted job {name}")),
             Err(error) if error.is_not_found() || error.is_conflict() => {}
             Err(error) => {
-                self.events.warning(about, "FailedDelete", format!("Deleted job: {error}"));
+                self.events
+                    .warning(about, "FailedDelete", format!("Deleted job: {error}"));
                 return Err(error.into());
             }
         }
@@ -74,8 +101,15 @@ impl CronJobs {
     }
 
     /// Makes the Job of a run. Its name tells the time, so an earlier round may have made it.
-    async fn start(&self, cron: &CronJob, about: &ObjectReference, wanted: &Job) -> Result<Option<Job>, Error> {
-        let api = self.client.namespaced::<Job>(meta::namespace(&cron.metadata));
+    async fn start(
+        &self,
+        cron: &CronJob,
+        about: &ObjectReference,
+        wanted: &Job,
+    ) -> Result<Option<Job>, Error> {
+        let api = self
+            .client
+            .namespaced::<Job>(meta::namespace(&cron.metadata));
         match api.create(wanted).await {
             Ok(job) => {
                 let message = format!("Created job {}", meta::name(&job.metadata));
@@ -84,13 +118,17 @@ impl CronJobs {
             }
             Err(error) if error.is_already_exists() => {
                 let job = api.get(meta::name(&wanted.metadata)).await?;
-                let is_ours =
-                    meta::controller_of(&job.metadata).is_some_and(|owner| owner.uid == meta::uid(&cron.metadata));
+                let is_ours = meta::controller_of(&job.metadata)
+                    .is_some_and(|owner| owner.uid == meta::uid(&cron.metadata));
                 Ok(is_ours.then_some(job))
             }
             Err(error) if error.is_namespace_terminating() => Err(error.into()),
             Err(error) => {
-                self.events.warning(about, "FailedCreate", format!("Error creating job: {error}"));
+                self.events.warning(
+                    about,
+                    "FailedCreate",
+                    format!("Error creating job: {error}"),
+                );
                 Err(error.into())
             }
         }
@@ -105,7 +143,10 @@ static CREATION_SKEW: Histograms = Histograms::new(
 );
 
 fn active(cron: &CronJob) -> &[ObjectReference] {
-    cron.status.as_ref().and_then(|status| status.active.as_deref()).unwrap_or_default()
+    cron.status
+        .as_ref()
+        .and_then(|status| status.active.as_deref())
+        .unwrap_or_default()
 }
 
 impl Reconciler for CronJobs {
@@ -120,27 +161,39 @@ impl Reconciler for CronJobs {
             return Ok(None);
         };
         let missing = self.missing(&cron, &jobs).await?;
-        let Plan { mut status, surplus, replaced, start, requeue_after, events } =
-            plan::plan(&cron, &jobs, &missing, Timestamp::now());
+        let Plan {
+            mut status,
+            surplus,
+            replaced,
+            start,
+            requeue_after,
+            events,
+        } = plan::plan(&cron, &jobs, &missing, Timestamp::now());
         let about = reference(cron.as_ref());
         for (event_type, reason, message) in events {
             self.events.event(&about, event_type, reason, message);
         }
         for job in replaced {
             let text = |text: &Option<String>| text.clone().unwrap_or_default();
-            self.delete(&about, &text(&job.name), &text(&job.uid)).await?;
+            self.delete(&about, &text(&job.name), &text(&job.uid))
+                .await?;
         }
         if let Some((due, wanted)) = start
             && let Some(job) = self.start(&cron, &about, &wanted).await?
         {
-            let created = job.metadata.creation_timestamp.as_ref().map_or(due, |time| time.0);
+            let created = job
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .map_or(due, |time| time.0);
             CREATION_SKEW.observe(&[], created.duration_since(due).as_secs_f64());
             status.active.get_or_insert_default().push(reference(&job));
             status.last_schedule_time = Some(meta::time(due));
         }
         patching::write_status(&self.client, &*cron, cron.status.as_ref(), &status).await?;
         for job in surplus {
-            self.delete(&about, meta::name(&job.metadata), meta::uid(&job.metadata)).await?;
+            self.delete(&about, meta::name(&job.metadata), meta::uid(&job.metadata))
+                .await?;
         }
         Ok(requeue_after)
     }

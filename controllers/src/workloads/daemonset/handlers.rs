@@ -10,7 +10,11 @@ use super::node::{self, Verdict};
 use crate::framework::follow;
 
 /// Queues the sets to which the node became something else.
-pub async fn follow_nodes(nodes: Informer<Node>, sets: Informer<DaemonSet>, queue: WorkQueue<ObjectKey>) {
+pub async fn follow_nodes(
+    nodes: Informer<Node>,
+    sets: Informer<DaemonSet>,
+    queue: WorkQueue<ObjectKey>,
+) {
     let mut changes = nodes.subscribe();
     while let Some(event) = changes.next().await {
         let (old, new) = match event {
@@ -24,7 +28,9 @@ pub async fn follow_nodes(nodes: Informer<Node>, sets: Informer<DaemonSet>, queu
         for set in sets.store().values() {
             let spec = &set.spec;
             let evaluate = |node: &Option<_>| {
-                node.as_deref().map_or(Verdict::Refuses, |node| node::evaluate(&spec.template, node))
+                node.as_deref().map_or(Verdict::Refuses, |node| {
+                    node::evaluate(&spec.template, node)
+                })
             };
             if evaluate(&old) != evaluate(&new) {
                 queue.add(set.key());

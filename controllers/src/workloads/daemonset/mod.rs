@@ -39,7 +39,8 @@ impl Workload for DaemonSet {
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
-    let (sets, pods): (Informer<DaemonSet>, Informer<Pod>) = (context.informer(), context.informer());
+    let (sets, pods): (Informer<DaemonSet>, Informer<Pod>) =
+        (context.informer(), context.informer());
     let nodes: Informer<Node> = context.informer();
     let controller = Arc::new(DaemonSets::new(&context));
     let expectations = controller.control.expectations.clone();
@@ -47,7 +48,16 @@ async fn start(context: Arc<Context>, workers: usize) {
     tokio::join!(sets.synced(), pods.synced(), nodes.synced());
     context.informer::<ControllerRevision>().synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()));
-    context.spawn_vital(ENTRY.name, handlers::follow_nodes(nodes, sets.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, owners::follow_pods(pods, sets, queue, expectations));
+    context.spawn_vital(
+        ENTRY.name,
+        owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        handlers::follow_nodes(nodes, sets.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        owners::follow_pods(pods, sets, queue, expectations),
+    );
 }

@@ -16,15 +16,25 @@ pub fn plan(view: &View<'_>) -> Plan {
         match verdict {
             Verdict::Runs if present.is_empty() => plan.create.push((*name).to_owned()),
             Verdict::Runs | Verdict::Keeps => tidy(view, name, present, &mut plan),
-            Verdict::Refuses => {
-                plan.delete.extend(present.iter().filter(|pod| !is_leaving(pod)).map(|pod| (*pod).clone()))
-            }
+            Verdict::Refuses => plan.delete.extend(
+                present
+                    .iter()
+                    .filter(|pod| !is_leaving(pod))
+                    .map(|pod| (*pod).clone()),
+            ),
         }
     }
-    // A pod that waits for a node which is gone would wait for ever. One that was bound is the pod collector's.
-    let lost = view.by_node.iter().filter(|(node, _)| !view.nodes.contains_key(*node)).flat_map(|(_, pods)| pods);
-    plan.delete
-        .extend(lost.filter(|pod| pods::node_name(pod).is_empty() && !is_leaving(pod)).map(|pod| (*pod).clone()));
+    // A pod that waits for a node which is gone would wait for ever. One that was bound is the pod
+    // collector's.
+    let lost = view
+        .by_node
+        .iter()
+        .filter(|(node, _)| !view.nodes.contains_key(*node))
+        .flat_map(|(_, pods)| pods);
+    plan.delete.extend(
+        lost.filter(|pod| pods::node_name(pod).is_empty() && !is_leaving(pod))
+            .map(|pod| (*pod).clone()),
+    );
     if plan.create.is_empty() && plan.delete.is_empty() && plan.ended.is_empty() {
         rollout::plan(view, &mut plan);
     }
@@ -39,10 +49,16 @@ fn is_leaving(pod: &Pod) -> bool {
 
 /// Leaves one pod on a node, or two while one replaces the other.
 fn tidy(view: &View<'_>, node: &str, present: &[&Arc<Pod>], plan: &mut Plan) {
-    let (ended, running): (Vec<_>, Vec<_>) =
-        present.iter().copied().filter(|pod| !is_leaving(pod)).partition(|pod| pods::is_finished(pod));
-    plan.ended.extend(ended.into_iter().map(|pod| (pod.clone(), node.to_owned())));
-    let [oldest, rest @ ..] = running.as_slice() else { return };
+    let (ended, running): (Vec<_>, Vec<_>) = present
+        .iter()
+        .copied()
+        .filter(|pod| !is_leaving(pod))
+        .partition(|pod| pods::is_finished(pod));
+    plan.ended
+        .extend(ended.into_iter().map(|pod| (pod.clone(), node.to_owned())));
+    let [oldest, rest @ ..] = running.as_slice() else {
+        return;
+    };
     if rest.is_empty() {
         return;
     }
@@ -50,8 +66,10 @@ fn tidy(view: &View<'_>, node: &str, present: &[&Arc<Pod>], plan: &mut Plan) {
         plan.delete.extend(rest.iter().map(|pod| (*pod).clone()));
         return;
     }
-    let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
-        [*oldest].into_iter().chain(rest.iter().copied()).partition(|pod| view.is_updated(pod));
+    let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = [*oldest]
+        .into_iter()
+        .chain(rest.iter().copied())
+        .partition(|pod| view.is_updated(pod));
     let surplus = new.iter().skip(1).chain(old.iter().skip(1));
     plan.delete.extend(surplus.map(|pod| (*pod).clone()));
     if let (Some(new), Some(old)) = (new.first(), old.first())

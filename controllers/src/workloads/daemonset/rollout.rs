@@ -14,7 +14,10 @@ fn strategy(spec: &DaemonSetSpec) -> Option<&RollingUpdateDaemonSet> {
 }
 
 fn updates_on_delete(spec: &DaemonSetSpec) -> bool {
-    spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete")
+    spec.update_strategy
+        .as_ref()
+        .and_then(|strategy| strategy.type_.as_deref())
+        == Some("OnDelete")
 }
 
 /// Whether a node may have the new pod beside the old one.
@@ -23,7 +26,9 @@ pub fn surges(spec: &DaemonSetSpec) -> bool {
 }
 
 fn max_surge(spec: &DaemonSetSpec, nodes: usize) -> usize {
-    strategy(spec).and_then(|strategy| strategy.max_surge.as_ref()).map_or(0, |limit| scaled::up(limit, nodes))
+    strategy(spec)
+        .and_then(|strategy| strategy.max_surge.as_ref())
+        .map_or(0, |limit| scaled::up(limit, nodes))
 }
 
 /// At least one where there is no surge, or the update could not move.
@@ -40,13 +45,23 @@ struct Pair<'a> {
 
 /// Nothing if there are more than one new and one old, which is to be tidied first.
 fn pair<'a>(view: &View<'_>, pods: &[&'a Arc<Pod>]) -> Option<Pair<'a>> {
-    let staying = pods.iter().copied().filter(|pod| pod.metadata.deletion_timestamp.is_none());
+    let staying = pods
+        .iter()
+        .copied()
+        .filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let (new, old): (Vec<_>, Vec<_>) = staying.partition(|pod| view.is_updated(pod));
-    (new.len() <= 1 && old.len() <= 1).then(|| Pair { new: new.first().copied(), old: old.first().copied() })
+    (new.len() <= 1 && old.len() <= 1).then(|| Pair {
+        new: new.first().copied(),
+        old: old.first().copied(),
+    })
 }
 
 pub fn plan(view: &View<'_>, plan: &mut Plan) {
-    let wanted = view.nodes.values().filter(|verdict| **verdict == Verdict::Runs).count();
+    let wanted = view
+        .nodes
+        .values()
+        .filter(|verdict| **verdict == Verdict::Runs)
+        .count();
     match max_surge(view.spec, wanted) {
         _ if updates_on_delete(view.spec) => {}
         0 => replace(view, max_unavailable(view.spec, wanted), plan),
@@ -64,18 +79,28 @@ fn replace(view: &View<'_>, max_unavailable: usize, plan: &mut Plan) {
             continue;
         }
         match pair(view, present) {
-            Some(Pair { new: None, old: Some(old) }) if view.is_available(old) => candidates.push(old),
+            Some(Pair {
+                new: None,
+                old: Some(old),
+            }) if view.is_available(old) => candidates.push(old),
             // Nothing is lost with an old pod that is not available anyway.
-            Some(Pair { new: None, old: Some(old) }) => {
+            Some(Pair {
+                new: None,
+                old: Some(old),
+            }) => {
                 plan.delete.push(old.clone());
                 unavailable += 1;
             }
-            Some(Pair { new: Some(new), old: None }) if view.is_available(new) => {}
+            Some(Pair {
+                new: Some(new),
+                old: None,
+            }) if view.is_available(new) => {}
             _ => unavailable += 1,
         }
     }
     let room = max_unavailable.saturating_sub(unavailable);
-    plan.delete.extend(candidates.into_iter().take(room).cloned());
+    plan.delete
+        .extend(candidates.into_iter().take(room).cloned());
 }
 
 /// Makes new pods beside the old ones, which go when these are available.
@@ -98,6 +123,15 @@ fn surge(view: &View<'_>, max_surge: usize, wanted: usize, plan: &mut Plan) {
         }
     }
     // Pods on nodes that no longer want them go only when there are enough others.
-    plan.delete.extend(stray.into_iter().take(available.saturating_sub(wanted)).cloned());
-    plan.create.extend(candidates.into_iter().take(max_surge.saturating_sub(surging)));
+    plan.delete.extend(
+        stray
+            .into_iter()
+            .take(available.saturating_sub(wanted))
+            .cloned(),
+    );
+    plan.create.extend(
+        candidates
+            .into_iter()
+            .take(max_surge.saturating_sub(surging)),
+    );
 }

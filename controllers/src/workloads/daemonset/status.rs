@@ -6,10 +6,14 @@ use super::node::Verdict;
 use super::view::View;
 use crate::objects::{meta, pods};
 
-/// The status by the pods as they are. The generation counts as observed only if it was planned for.
+/// The status by the pods as they are. The generation counts as observed only if it was planned
+/// for.
 pub fn status(set: &DaemonSet, view: &View<'_>, is_planned: bool) -> DaemonSetStatus {
     let before = set.status.clone().unwrap_or_default();
-    let mut status = DaemonSetStatus { conditions: before.conditions, ..Default::default() };
+    let mut status = DaemonSetStatus {
+        conditions: before.conditions,
+        ..Default::default()
+    };
     let (mut available, mut updated) = (0, 0);
     for (name, verdict) in &view.nodes {
         let oldest = view.pods_on(name).first();
@@ -29,7 +33,10 @@ pub fn status(set: &DaemonSet, view: &View<'_>, is_planned: bool) -> DaemonSetSt
     status.number_unavailable = number(status.desired_number_scheduled - available);
     status.updated_number_scheduled = number(updated);
     status.collision_count = before.collision_count;
-    status.observed_generation =
-        if is_planned { Some(meta::generation(&set.metadata)) } else { before.observed_generation };
+    status.observed_generation = if is_planned {
+        Some(meta::generation(&set.metadata))
+    } else {
+        before.observed_generation
+    };
     status
 }

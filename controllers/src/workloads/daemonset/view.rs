@@ -41,14 +41,28 @@ impl<'a> View<'a> {
         now: Timestamp,
     ) -> Self {
         let mut by_node = BTreeMap::<&str, Vec<_>>::new();
-        for (node, pod) in pods.iter().filter_map(|pod| Some((node::of_pod(pod)?, pod))) {
+        for (node, pod) in pods
+            .iter()
+            .filter_map(|pod| Some((node::of_pod(pod)?, pod)))
+        {
             by_node.entry(node).or_default().push(pod);
         }
         for pods in by_node.values_mut() {
             pods.sort_by_key(|pod| (meta::created(&pod.metadata), meta::name(&pod.metadata)));
         }
-        let evaluated = |node: &'a Arc<Node>| (meta::name(&node.metadata), node::evaluate(&spec.template, node));
-        Self { spec, by_node, nodes: nodes.iter().map(evaluated).collect(), hash, now }
+        let evaluated = |node: &'a Arc<Node>| {
+            (
+                meta::name(&node.metadata),
+                node::evaluate(&spec.template, node),
+            )
+        };
+        Self {
+            spec,
+            by_node,
+            nodes: nodes.iter().map(evaluated).collect(),
+            hash,
+            now,
+        }
     }
 
     pub fn pods_on(&self, node: &str) -> &[&'a Arc<Pod>] {
@@ -61,6 +75,8 @@ impl<'a> View<'a> {
 
     pub fn is_updated(&self, pod: &Pod) -> bool {
         let labels = pod.metadata.labels.as_ref();
-        labels.and_then(|labels| labels.get(revisions::OF_POD)).is_some_and(|hash| hash == self.hash)
+        labels
+            .and_then(|labels| labels.get(revisions::OF_POD))
+            .is_some_and(|hash| hash == self.hash)
     }
 }

@@ -1,4 +1,5 @@
-//! The annotations that tie a Deployment to its ReplicaSets: revision, its history, and the sizes at the last scaling.
+//! The annotations that tie a Deployment to its ReplicaSets: revision, its history, and the sizes
+//! at the last scaling.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,20 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// A revision history longer than this many characters loses its oldest entries.
 const MAX_HISTORY_CHARACTERS: usize = 2000;
 
-const NOT_COPIED: [&str; 7] =
-    [LAST_APPLIED, REVISION, REVISION_HISTORY, DESIRED_REPLICAS, MAX_REPLICAS, ROLLBACK_TO, TRACEPARENT];
+const NOT_COPIED: [&str; 7] = [
+    LAST_APPLIED,
+    REVISION,
+    REVISION_HISTORY,
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
+    ROLLBACK_TO,
+    TRACEPARENT,
+];
 
 pub fn revision(set: &ReplicaSet) -> i64 {
-    meta::annotation(&set.metadata, REVISION).and_then(|text| text.parse().ok()).unwrap_or(0)
+    meta::annotation(&set.metadata, REVISION)
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0)
 }
 
 fn number(set: &ReplicaSet, key: &str) -> Option<i32> {
@@ -51,8 +61,16 @@ fn set(annotations: &mut BTreeMap<String, String>, key: &str, value: String) -> 
 /// Records the Deployment's sizes on a ReplicaSet; says whether that changed anything.
 pub fn record_sizes(deployment: &Deployment, replica_set: &mut ReplicaSet) -> bool {
     let annotations = replica_set.metadata.annotations.get_or_insert_default();
-    let desired = set(annotations, DESIRED_REPLICAS, read::wanted(deployment).to_string());
-    let max = set(annotations, MAX_REPLICAS, read::max_replicas(deployment).to_string());
+    let desired = set(
+        annotations,
+        DESIRED_REPLICAS,
+        read::wanted(deployment).to_string(),
+    );
+    let max = set(
+        annotations,
+        MAX_REPLICAS,
+        read::max_replicas(deployment).to_string(),
+    );
     desired || max
 }
 
@@ -62,8 +80,8 @@ pub fn sizes_are_stale(deployment: &Deployment, replica_set: &ReplicaSet) -> boo
         || max_replicas(replica_set) != Some(read::max_replicas(deployment))
 }
 
-/// Copies the Deployment's annotations to its new ReplicaSet and raises the revision there to `revision`, keeping the
-/// revision that it had in the history. Says whether that changed anything.
+/// Copies the Deployment's annotations to its new ReplicaSet and raises the revision there to
+/// `revision`, keeping the revision that it had in the history. Says whether that changed anything.
 pub fn sync(deployment: &Deployment, replica_set: &mut ReplicaSet, revision: i64) -> bool {
     let annotations = replica_set.metadata.annotations.get_or_insert_default();
     let mut changed = false;
@@ -128,7 +146,10 @@ mod tests {
     fn annotations_follow_the_deployment_but_not_its_own() {
         let mut deployment = Deployment::default();
         deployment.metadata.annotations = Some(BTreeMap::from([
-            ("kubernetes.io/change-cause".to_owned(), "new image".to_owned()),
+            (
+                "kubernetes.io/change-cause".to_owned(),
+                "new image".to_owned(),
+            ),
             (LAST_APPLIED.to_owned(), "{}".to_owned()),
             (TRACEPARENT.to_owned(), "00-1-2-01".to_owned()),
             (REVISION.to_owned(), "7".to_owned()),
@@ -136,7 +157,10 @@ mod tests {
         let mut set = ReplicaSet::default();
         assert!(sync(&deployment, &mut set, 2));
         let expected = BTreeMap::from([
-            ("kubernetes.io/change-cause".to_owned(), "new image".to_owned()),
+            (
+                "kubernetes.io/change-cause".to_owned(),
+                "new image".to_owned(),
+            ),
             (REVISION.to_owned(), "2".to_owned()),
         ]);
         assert_eq!(set.metadata.annotations, Some(expected));

@@ -18,7 +18,9 @@ pub fn labels() -> BTreeMap<String, String> {
 }
 
 pub fn template(image: &str) -> PodTemplateSpec {
-    object(json!({"metadata": {"labels": labels()}, "spec": {"containers": [{"name": "web", "image": image}]}}))
+    object(
+        json!({"metadata": {"labels": labels()}, "spec": {"containers": [{"name": "web", "image": image}]}}),
+    )
 }
 
 pub fn deployment(replicas: i32, surge: IntOrString, unavailable: IntOrString) -> Deployment {
@@ -38,8 +40,8 @@ pub fn recreate(replicas: i32) -> Deployment {
     deployment
 }
 
-/// A ReplicaSet of the Deployment: `age` seconds old, with `wanted` replicas of which all exist and `available` are
-/// ready and available.
+/// A ReplicaSet of the Deployment: `age` seconds old, with `wanted` replicas of which all exist and
+/// `available` are ready and available.
 pub fn set(
     deployment: &Deployment,
     image: &str,

@@ -19,9 +19,17 @@ fn owner(deployments: &Informer<Deployment>, object: &ObjectMeta) -> Option<Arc<
     (meta::uid(&deployment.metadata) == reference.uid).then_some(deployment)
 }
 
-pub async fn follow_sets(sets: Informer<ReplicaSet>, deployments: Informer<Deployment>, queue: WorkQueue<ObjectKey>) {
+pub async fn follow_sets(
+    sets: Informer<ReplicaSet>,
+    deployments: Informer<Deployment>,
+    queue: WorkQueue<ObjectKey>,
+) {
     let changed = |old: Option<&ReplicaSet>, new: &ReplicaSet| {
-        for deployment in old.into_iter().chain([new]).filter_map(|set| owner(&deployments, &set.metadata)) {
+        for deployment in old
+            .into_iter()
+            .chain([new])
+            .filter_map(|set| owner(&deployments, &set.metadata))
+        {
             queue.add(deployment.key());
         }
         if meta::controller_of(&new.metadata).is_none() {
@@ -33,7 +41,10 @@ pub async fn follow_sets(sets: Informer<ReplicaSet>, deployments: Informer<Deplo
 
 /// A ReplicaSet that nobody controls may fit a Deployment.
 fn offer(set: &ReplicaSet, deployments: &Informer<Deployment>, queue: &WorkQueue<ObjectKey>) {
-    for deployment in deployments.store().namespace(meta::namespace(&set.metadata)) {
+    for deployment in deployments
+        .store()
+        .namespace(meta::namespace(&set.metadata))
+    {
         if meta::selects(&deployment.spec.selector, set.metadata.labels.as_ref()) {
             queue.add(deployment.key());
         }
@@ -47,8 +58,9 @@ pub async fn follow_pods(
     deployments: Informer<Deployment>,
     queue: WorkQueue<ObjectKey>,
 ) {
-    let mut changes =
-        pods.subscribe_to(|pod| meta::controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet"));
+    let mut changes = pods.subscribe_to(|pod| {
+        meta::controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
+    });
     while let Some(event) = changes.next().await {
         let pod = match event {
             Event::Deleted(pod) => pod,
@@ -67,7 +79,9 @@ pub async fn follow_pods(
         let siblings = sets.by_index(index::OWNER, meta::uid(&deployment.metadata));
         let store = pods.store();
         let is_last = siblings.iter().all(|set| {
-            store.by_index(index::OWNER, meta::uid(&set.metadata)).all(|pod| crate::objects::pods::is_finished(pod))
+            store
+                .by_index(index::OWNER, meta::uid(&set.metadata))
+                .all(|pod| crate::objects::pods::is_finished(pod))
         });
         if is_last && !read::is_rolling(&deployment) {
             queue.add(deployment.key());

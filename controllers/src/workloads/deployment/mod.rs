@@ -1,4 +1,5 @@
-//! The Deployment controller: declarative updates of pods, by way of one ReplicaSet for each template.
+//! The Deployment controller: declarative updates of pods, by way of one ReplicaSet for each
+//! template.
 
 mod annotations;
 #[cfg(test)]
@@ -19,8 +20,10 @@ use reconcile::Deployments;
 
 pub const CONTROLLER: &str = "deployment-controller";
 
-pub const ENTRY: Entry =
-    Entry { name: CONTROLLER, prepare: |options| entry::with(options.concurrency.concurrent_deployment_syncs, start) };
+pub const ENTRY: Entry = Entry {
+    name: CONTROLLER,
+    prepare: |options| entry::with(options.concurrency.concurrent_deployment_syncs, start),
+};
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
@@ -29,7 +32,16 @@ async fn start(context: Arc<Context>, workers: usize) {
     // Nothing is planned on half a view: the first keys are worked on when all caches are complete.
     tokio::join!(deployments.synced(), sets.synced(), pods.synced());
     context.start_workers(CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(CONTROLLER, follow::objects(deployments.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, handlers::follow_sets(sets.clone(), deployments.clone(), queue.clone()));
-    context.spawn_vital(CONTROLLER, handlers::follow_pods(pods, sets, deployments, queue));
+    context.spawn_vital(
+        CONTROLLER,
+        follow::objects(deployments.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        CONTROLLER,
+        handlers::follow_sets(sets.clone(), deployments.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        CONTROLLER,
+        handlers::follow_pods(pods, sets, deployments, queue),
+    );
 }

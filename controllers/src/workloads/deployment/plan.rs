@@ -11,7 +11,8 @@ use super::strategies::{self, PodsBySet, Progress};
 use super::{annotations, read, scaling, status};
 use crate::objects::meta;
 
-/// The steps towards the Deployment's spec that can be taken now, and the status that follows from them.
+/// The steps towards the Deployment's spec that can be taken now, and the status that follows from
+/// them.
 #[derive(Debug, Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
@@ -21,12 +22,19 @@ pub struct Plan {
     pub revision: Option<String>,
     /// When to plan again even if nothing is observed.
     pub requeue_after: Option<Duration>,
-    /// True if the selector is empty and would claim every pod. The controller then only records a warning.
+    /// True if the selector is empty and would claim every pod. The controller then only records a
+    /// warning.
     pub selects_everything: bool,
 }
 
-/// Plans one Deployment. `sets` are the ReplicaSets that it controls, `pods` the pods of each: only Recreate reads them.
-pub fn plan(deployment: &Deployment, sets: &[Arc<ReplicaSet>], pods: &PodsBySet, now: Timestamp) -> Plan {
+/// Plans one Deployment. `sets` are the ReplicaSets that it controls, `pods` the pods of each: only
+/// Recreate reads them.
+pub fn plan(
+    deployment: &Deployment,
+    sets: &[Arc<ReplicaSet>],
+    pods: &PodsBySet,
+    now: Timestamp,
+) -> Plan {
     let observed = deployment.status.clone().unwrap_or_default();
     if meta::selects_everything(&deployment.spec.selector) {
         return plan_for_empty_selector(deployment, observed);
@@ -40,11 +48,17 @@ pub fn plan(deployment: &Deployment, sets: &[Arc<ReplicaSet>], pods: &PodsBySet,
         status::note_pause(deployment, &mut noted, now);
         decide(&mut rollout, &observed, noted, pods, now)
     };
-    let is_active = deployment.metadata.deletion_timestamp.is_none() && !read::is_paused(deployment);
-    let requeue_after = is_active.then(|| status::requeue_after(deployment, &decided, now)).flatten();
+    let is_active =
+        deployment.metadata.deletion_timestamp.is_none() && !read::is_paused(deployment);
+    let requeue_after = is_active
+        .then(|| status::requeue_after(deployment, &decided, now))
+        .flatten();
     let noted_revision = meta::annotation(&deployment.metadata, annotations::REVISION);
     Plan {
-        revision: rollout.revision.take().filter(|revision| Some(revision.as_str()) != noted_revision),
+        revision: rollout
+            .revision
+            .take()
+            .filter(|revision| Some(revision.as_str()) != noted_revision),
         steps: rollout.steps,
         status: (decided != observed).then_some(decided),
         requeue_after,
@@ -52,8 +66,8 @@ pub fn plan(deployment: &Deployment, sets: &[Arc<ReplicaSet>], pods: &PodsBySet,
     }
 }
 
-/// Adds the scaling or rollout steps that are due to `rollout`, and returns the new status. `observed` is the stored
-/// status, and `noted` is that status with the pause condition updated.
+/// Adds the scaling or rollout steps that are due to `rollout`, and returns the new status.
+/// `observed` is the stored status, and `noted` is that status with the pause condition updated.
 fn decide(
     rollout: &mut Rollout<'_>,
     observed: &DeploymentStatus,
@@ -82,22 +96,34 @@ fn decide(
     status::rollout(rollout, &noted, now)
 }
 
-/// Returns a plan without steps, which only flags the empty selector and updates `observedGeneration`.
+/// Returns a plan without steps, which only flags the empty selector and updates
+/// `observedGeneration`.
 fn plan_for_empty_selector(deployment: &Deployment, observed: DeploymentStatus) -> Plan {
     let generation = meta::generation(&deployment.metadata);
     let seen = observed.observed_generation.unwrap_or(0) >= generation;
-    let status = DeploymentStatus { observed_generation: Some(generation), ..observed };
-    Plan { status: (!seen).then_some(status), selects_everything: true, ..Plan::default() }
+    let status = DeploymentStatus {
+        observed_generation: Some(generation),
+        ..observed
+    };
+    Plan {
+        status: (!seen).then_some(status),
+        selects_everything: true,
+        ..Plan::default()
+    }
 }
 
-/// Plans the deletion of the oldest ReplicaSets beyond `revisionHistoryLimit`. A ReplicaSet that still has pods, or
-/// whose status is out of date, stays for now.
+/// Plans the deletion of the oldest ReplicaSets beyond `revisionHistoryLimit`. A ReplicaSet that
+/// still has pods, or whose status is out of date, stays for now.
 fn clean_history(rollout: &mut Rollout<'_>) {
     let Some(limit) = read::history_limit(rollout.deployment) else {
         return;
     };
-    let mut alive: Vec<_> =
-        rollout.old.iter().filter(|set| set.metadata.deletion_timestamp.is_none()).cloned().collect();
+    let mut alive: Vec<_> = rollout
+        .old
+        .iter()
+        .filter(|set| set.metadata.deletion_timestamp.is_none())
+        .cloned()
+        .collect();
     let surplus = alive.len().saturating_sub(limit);
     alive.sort_by_key(|set| annotations::revision(set));
     for set in alive.into_iter().take(surplus) {
@@ -109,11 +135,16 @@ fn clean_history(rollout: &mut Rollout<'_>) {
     }
 }
 
-/// Returns the message of a step's `ScalingReplicaSet` event, or `None` if the step changes no replica count.
+/// Returns the message of a step's `ScalingReplicaSet` event, or `None` if the step changes no
+/// replica count.
 pub fn event_message(step: &Step) -> Option<String> {
     let (set, from, to) = match step {
         Step::Create(set) => (set, 0, read::set_wanted(set)),
-        Step::Change { observed, decided } => (decided, read::set_wanted(observed), read::set_wanted(decided)),
+        Step::Change { observed, decided } => (
+            decided,
+            read::set_wanted(observed),
+            read::set_wanted(decided),
+        ),
         Step::Delete(_) => return None,
     };
     let direction = match from.cmp(&to) {
@@ -122,7 +153,9 @@ pub fn event_message(step: &Step) -> Option<String> {
         std::cmp::Ordering::Equal => return None,
     };
     let name = meta::name(&set.metadata);
-    Some(format!("Scaled {direction} replica set {name} from {from} to {to}"))
+    Some(format!(
+        "Scaled {direction} replica set {name} from {from} to {to}"
+    ))
 }
 
 #[cfg(test)]

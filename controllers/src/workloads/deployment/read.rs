@@ -1,5 +1,5 @@
-//! Numbers read out of Deployments and ReplicaSets: how many are wanted, there, ready, available, and how far a
-//! rolling update may stray from the wanted count.
+//! Numbers read out of Deployments and ReplicaSets: how many are wanted, there, ready, available,
+//! and how far a rolling update may stray from the wanted count.
 
 use std::sync::Arc;
 
@@ -25,7 +25,10 @@ pub fn is_rolling(deployment: &Deployment) -> bool {
 
 /// The progress deadline in seconds; the largest value means that there is none.
 pub fn progress_deadline(deployment: &Deployment) -> Option<i32> {
-    deployment.spec.progress_deadline_seconds.filter(|seconds| *seconds != i32::MAX)
+    deployment
+        .spec
+        .progress_deadline_seconds
+        .filter(|seconds| *seconds != i32::MAX)
 }
 
 /// How many old ReplicaSets are kept; the largest value means all.
@@ -37,10 +40,15 @@ pub fn history_limit(deployment: &Deployment) -> Option<usize> {
         .map(|limit| usize::try_from(limit).unwrap_or(0))
 }
 
-/// The surge and the unavailability that the strategy allows, resolved against the wanted count: surge rounds up,
-/// unavailability rounds down, and if both come out as zero one pod may be unavailable.
+/// The surge and the unavailability that the strategy allows, resolved against the wanted count:
+/// surge rounds up, unavailability rounds down, and if both come out as zero one pod may be
+/// unavailable.
 fn fenceposts(deployment: &Deployment) -> (i32, i32) {
-    let rolling = deployment.spec.strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
+    let rolling = deployment
+        .spec
+        .strategy
+        .as_ref()
+        .and_then(|strategy| strategy.rolling_update.as_ref());
     let total = usize::try_from(wanted(deployment)).unwrap_or(0);
     let number = |count: usize| i32::try_from(count).unwrap_or(i32::MAX);
     let surge = rolling.and_then(|rolling| rolling.max_surge.as_ref());
@@ -54,7 +62,11 @@ fn fenceposts(deployment: &Deployment) -> (i32, i32) {
 }
 
 pub fn max_surge(deployment: &Deployment) -> i32 {
-    if is_rolling(deployment) { fenceposts(deployment).0 } else { 0 }
+    if is_rolling(deployment) {
+        fenceposts(deployment).0
+    } else {
+        0
+    }
 }
 
 pub fn max_unavailable(deployment: &Deployment) -> i32 {
@@ -83,11 +95,15 @@ pub fn set_actual(set: &ReplicaSet) -> i32 {
 }
 
 pub fn set_ready(set: &ReplicaSet) -> i32 {
-    set_status(set).and_then(|status| status.ready_replicas).unwrap_or(0)
+    set_status(set)
+        .and_then(|status| status.ready_replicas)
+        .unwrap_or(0)
 }
 
 pub fn set_available(set: &ReplicaSet) -> i32 {
-    set_status(set).and_then(|status| status.available_replicas).unwrap_or(0)
+    set_status(set)
+        .and_then(|status| status.available_replicas)
+        .unwrap_or(0)
 }
 
 pub fn set_terminating(set: &ReplicaSet) -> Option<i32> {
@@ -95,11 +111,16 @@ pub fn set_terminating(set: &ReplicaSet) -> Option<i32> {
 }
 
 pub fn set_observed(set: &ReplicaSet) -> i64 {
-    set_status(set).and_then(|status| status.observed_generation).unwrap_or(0)
+    set_status(set)
+        .and_then(|status| status.observed_generation)
+        .unwrap_or(0)
 }
 
 /// Sums one number over ReplicaSets.
-pub fn total<'a>(sets: impl IntoIterator<Item = &'a Arc<ReplicaSet>>, number: fn(&ReplicaSet) -> i32) -> i32 {
+pub fn total<'a>(
+    sets: impl IntoIterator<Item = &'a Arc<ReplicaSet>>,
+    number: fn(&ReplicaSet) -> i32,
+) -> i32 {
     sets.into_iter().map(|set| number(set)).sum()
 }
 
@@ -133,7 +154,11 @@ mod tests {
         for (wanted, surge, unavailable, expected_surge, expected_unavailable) in cases {
             let deployment = deployment(wanted, surge.clone(), unavailable.clone());
             assert_eq!(max_surge(&deployment), expected_surge, "{wanted} {surge:?}");
-            assert_eq!(max_unavailable(&deployment), expected_unavailable, "{wanted} {unavailable:?}");
+            assert_eq!(
+                max_unavailable(&deployment),
+                expected_unavailable,
+                "{wanted} {unavailable:?}"
+            );
         }
     }
 }

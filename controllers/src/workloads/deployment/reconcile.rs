@@ -40,8 +40,8 @@ impl Deployments {
         }
     }
 
-    /// Returns the pods of each ReplicaSet, by its UID. The map is empty for a rolling update, because only Recreate
-    /// needs it.
+    /// Returns the pods of each ReplicaSet, by its UID. The map is empty for a rolling update,
+    /// because only Recreate needs it.
     fn pods_of(&self, deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> PodsBySet {
         if read::is_rolling(deployment) {
             return PodsBySet::new();
@@ -49,38 +49,52 @@ impl Deployments {
         let store = self.pods.store();
         let pods_of = |set: &Arc<ReplicaSet>| {
             let uid = meta::uid(&set.metadata);
-            (uid.to_owned(), store.by_index(index::OWNER, uid).cloned().collect())
+            (
+                uid.to_owned(),
+                store.by_index(index::OWNER, uid).cloned().collect(),
+            )
         };
         sets.iter().map(pods_of).collect()
     }
 
-    /// Executes the plan's steps in order, records their events, and writes the Deployment's status.
+    /// Executes the plan's steps in order, records their events, and writes the Deployment's
+    /// status.
     async fn execute(&self, deployment: &Arc<Deployment>, plan: Plan) -> Result<(), Error> {
         let event_subject = reference(deployment.as_ref());
         if plan.selects_everything {
-            let message = "This deployment is selecting all pods. A non-empty selector is required.";
+            let message =
+                "This deployment is selecting all pods. A non-empty selector is required.";
             self.events.warning(&event_subject, "SelectingAll", message);
         }
         for step in &plan.steps {
             if self.execute_step(deployment, step).await?
                 && let Some(message) = plan::event_message(step)
             {
-                self.events.normal(&event_subject, "ScalingReplicaSet", message);
+                self.events
+                    .normal(&event_subject, "ScalingReplicaSet", message);
             }
         }
         if plan.status.is_none() && plan.revision.is_none() {
             return Ok(());
         }
-        self.write_status(deployment, plan.status.as_ref(), plan.revision).await
+        self.write_status(deployment, plan.status.as_ref(), plan.revision)
+            .await
     }
 
-    /// Creates, patches or deletes one ReplicaSet. Returns false if it had already been created or deleted.
+    /// Creates, patches or deletes one ReplicaSet. Returns false if it had already been created or
+    /// deleted.
     async fn execute_step(&self, deployment: &Arc<Deployment>, step: &Step) -> Result<bool, Error> {
-        let api = self.client.namespaced::<ReplicaSet>(meta::namespace(&deployment.metadata));
+        let api = self
+            .client
+            .namespaced::<ReplicaSet>(meta::namespace(&deployment.metadata));
         match step {
             Step::Create(set) => self.create(deployment, set).await,
             Step::Change { observed, decided } => {
-                api.patch(meta::name(&observed.metadata), &Patch::Merge(replica_set_patch(observed, decided))).await?;
+                api.patch(
+                    meta::name(&observed.metadata),
+                    &Patch::Merge(replica_set_patch(observed, decided)),
+                )
+                .await?;
                 Ok(true)
             }
             Step::Delete(set) => {
@@ -96,17 +110,21 @@ impl Deployments {
         }
     }
 
-    /// Creates a ReplicaSet, or returns false if an earlier round has done so. If another ReplicaSet has the name,
-    /// increments `collisionCount` and fails, so that the next round picks a new name.
+    /// Creates a ReplicaSet, or returns false if an earlier round has done so. If another
+    /// ReplicaSet has the name, increments `collisionCount` and fails, so that the next round picks
+    /// a new name.
     async fn create(&self, deployment: &Arc<Deployment>, set: &ReplicaSet) -> Result<bool, Error> {
-        let api = self.client.namespaced::<ReplicaSet>(meta::namespace(&deployment.metadata));
+        let api = self
+            .client
+            .namespaced::<ReplicaSet>(meta::namespace(&deployment.metadata));
         let error = match api.create(set).await {
             Ok(_) => return Ok(true),
             Err(error) => error,
         };
         if error.is_already_exists() {
             let name = meta::name(&set.metadata);
-            // Either an earlier round made it and the cache does not show it yet, or two templates share a hash.
+            // Either an earlier round made it and the cache does not show it yet, or two templates
+            // share a hash.
             if let Some(present) = api.find(name).await?
                 && is_current_replica_set(deployment, &present)
             {
@@ -114,15 +132,24 @@ impl Deployments {
             }
             let status = deployment.status.clone().unwrap_or_default();
             let collisions = status.collision_count.unwrap_or(0) + 1;
-            let status = DeploymentStatus { collision_count: Some(collisions), ..status };
+            let status = DeploymentStatus {
+                collision_count: Some(collisions),
+                ..status
+            };
             self.write_status(deployment, Some(&status), None).await?;
-            return Err(Error::Again(format!("the name {name} is taken by another ReplicaSet")));
+            return Err(Error::Again(format!(
+                "the name {name} is taken by another ReplicaSet"
+            )));
         }
         if !error.is_namespace_terminating() {
             let name = meta::name(&set.metadata);
             let message = format!("Failed to create new replica set {name:?}: {error}");
             let status = status::create_failed(deployment, message.clone(), Timestamp::now());
-            self.events.warning(&reference(deployment.as_ref()), "ReplicaSetCreateError", message);
+            self.events.warning(
+                &reference(deployment.as_ref()),
+                "ReplicaSetCreateError",
+                message,
+            );
             if Some(&status) != deployment.status.as_ref() {
                 self.write_status(deployment, Some(&status), None).await?;
             }
@@ -130,15 +157,18 @@ impl Deployments {
         Err(error.into())
     }
 
-    /// Patches the Deployment's status and, if given, its revision annotation. Fails if the Deployment has changed
-    /// since it was read.
+    /// Patches the Deployment's status and, if given, its revision annotation. Fails if the
+    /// Deployment has changed since it was read.
     async fn write_status(
         &self,
         deployment: &Deployment,
         status: Option<&DeploymentStatus>,
         revision: Option<String>,
     ) -> Result<(), Error> {
-        let after = status.or(deployment.status.as_ref()).cloned().unwrap_or_default();
+        let after = status
+            .or(deployment.status.as_ref())
+            .cloned()
+            .unwrap_or_default();
         let version = deployment.metadata.resource_version.as_deref();
         let mut patch = match patching::status(deployment.status.as_ref(), &after, version) {
             Patch::Merge(patch) | Patch::Strategic(patch) | Patch::Json(patch) => patch,
@@ -146,21 +176,31 @@ impl Deployments {
         if let Some(revision) = revision {
             patch["metadata"]["annotations"] = json!({ annotations::REVISION: revision });
         }
-        let api = self.client.namespaced::<Deployment>(meta::namespace(&deployment.metadata));
-        api.patch_status(meta::name(&deployment.metadata), &Patch::Merge(patch)).await?;
+        let api = self
+            .client
+            .namespaced::<Deployment>(meta::namespace(&deployment.metadata));
+        api.patch_status(meta::name(&deployment.metadata), &Patch::Merge(patch))
+            .await?;
         Ok(())
     }
 }
 
 /// Returns true if the Deployment controls the ReplicaSet, and both have the same pod template.
 fn is_current_replica_set(deployment: &Deployment, set: &ReplicaSet) -> bool {
-    let ours = meta::controller_of(&set.metadata).is_some_and(|owner| owner.uid == meta::uid(&deployment.metadata));
-    ours && set.spec.template.as_ref().is_some_and(|present| template::same(&deployment.spec.template, present))
+    let ours = meta::controller_of(&set.metadata)
+        .is_some_and(|owner| owner.uid == meta::uid(&deployment.metadata));
+    ours && set
+        .spec
+        .template
+        .as_ref()
+        .is_some_and(|present| template::same(&deployment.spec.template, present))
 }
 
-/// Builds the merge patch from `observed` to `decided`. It applies only if the ReplicaSet's resourceVersion is unchanged.
+/// Builds the merge patch from `observed` to `decided`. It applies only if the ReplicaSet's
+/// resourceVersion is unchanged.
 fn replica_set_patch(observed: &ReplicaSet, decided: &ReplicaSet) -> Value {
-    let annotations = |set: &ReplicaSet| json!(set.metadata.annotations.clone().unwrap_or_default());
+    let annotations =
+        |set: &ReplicaSet| json!(set.metadata.annotations.clone().unwrap_or_default());
     let settings = |set: &ReplicaSet| {
         json!({
             "replicas": set.spec.replicas,
@@ -185,13 +225,23 @@ impl Reconciler for Deployments {
             return Ok(None);
         };
         let selector = &deployment.spec.selector;
-        let sets = claims::claim(&self.client, &self.sets, deployment.as_ref(), selector, |_| true).await?;
+        let sets = claims::claim(
+            &self.client,
+            &self.sets,
+            deployment.as_ref(),
+            selector,
+            |_| true,
+        )
+        .await?;
         let pods = self.pods_of(&deployment, &sets);
         let plan = plan::plan(&deployment, &sets, &pods, Timestamp::now());
         let requeue_after = plan.requeue_after;
         let span = match plan.steps.is_empty() {
             true => tracing::Span::none(),
-            false => trace::continued(&deployment.metadata, || traced!("deployment roll out", deployment = %key)),
+            false => trace::continued(
+                &deployment.metadata,
+                || traced!("deployment roll out", deployment = %key),
+            ),
         };
         self.execute(&deployment, plan).instrument(span).await?;
         Ok(requeue_after)

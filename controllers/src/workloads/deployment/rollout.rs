@@ -1,8 +1,8 @@
-//! The state that one plan works on: the Deployment, its ReplicaSets as they will be after the steps planned so far, and
-//! those steps.
+//! The state that one plan works on: the Deployment, its ReplicaSets as they will be after the
+//! steps planned so far, and those steps.
 //!
-//! Every change of a ReplicaSet goes through here, so that later decisions of the same plan see it, and what is sent is
-//! the difference between what was observed and what was decided.
+//! Every change of a ReplicaSet goes through here, so that later decisions of the same plan see it,
+//! and what is sent is the difference between what was observed and what was decided.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -20,7 +20,10 @@ pub enum Step {
     /// Make the ReplicaSet of the present template.
     Create(Arc<ReplicaSet>),
     /// Bring a ReplicaSet from what was observed to what was decided: its size, its annotations.
-    Change { observed: Arc<ReplicaSet>, decided: Arc<ReplicaSet> },
+    Change {
+        observed: Arc<ReplicaSet>,
+        decided: Arc<ReplicaSet>,
+    },
     /// Drop an old ReplicaSet that the history has no room for.
     Delete(Arc<ReplicaSet>),
 }
@@ -41,15 +44,27 @@ pub struct Rollout<'a> {
 }
 
 impl<'a> Rollout<'a> {
-    /// Tells the new ReplicaSet from the old ones: the oldest that has the Deployment's template is the new one.
+    /// Tells the new ReplicaSet from the old ones: the oldest that has the Deployment's template is
+    /// the new one.
     pub fn new(deployment: &'a Deployment, sets: &[Arc<ReplicaSet>]) -> Self {
         let mut old = sets.to_vec();
         old.sort_by(|a, b| age_order(a, b));
         let wanted = &deployment.spec.template;
-        let is_new =
-            |set: &Arc<ReplicaSet>| set.spec.template.as_ref().is_some_and(|template| template::same(wanted, template));
+        let is_new = |set: &Arc<ReplicaSet>| {
+            set.spec
+                .template
+                .as_ref()
+                .is_some_and(|template| template::same(wanted, template))
+        };
         let new = old.iter().position(is_new).map(|index| old.remove(index));
-        Self { deployment, new, old, steps: Vec::new(), revision: None, created: false }
+        Self {
+            deployment,
+            new,
+            old,
+            steps: Vec::new(),
+            revision: None,
+            created: false,
+        }
     }
 
     /// Every ReplicaSet, the new one last.
@@ -65,7 +80,8 @@ impl<'a> Rollout<'a> {
         };
         let mut decided = new.as_ref().clone();
         let mut changed = annotations::sync(self.deployment, &mut decided, self.next_revision());
-        self.revision = meta::annotation(&decided.metadata, annotations::REVISION).map(str::to_owned);
+        self.revision =
+            meta::annotation(&decided.metadata, annotations::REVISION).map(str::to_owned);
         let min_ready = self.deployment.spec.min_ready_seconds;
         if decided.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
             decided.spec.min_ready_seconds = min_ready;
@@ -82,20 +98,32 @@ impl<'a> Rollout<'a> {
         last.unwrap_or(0).saturating_add(1)
     }
 
-    /// Plans the ReplicaSet of the present template, if there is none: as large as the strategy allows right now.
+    /// Plans the ReplicaSet of the present template, if there is none: as large as the strategy
+    /// allows right now.
     pub fn create_new(&mut self) {
         if self.new.is_some() {
             return;
         }
         let spec = &self.deployment.spec;
-        let collisions = self.deployment.status.as_ref().and_then(|status| status.collision_count);
+        let collisions = self
+            .deployment
+            .status
+            .as_ref()
+            .and_then(|status| status.collision_count);
         let hash = template::hash(&spec.template, collisions);
         let mut template = spec.template.clone();
         let mut selector = spec.selector.clone();
-        let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
+        let labels = template
+            .metadata
+            .get_or_insert_default()
+            .labels
+            .get_or_insert_default();
         labels.insert(template::HASH_LABEL.to_owned(), hash.clone());
         let labels = labels.clone();
-        selector.match_labels.get_or_insert_default().insert(template::HASH_LABEL.to_owned(), hash.clone());
+        selector
+            .match_labels
+            .get_or_insert_default()
+            .insert(template::HASH_LABEL.to_owned(), hash.clone());
         let mut set = ReplicaSet {
             metadata: ObjectMeta {
                 name: Some(format!("{}-{hash}", meta::name(&self.deployment.metadata))),
@@ -127,7 +155,8 @@ impl<'a> Rollout<'a> {
         self.created = true;
     }
 
-    /// How large the new ReplicaSet, now of size `present`, may be: the wanted size, as far as the surge has room.
+    /// How large the new ReplicaSet, now of size `present`, may be: the wanted size, as far as the
+    /// surge has room.
     pub fn size_for_new(&self, present: i32) -> i32 {
         let wanted = read::wanted(self.deployment);
         if !read::is_rolling(self.deployment) {
@@ -141,7 +170,8 @@ impl<'a> Rollout<'a> {
         present + room.min(wanted - present)
     }
 
-    /// Plans a ReplicaSet's size, and records the Deployment's sizes on it. Says whether the size changed.
+    /// Plans a ReplicaSet's size, and records the Deployment's sizes on it. Says whether the size
+    /// changed.
     pub fn scale(&mut self, set: &Arc<ReplicaSet>, size: i32) -> bool {
         let resized = read::set_wanted(set) != size;
         if !resized && !annotations::sizes_are_stale(self.deployment, set) {
@@ -160,17 +190,26 @@ impl<'a> Rollout<'a> {
                 *known = decided.clone();
             }
         }
-        // A second change of the same object joins the first: one write, from what was observed to the last decision.
+        // A second change of the same object joins the first: one write, from what was observed to
+        // the last decision.
         for step in &mut self.steps {
             match step {
-                Step::Change { decided: earlier, .. } | Step::Create(earlier) if Arc::ptr_eq(earlier, set) => {
+                Step::Change {
+                    decided: earlier, ..
+                }
+                | Step::Create(earlier)
+                    if Arc::ptr_eq(earlier, set) =>
+                {
                     *earlier = decided;
                     return;
                 }
                 _ => {}
             }
         }
-        self.steps.push(Step::Change { observed: set.clone(), decided });
+        self.steps.push(Step::Change {
+            observed: set.clone(),
+            decided,
+        });
     }
 }
 
@@ -182,10 +221,14 @@ pub fn age_order(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
 
 /// Largest first, and the newer first among equals.
 pub fn largest_newer_first(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
-    Reverse(read::set_wanted(a)).cmp(&Reverse(read::set_wanted(b))).then_with(|| age_order(b, a))
+    Reverse(read::set_wanted(a))
+        .cmp(&Reverse(read::set_wanted(b)))
+        .then_with(|| age_order(b, a))
 }
 
 /// Largest first, and the older first among equals.
 pub fn largest_older_first(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
-    Reverse(read::set_wanted(a)).cmp(&Reverse(read::set_wanted(b))).then_with(|| age_order(a, b))
+    Reverse(read::set_wanted(a))
+        .cmp(&Reverse(read::set_wanted(b)))
+        .then_with(|| age_order(a, b))
 }

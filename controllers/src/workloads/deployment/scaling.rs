@@ -1,4 +1,5 @@
-//! Scaling a Deployment outside of a rollout: one ReplicaSet takes the whole change, several share it in proportion.
+//! Scaling a Deployment outside of a rollout: one ReplicaSet takes the whole change, several share
+//! it in proportion.
 
 use std::sync::Arc;
 
@@ -10,7 +11,10 @@ use super::{annotations, read};
 /// Whether the Deployment was resized since its ReplicaSets were last scaled.
 pub fn is_due(rollout: &Rollout<'_>) -> bool {
     let wanted = read::wanted(rollout.deployment);
-    active(rollout).iter().filter_map(|set| annotations::desired_replicas(set)).any(|desired| desired != wanted)
+    active(rollout)
+        .iter()
+        .filter_map(|set| annotations::desired_replicas(set))
+        .any(|desired| desired != wanted)
 }
 
 fn active(rollout: &Rollout<'_>) -> Vec<Arc<ReplicaSet>> {
@@ -40,7 +44,8 @@ pub fn plan(rollout: &mut Rollout<'_>) {
     }
 }
 
-/// The ReplicaSet that stands for the whole Deployment: the only one with a size, or else the newest.
+/// The ReplicaSet that stands for the whole Deployment: the only one with a size, or else the
+/// newest.
 fn active_or_latest(rollout: &Rollout<'_>) -> Option<Arc<ReplicaSet>> {
     let mut active = active(rollout);
     match active.len() {
@@ -64,7 +69,8 @@ fn is_saturated(rollout: &Rollout<'_>) -> bool {
         && read::set_available(new) == wanted
 }
 
-/// Shares the change among the ReplicaSets by their sizes; what rounding leaves over goes to the largest.
+/// Shares the change among the ReplicaSets by their sizes; what rounding leaves over goes to the
+/// largest.
 fn proportionally(rollout: &mut Rollout<'_>) {
     let mut sets = active(rollout);
     let present = read::total(&sets, read::set_wanted);
@@ -100,7 +106,11 @@ fn share_of(set: &ReplicaSet, rollout: &Rollout<'_>, change: i32, given: i32) ->
     }
     let fraction = fraction_of(set, rollout);
     let rest = change - given;
-    if change > 0 { fraction.min(rest) } else { fraction.max(rest) }
+    if change > 0 {
+        fraction.min(rest)
+    } else {
+        fraction.max(rest)
+    }
 }
 
 /// What a ReplicaSet would gain or lose if it kept its part of the whole.
@@ -111,8 +121,10 @@ fn fraction_of(set: &ReplicaSet, rollout: &Rollout<'_>) -> i32 {
     }
     let status = rollout.deployment.status.as_ref();
     let observed = || status.and_then(|status| status.replicas);
-    let Some(whole_before) =
-        annotations::max_replicas(set).filter(|count| *count != 0).or_else(observed).filter(|count| *count != 0)
+    let Some(whole_before) = annotations::max_replicas(set)
+        .filter(|count| *count != 0)
+        .or_else(observed)
+        .filter(|count| *count != 0)
     else {
         return 0;
     };
@@ -146,14 +158,18 @@ mod tests {
         ];
         for (before, surge, after, sizes, expected) in cases {
             let earlier = deployment(before, IntOrString::Int(surge), IntOrString::Int(1));
-            let sets =
-                [set(&earlier, "nginx:1", 1, 100, sizes[0], sizes[0]), set(&earlier, "nginx:2", 2, 50, sizes[1], 0)];
+            let sets = [
+                set(&earlier, "nginx:1", 1, 100, sizes[0], sizes[0]),
+                set(&earlier, "nginx:2", 2, 50, sizes[1], 0),
+            ];
             let later = deployment(after, IntOrString::Int(surge), IntOrString::Int(1));
             let mut rollout = Rollout::new(&later, &sets);
             assert!(is_due(&rollout));
             plan(&mut rollout);
-            let planned =
-                [read::set_wanted(&rollout.old[0]), read::set_wanted(rollout.new.as_ref().expect("a new set"))];
+            let planned = [
+                read::set_wanted(&rollout.old[0]),
+                read::set_wanted(rollout.new.as_ref().expect("a new set")),
+            ];
             assert_eq!(planned, expected, "{before}+{surge} -> {after}, {sizes:?}");
         }
     }
@@ -161,7 +177,10 @@ mod tests {
     #[test]
     fn a_saturated_new_set_ends_the_old_ones() {
         let deployment = deployment(3, IntOrString::Int(1), IntOrString::Int(0));
-        let sets = [set(&deployment, "nginx:1", 1, 100, 1, 1), set(&deployment, "nginx:2", 2, 50, 3, 3)];
+        let sets = [
+            set(&deployment, "nginx:1", 1, 100, 1, 1),
+            set(&deployment, "nginx:2", 2, 50, 3, 3),
+        ];
         let mut rollout = Rollout::new(&deployment, &sets);
         assert!(!is_due(&rollout));
         plan(&mut rollout);

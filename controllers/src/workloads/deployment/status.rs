@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet, ReplicaSetCondition};
+use k8s_openapi::api::apps::v1::{
+    Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet, ReplicaSetCondition,
+};
 
 use super::read;
 use super::rollout::Rollout;
@@ -23,7 +25,11 @@ const PAUSED: &str = "DeploymentPaused";
 const RESUMED: &str = "DeploymentResumed";
 
 pub fn condition<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.as_ref()?.iter().find(|one| one.type_.as_deref() == Some(kind))
+    status
+        .conditions
+        .as_ref()?
+        .iter()
+        .find(|one| one.type_.as_deref() == Some(kind))
 }
 
 fn progressing(status: &DeploymentStatus) -> Option<&DeploymentCondition> {
@@ -34,7 +40,13 @@ fn has_reason(condition: Option<&DeploymentCondition>, reason: &str) -> bool {
     condition.is_some_and(|condition| condition.reason.as_deref() == Some(reason))
 }
 
-fn make(kind: &str, status: &str, reason: &str, message: String, now: Timestamp) -> DeploymentCondition {
+fn make(
+    kind: &str,
+    status: &str,
+    reason: &str,
+    message: String,
+    now: Timestamp,
+) -> DeploymentCondition {
     DeploymentCondition {
         type_: Some(kind.to_owned()),
         status: Some(status.to_owned()),
@@ -45,7 +57,8 @@ fn make(kind: &str, status: &str, reason: &str, message: String, now: Timestamp)
     }
 }
 
-/// Sets a condition. One that says the same already stays as it is; one that keeps its status keeps its transition time.
+/// Sets a condition. One that says the same already stays as it is; one that keeps its status keeps
+/// its transition time.
 fn set(status: &mut DeploymentStatus, mut condition: DeploymentCondition) {
     let conditions = status.conditions.get_or_insert_default();
     if let Some(present) = conditions.iter().find(|one| one.type_ == condition.type_)
@@ -66,9 +79,12 @@ fn remove(status: &mut DeploymentStatus, kind: &str) {
     }
 }
 
-/// Notes on `status` that the Deployment was paused or resumed, so that its progress clock stands still meanwhile.
+/// Notes on `status` that the Deployment was paused or resumed, so that its progress clock stands
+/// still meanwhile.
 pub fn note_pause(deployment: &Deployment, status: &mut DeploymentStatus, now: Timestamp) {
-    if read::progress_deadline(deployment).is_none() || has_reason(progressing(status), DEADLINE_EXCEEDED) {
+    if read::progress_deadline(deployment).is_none()
+        || has_reason(progressing(status), DEADLINE_EXCEEDED)
+    {
         return;
     }
     let noted = has_reason(progressing(status), PAUSED);
@@ -77,7 +93,10 @@ pub fn note_pause(deployment: &Deployment, status: &mut DeploymentStatus, now: T
         (false, true) => (RESUMED, "Deployment is resumed"),
         _ => return,
     };
-    set(status, make(PROGRESSING, "Unknown", reason, message.to_owned(), now));
+    set(
+        status,
+        make(PROGRESSING, "Unknown", reason, message.to_owned(), now),
+    );
 }
 
 /// Notes on `status` where the new ReplicaSet came from: this plan makes it, or it was found.
@@ -91,10 +110,16 @@ pub fn note_new_set(rollout: &Rollout<'_>, status: &mut DeploymentStatus, now: T
     let name = meta::name(&new.metadata);
     if rollout.created {
         let message = format!("Created new replica set {name:?}");
-        set(status, make(PROGRESSING, "True", NEW_SET_CREATED, message, now));
+        set(
+            status,
+            make(PROGRESSING, "True", NEW_SET_CREATED, message, now),
+        );
     } else if progressing(status).is_none() {
         let message = format!("Found new replica set {name:?}");
-        set(status, make(PROGRESSING, "True", NEW_SET_FOUND, message, now));
+        set(
+            status,
+            make(PROGRESSING, "True", NEW_SET_FOUND, message, now),
+        );
     }
 }
 
@@ -102,17 +127,28 @@ pub fn note_new_set(rollout: &Rollout<'_>, status: &mut DeploymentStatus, now: T
 pub fn create_failed(deployment: &Deployment, message: String, now: Timestamp) -> DeploymentStatus {
     let mut status = deployment.status.clone().unwrap_or_default();
     if read::progress_deadline(deployment).is_some() {
-        set(&mut status, make(PROGRESSING, "False", SET_CREATE_ERROR, message, now));
+        set(
+            &mut status,
+            make(PROGRESSING, "False", SET_CREATE_ERROR, message, now),
+        );
     }
     status
 }
 
-/// The status by the ReplicaSets as they are, conditions carried over from `before` and Available evaluated anew.
-pub fn counts(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp) -> DeploymentStatus {
+/// The status by the ReplicaSets as they are, conditions carried over from `before` and Available
+/// evaluated anew.
+pub fn counts(
+    rollout: &Rollout<'_>,
+    before: &DeploymentStatus,
+    now: Timestamp,
+) -> DeploymentStatus {
     let deployment = rollout.deployment;
     let available = read::total(rollout.all(), read::set_available);
     let sizes = read::total(rollout.all(), read::set_wanted);
-    let terminating = rollout.all().map(|set| read::set_terminating(set)).sum::<Option<i32>>();
+    let terminating = rollout
+        .all()
+        .map(|set| read::set_terminating(set))
+        .sum::<Option<i32>>();
     let mut status = DeploymentStatus {
         observed_generation: Some(meta::generation(&deployment.metadata)),
         replicas: present(read::total(rollout.all(), read::set_actual)),
@@ -126,11 +162,22 @@ pub fn counts(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp) 
     };
     let enough = read::wanted(deployment) - read::max_unavailable(deployment);
     let (value, reason, message) = if available >= enough {
-        ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
+        (
+            "True",
+            "MinimumReplicasAvailable",
+            "Deployment has minimum availability.",
+        )
     } else {
-        ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
+        (
+            "False",
+            "MinimumReplicasUnavailable",
+            "Deployment does not have minimum availability.",
+        )
     };
-    set(&mut status, make(AVAILABLE, value, reason, message.to_owned(), now));
+    set(
+        &mut status,
+        make(AVAILABLE, value, reason, message.to_owned(), now),
+    );
     status
 }
 
@@ -149,11 +196,16 @@ pub fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
 }
 
 /// The status during and after a rollout: `counts`, and how the rollout progresses.
-pub fn rollout(rollout: &Rollout<'_>, before: &DeploymentStatus, now: Timestamp) -> DeploymentStatus {
+pub fn rollout(
+    rollout: &Rollout<'_>,
+    before: &DeploymentStatus,
+    now: Timestamp,
+) -> DeploymentStatus {
     let deployment = rollout.deployment;
     let mut status = counts(rollout, before, now);
     let current = progressing(before).cloned();
-    let rests = status.replicas == status.updated_replicas && has_reason(current.as_ref(), NEW_SET_AVAILABLE);
+    let rests = status.replicas == status.updated_replicas
+        && has_reason(current.as_ref(), NEW_SET_AVAILABLE);
     if read::progress_deadline(deployment).is_none() {
         remove(&mut status, PROGRESSING);
     } else if !rests {
@@ -180,11 +232,15 @@ fn evaluate_progress(
     };
     if is_complete(deployment, status) {
         let message = format!("{subject} has successfully progressed.");
-        set(status, make(PROGRESSING, "True", NEW_SET_AVAILABLE, message, now));
+        set(
+            status,
+            make(PROGRESSING, "True", NEW_SET_AVAILABLE, message, now),
+        );
     } else if has_progressed(before, status) {
         let message = format!("{subject} is progressing.");
         let mut condition = make(PROGRESSING, "True", SET_UPDATED, message, now);
-        // Each bit of progress restarts the clock: the condition is made anew even if it says the same.
+        // Each bit of progress restarts the clock: the condition is made anew even if it says the
+        // same.
         if let Some(current) = current.filter(|current| current.status.as_deref() == Some("True")) {
             condition.last_transition_time = current.last_transition_time;
         }
@@ -192,13 +248,17 @@ fn evaluate_progress(
         set(status, condition);
     } else if has_timed_out(deployment, before, now) {
         let message = format!("{subject} has timed out progressing.");
-        set(status, make(PROGRESSING, "False", DEADLINE_EXCEEDED, message, now));
+        set(
+            status,
+            make(PROGRESSING, "False", DEADLINE_EXCEEDED, message, now),
+        );
     }
 }
 
 fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
     let count = |value: Option<i32>| value.unwrap_or(0);
-    let old_pods = |status: &DeploymentStatus| count(status.replicas) - count(status.updated_replicas);
+    let old_pods =
+        |status: &DeploymentStatus| count(status.replicas) - count(status.updated_replicas);
     count(after.updated_replicas) > count(before.updated_replicas)
         || old_pods(after) < old_pods(before)
         || count(after.ready_replicas) > count(before.ready_replicas)
@@ -208,7 +268,9 @@ fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
 fn deadline(deployment: &Deployment, condition: &DeploymentCondition) -> Option<Timestamp> {
     let seconds = read::progress_deadline(deployment)?;
     let since = condition.last_update_time.as_ref()?.0;
-    since.checked_add(SignedDuration::from_secs(seconds.into())).ok()
+    since
+        .checked_add(SignedDuration::from_secs(seconds.into()))
+        .ok()
 }
 
 fn has_timed_out(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> bool {
@@ -221,7 +283,11 @@ fn has_timed_out(deployment: &Deployment, status: &DeploymentStatus, now: Timest
 }
 
 /// When to requeue a rollout that may stop progressing, if nothing else happens.
-pub fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
+pub fn requeue_after(
+    deployment: &Deployment,
+    status: &DeploymentStatus,
+    now: Timestamp,
+) -> Option<Duration> {
     let condition = progressing(status)?;
     if is_complete(deployment, status) || has_reason(Some(condition), DEADLINE_EXCEEDED) {
         return None;
@@ -235,13 +301,20 @@ pub fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Ti
 fn replica_failure(rollout: &Rollout<'_>) -> Option<ReplicaSetCondition> {
     fn failure(set: &ReplicaSet) -> Option<&ReplicaSetCondition> {
         let conditions = set.status.as_ref()?.conditions.as_ref()?;
-        conditions.iter().find(|one| one.type_.as_deref() == Some(REPLICA_FAILURE))
+        conditions
+            .iter()
+            .find(|one| one.type_.as_deref() == Some(REPLICA_FAILURE))
     }
     let new = rollout.new.as_deref().and_then(failure);
-    new.or_else(|| rollout.all().find_map(|set| failure(set))).cloned()
+    new.or_else(|| rollout.all().find_map(|set| failure(set)))
+        .cloned()
 }
 
-fn set_failure(status: &mut DeploymentStatus, before: &DeploymentStatus, failure: ReplicaSetCondition) {
+fn set_failure(
+    status: &mut DeploymentStatus,
+    before: &DeploymentStatus,
+    failure: ReplicaSetCondition,
+) {
     let condition = DeploymentCondition {
         type_: failure.type_,
         status: failure.status,
@@ -255,7 +328,10 @@ fn set_failure(status: &mut DeploymentStatus, before: &DeploymentStatus, failure
     conditions.push(unchanged.unwrap_or(condition));
 }
 
-fn condition_like(before: &DeploymentStatus, wanted: &DeploymentCondition) -> Option<DeploymentCondition> {
+fn condition_like(
+    before: &DeploymentStatus,
+    wanted: &DeploymentCondition,
+) -> Option<DeploymentCondition> {
     condition(before, wanted.type_.as_deref()?)
         .filter(|present| present.status == wanted.status && present.reason == wanted.reason)
         .cloned()

@@ -1,4 +1,5 @@
-//! The two strategies: replace pods gradually within surge and unavailability, or end all old ones first.
+//! The two strategies: replace pods gradually within surge and unavailability, or end all old ones
+//! first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +13,16 @@ use crate::objects::{Pod, meta, pods};
 /// The pods of each ReplicaSet, by the ReplicaSet's uid.
 pub type PodsBySet = BTreeMap<String, Vec<Arc<Pod>>>;
 
-/// Whether a strategy changed sizes in this step. If it did, the next step waits for what comes of it.
+/// Whether a strategy changed sizes in this step. If it did, the next step waits for what comes of
+/// it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Progress {
     Moved,
     Settled,
 }
 
-/// One step of a rolling update: grow the new ReplicaSet if there is room, or else shrink the old ones.
+/// One step of a rolling update: grow the new ReplicaSet if there is room, or else shrink the old
+/// ones.
 pub fn rolling_update(rollout: &mut Rollout<'_>) -> Progress {
     rollout.create_new();
     if resize_new(rollout) || shrink_old(rollout) {
@@ -37,19 +40,27 @@ fn resize_new(rollout: &mut Rollout<'_>) -> bool {
     if present == wanted {
         return false;
     }
-    let size = if present > wanted { wanted } else { rollout.size_for_new(present) };
+    let size = if present > wanted {
+        wanted
+    } else {
+        rollout.size_for_new(present)
+    };
     rollout.scale(&new, size)
 }
 
-/// Takes from the old ReplicaSets what can go without falling below the pods that must be available: unhealthy pods
-/// first, since they serve nobody.
+/// Takes from the old ReplicaSets what can go without falling below the pods that must be
+/// available: unhealthy pods first, since they serve nobody.
 fn shrink_old(rollout: &mut Rollout<'_>) -> bool {
     if read::total(&rollout.old, read::set_wanted) == 0 {
         return false;
     }
-    let must_be_available = read::wanted(rollout.deployment) - read::max_unavailable(rollout.deployment);
+    let must_be_available =
+        read::wanted(rollout.deployment) - read::max_unavailable(rollout.deployment);
     let existing = read::total(rollout.all(), read::set_wanted);
-    let new_unavailable = rollout.new.as_ref().map_or(0, |new| read::set_wanted(new) - read::set_available(new));
+    let new_unavailable = rollout
+        .new
+        .as_ref()
+        .map_or(0, |new| read::set_wanted(new) - read::set_available(new));
     let may_go = existing - must_be_available - new_unavailable;
     if may_go <= 0 {
         return false;
@@ -61,10 +72,13 @@ fn shrink_old(rollout: &mut Rollout<'_>) -> bool {
 }
 
 fn shrink_unhealthy(rollout: &mut Rollout<'_>, limit: i32) -> i32 {
-    shrink_each(rollout, limit, |set| read::set_wanted(set) - read::set_available(set))
+    shrink_each(rollout, limit, |set| {
+        read::set_wanted(set) - read::set_available(set)
+    })
 }
 
-/// Shrinks the old ReplicaSets, oldest first, each by at most `by(set)`, all together by at most `limit`.
+/// Shrinks the old ReplicaSets, oldest first, each by at most `by(set)`, all together by at most
+/// `limit`.
 fn shrink_each(rollout: &mut Rollout<'_>, limit: i32, by: fn(&ReplicaSet) -> i32) -> i32 {
     let mut gone = 0;
     for set in rollout.old.clone() {
@@ -115,7 +129,8 @@ mod tests {
 
     #[test]
     fn steps_of_a_rolling_update() {
-        // wanted, surge, unavailable, (old size, available), (new size, available) -> old size, new size, moved
+        // wanted, surge, unavailable, (old size, available), (new size, available) -> old size, new
+        // size, moved
         let cases = [
             // Room for surge: the new one grows first.
             (10, 3, 2, (10, 10), (0, 0), 10, 3, true),
@@ -135,14 +150,31 @@ mod tests {
             (3, 1, 0, (0, 0), (5, 5), 0, 3, true),
         ];
         for (wanted, surge, unavailable, old, new, expected_old, expected_new, moved) in cases {
-            let deployment = deployment(wanted, IntOrString::Int(surge), IntOrString::Int(unavailable));
-            let sets =
-                [set(&deployment, "nginx:1", 1, 100, old.0, old.1), set(&deployment, "nginx:2", 2, 50, new.0, new.1)];
+            let deployment = deployment(
+                wanted,
+                IntOrString::Int(surge),
+                IntOrString::Int(unavailable),
+            );
+            let sets = [
+                set(&deployment, "nginx:1", 1, 100, old.0, old.1),
+                set(&deployment, "nginx:2", 2, 50, new.0, new.1),
+            ];
             let mut rollout = Rollout::new(&deployment, &sets);
             let progress = rolling_update(&mut rollout);
-            let sizes = (read::set_wanted(&rollout.old[0]), read::set_wanted(rollout.new.as_ref().expect("a new set")));
-            assert_eq!(sizes, (expected_old, expected_new), "{wanted} {surge} {unavailable} {old:?} {new:?}");
-            assert_eq!(progress == Progress::Moved, moved, "{wanted} {surge} {unavailable} {old:?} {new:?}");
+            let sizes = (
+                read::set_wanted(&rollout.old[0]),
+                read::set_wanted(rollout.new.as_ref().expect("a new set")),
+            );
+            assert_eq!(
+                sizes,
+                (expected_old, expected_new),
+                "{wanted} {surge} {unavailable} {old:?} {new:?}"
+            );
+            assert_eq!(
+                progress == Progress::Moved,
+                moved,
+                "{wanted} {surge} {unavailable} {old:?} {new:?}"
+            );
         }
     }
 

@@ -35,17 +35,35 @@ impl Reconciler for Evictor {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let waited = self.waiting.lock().remove(key);
-        let Some(pod) = self.view.pods.get_key(key).filter(|pod| pods::is_active(pod)) else { return Ok(None) };
+        let Some(pod) = self
+            .view
+            .pods
+            .get_key(key)
+            .filter(|pod| pods::is_active(pod))
+        else {
+            return Ok(None);
+        };
         let Some(eviction) = self.view.eviction(&pod) else {
             if waited.as_deref() == Some(pod.uid()) {
-                self.events.normal(&reference(pod.as_ref()), EVENT_REASON, "Cancelling deletion".to_owned());
+                self.events.normal(
+                    &reference(pod.as_ref()),
+                    EVENT_REASON,
+                    "Cancelling deletion".to_owned(),
+                );
             }
             return Ok(None);
         };
-        let report = || eviction.rules.iter().for_each(|rule| self.rule_queue.add_after(rule.key(), STATUS_DELAY));
+        let report = || {
+            eviction
+                .rules
+                .iter()
+                .for_each(|rule| self.rule_queue.add_after(rule.key(), STATUS_DELAY))
+        };
         report();
         if let Ok(left) = Duration::try_from(eviction.time.duration_since(Timestamp::now())) {
-            self.waiting.lock().insert(key.clone(), pod.uid().to_owned());
+            self.waiting
+                .lock()
+                .insert(key.clone(), pod.uid().to_owned());
             return Ok(Some(left.min(MAX_WAIT)));
         }
         match self.evict(&pod).await {
@@ -53,7 +71,12 @@ impl Reconciler for Evictor {
             outcome => outcome?,
         }
         for rule in &eviction.rules {
-            *self.view.evicted.lock().entry(rule.uid().to_owned()).or_default() += 1;
+            *self
+                .view
+                .evicted
+                .lock()
+                .entry(rule.uid().to_owned())
+                .or_default() += 1;
         }
         report();
         Ok(None)
@@ -62,7 +85,11 @@ impl Reconciler for Evictor {
 
 impl Evictor {
     async fn evict(&self, pod: &Pod) -> Result<(), keelson_client::Error> {
-        self.events.normal(&reference(pod), EVENT_REASON, "Marking for deletion".to_owned());
+        self.events.normal(
+            &reference(pod),
+            EVENT_REASON,
+            "Marking for deletion".to_owned(),
+        );
         let condition = json!({
             "type": "DisruptionTarget",
             "status": "True",
@@ -70,8 +97,14 @@ impl Evictor {
             "message": "Device Taint manager: deleting due to NoExecute taint",
             "lastTransitionTime": meta::time(Timestamp::now()),
         });
-        let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [condition]}}));
-        let (api, name) = (self.client.namespaced::<Pod>(meta::namespace(&pod.metadata)), meta::name(&pod.metadata));
+        let patch = Patch::Strategic(
+            json!({"metadata": {"uid": pod.uid()}, "status": {"conditions": [condition]}}),
+        );
+        let (api, name) = (
+            self.client
+                .namespaced::<Pod>(meta::namespace(&pod.metadata)),
+            meta::name(&pod.metadata),
+        );
         api.patch_status(name, &patch).await?;
         api.delete(name, &DeleteOptions::of_uid(pod.uid())).await
     }

@@ -1,7 +1,8 @@
-//! The device taint eviction controller (KEP-5055): deletes the pods that use a device with a NoExecute taint, whether the taint is
-//! in a ResourceSlice or in a DeviceTaintRule.
+//! The device taint eviction controller (KEP-5055): deletes the pods that use a device with a
+//! NoExecute taint, whether the taint is in a ResourceSlice or in a DeviceTaintRule.
 //!
-//! A toleration counts from the taint's `timeAdded`, so a restart of the controller neither hastens nor delays an eviction.
+//! A toleration counts from the taint's `timeAdded`, so a restart of the controller neither hastens
+//! nor delays an eviction.
 
 mod evictor;
 mod plan;
@@ -22,10 +23,15 @@ use view::{View, consumer_keys};
 const NAME: &str = "device-taint-eviction-controller";
 const WORKERS: usize = 4;
 
-pub const ENTRY: Entry = Entry { name: NAME, prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry {
+    name: NAME,
+    prepare: |_| entry::ready(start),
+};
 
 async fn start(context: Arc<Context>) {
-    let of_slices = InformerOptions::default().index(view::POOL, view::pool_of).transform(keep_only_taints);
+    let of_slices = InformerOptions::default()
+        .index(view::POOL, view::pool_of)
+        .transform(keep_only_taints);
     let view = Arc::new(View {
         pods: context.informer(),
         claims: context.informer(),
@@ -33,7 +39,12 @@ async fn start(context: Arc<Context>) {
         rules: context.own_informer(InformerOptions::default()),
         evicted: Default::default(),
     });
-    tokio::join!(view.pods.synced(), view.claims.synced(), view.slices.synced(), view.rules.synced());
+    tokio::join!(
+        view.pods.synced(),
+        view.claims.synced(),
+        view.slices.synced(),
+        view.rules.synced()
+    );
     let (pod_queue, rule_queue) = (context.queue(), context.queue());
     let evictor = evictor::Evictor {
         client: context.client.clone(),
@@ -42,7 +53,10 @@ async fn start(context: Arc<Context>) {
         rule_queue: rule_queue.clone(),
         waiting: Default::default(),
     };
-    let reporter = status::Reporter { client: context.client.clone(), view: view.clone() };
+    let reporter = status::Reporter {
+        client: context.client.clone(),
+        view: view.clone(),
+    };
     context.start_workers(NAME, WORKERS, &pod_queue, Arc::new(evictor));
     context.start_workers(NAME, 1, &rule_queue, Arc::new(reporter));
     context.spawn_vital(NAME, async move {
@@ -60,7 +74,11 @@ async fn start(context: Arc<Context>) {
 fn keep_only_taints(slice: &mut ResourceSlice) {
     slice.spec.shared_counters = None;
     for device in slice.spec.devices.iter_mut().flatten() {
-        *device = Device { name: std::mem::take(&mut device.name), taints: device.taints.take(), ..Device::default() };
+        *device = Device {
+            name: std::mem::take(&mut device.name),
+            taints: device.taints.take(),
+            ..Device::default()
+        };
     }
 }
 
@@ -69,25 +87,43 @@ fn queue_consumers(claim: &ResourceClaim, queue: &WorkQueue<ObjectKey>) {
 }
 
 async fn follow_slices(view: &View, pod_queue: &WorkQueue<ObjectKey>) {
-    let is_tainted = |slice: &ResourceSlice| slice.spec.devices.iter().flatten().any(|device| device.taints.is_some());
+    let is_tainted = |slice: &ResourceSlice| {
+        slice
+            .spec
+            .devices
+            .iter()
+            .flatten()
+            .any(|device| device.taints.is_some())
+    };
     let mut changes = view.slices.subscribe_to(is_tainted);
     while changes.batch().await.is_some() {
-        view.claims.store().values().for_each(|claim| queue_consumers(claim, pod_queue));
+        view.claims
+            .store()
+            .values()
+            .for_each(|claim| queue_consumers(claim, pod_queue));
     }
 }
 
-async fn follow_rules(view: &View, pod_queue: &WorkQueue<ObjectKey>, rule_queue: &WorkQueue<ObjectKey>) {
+async fn follow_rules(
+    view: &View,
+    pod_queue: &WorkQueue<ObjectKey>,
+    rule_queue: &WorkQueue<ObjectKey>,
+) {
     let mut changes = view.rules.subscribe();
     while let Some(event) = changes.next().await {
         match event {
-            Event::Applied { old: Some(old), new }
-                if (old.uid(), old.metadata.generation) == (new.uid(), new.metadata.generation) =>
-            {
+            Event::Applied {
+                old: Some(old),
+                new,
+            } if (old.uid(), old.metadata.generation) == (new.uid(), new.metadata.generation) => {
                 continue;
             }
             Event::Applied { new: rule, .. } | Event::Deleted(rule) => rule_queue.add(rule.key()),
             Event::Resync => follow::all(&view.rules, rule_queue),
         }
-        view.claims.store().values().for_each(|claim| queue_consumers(claim, pod_queue));
+        view.claims
+            .store()
+            .values()
+            .for_each(|claim| queue_consumers(claim, pod_queue));
     }
 }

@@ -14,7 +14,8 @@ use crate::framework::{Error, Reconciler};
 use crate::objects::meta;
 
 const CONDITION: &str = "EvictionInProgress";
-/// Pods that wait for their eviction may also end by themselves, so they are counted again after this time.
+/// Pods that wait for their eviction may also end by themselves, so they are counted again after
+/// this time.
 const RECOUNT: Duration = Duration::from_secs(10);
 
 pub struct Reporter {
@@ -28,7 +29,10 @@ impl Reconciler for Reporter {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let Some(rule) = self.view.rules.get_key(key) else {
             let rules = self.view.rules.store();
-            self.view.evicted.lock().retain(|uid, _| rules.values().any(|rule| rule.uid() == uid));
+            self.view
+                .evicted
+                .lock()
+                .retain(|uid, _| rules.values().any(|rule| rule.uid() == uid));
             return Ok(None);
         };
         let shown = rule
@@ -37,11 +41,13 @@ impl Reconciler for Reporter {
             .flat_map(|status| &status.conditions)
             .flatten()
             .find(|condition| condition.type_ == CONDITION);
-        let shown = shown.filter(|condition| condition.observed_generation == rule.metadata.generation);
+        let shown =
+            shown.filter(|condition| condition.observed_generation == rule.metadata.generation);
         if shown.is_some() && rule.spec.taint.effect == NO_EFFECT {
             return Ok(None);
         }
-        let (status, reason, message) = self.view.progress(&rule).condition(&rule.spec.taint.effect);
+        let (status, reason, message) =
+            self.view.progress(&rule).condition(&rule.spec.taint.effect);
         if shown.is_none_or(|shown| shown.reason != reason || shown.message != message) {
             let condition = json!({
                 "type": CONDITION,
@@ -51,8 +57,12 @@ impl Reconciler for Reporter {
                 "observedGeneration": rule.metadata.generation,
                 "lastTransitionTime": meta::time(Timestamp::now()),
             });
-            let patch = json!({"metadata": {"uid": rule.uid()}, "status": {"conditions": [condition]}});
-            self.client.all::<DeviceTaintRule>().patch_status(&key.name, &Patch::Strategic(patch)).await?;
+            let patch =
+                json!({"metadata": {"uid": rule.uid()}, "status": {"conditions": [condition]}});
+            self.client
+                .all::<DeviceTaintRule>()
+                .patch_status(&key.name, &Patch::Strategic(patch))
+                .await?;
         }
         Ok((status == "True").then_some(RECOUNT))
     }

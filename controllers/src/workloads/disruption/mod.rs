@@ -19,7 +19,10 @@ use stale::Stale;
 
 const WORKERS: usize = 2;
 
-pub const ENTRY: Entry = Entry { name: "disruption-controller", prepare: |_| entry::ready(start) };
+pub const ENTRY: Entry = Entry {
+    name: "disruption-controller",
+    prepare: |_| entry::ready(start),
+};
 
 async fn start(context: Arc<Context>) {
     let (queue, stale) = (context.queue(), context.queue());
@@ -29,8 +32,14 @@ async fn start(context: Arc<Context>) {
     tokio::join!(budgets.synced(), pods.synced(), controller.sizes.synced());
     context.start_workers(ENTRY.name, WORKERS, &queue, controller.clone());
     context.spawn_vital(ENTRY.name, follow::objects(budgets.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, follow_pods(pods.clone(), budgets, queue, controller));
-    let forgetting = Arc::new(Stale { client: context.client.clone(), pods: pods.clone() });
+    context.spawn_vital(
+        ENTRY.name,
+        follow_pods(pods.clone(), budgets, queue, controller),
+    );
+    let forgetting = Arc::new(Stale {
+        client: context.client.clone(),
+        pods: pods.clone(),
+    });
     context.start_workers("stale-pod-disruption", 1, &stale, forgetting);
     context.spawn_vital(ENTRY.name, stale::follow_pods(pods, stale));
 }
@@ -50,7 +59,12 @@ async fn follow_pods(
 ) {
     let counted = |pod: &Pod| {
         let owner = meta::controller_of(&pod.metadata).map(|owner| owner.uid.clone());
-        (pods::is_ready(pod), pod.metadata.deletion_timestamp.is_some(), pod.metadata.labels.clone(), owner)
+        (
+            pods::is_ready(pod),
+            pod.metadata.deletion_timestamp.is_some(),
+            pod.metadata.labels.clone(),
+            owner,
+        )
     };
     let changed = |old: Option<&Pod>, new: &Pod| {
         if old.is_some_and(|old| counted(old) == counted(new)) {
@@ -58,16 +72,27 @@ async fn follow_pods(
         }
         let all = budgets.store();
         let namespace = meta::namespace(&new.metadata);
-        let covering: Vec<_> = all.namespace(namespace).filter(|budget| covers(budget, new)).collect();
+        let covering: Vec<_> = all
+            .namespace(namespace)
+            .filter(|budget| covers(budget, new))
+            .collect();
         if let [first, _, ..] = covering.as_slice() {
             let (name, chosen) = (meta::name(&new.metadata), meta::name(&first.metadata));
             let message = format!(
                 "Pod {namespace:?}/{name:?} matches multiple PodDisruptionBudgets.  Chose {chosen:?} arbitrarily."
             );
-            controller.events.warning(&reference(new), "MultiplePodDisruptionBudgets", message);
+            controller
+                .events
+                .warning(&reference(new), "MultiplePodDisruptionBudgets", message);
         }
-        let former = old.iter().flat_map(|old| all.namespace(namespace).filter(|budget| covers(budget, old)));
-        covering.into_iter().chain(former).for_each(|budget| queue.add(budget.key()));
+        let former = old.iter().flat_map(|old| {
+            all.namespace(namespace)
+                .filter(|budget| covers(budget, old))
+        });
+        covering
+            .into_iter()
+            .chain(former)
+            .for_each(|budget| queue.add(budget.key()));
     };
     follow::changes_beside(&pods, &budgets, &queue, changed).await;
 }

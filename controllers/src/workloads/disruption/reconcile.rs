@@ -35,27 +35,42 @@ impl Budgets {
         }
     }
 
-    /// The application's size for a budget that is about a share of it, and else the number of its pods.
-    async fn size(&self, budget: &PodDisruptionBudget, pods: &[Arc<Pod>]) -> Result<usize, size::Error> {
+    /// The application's size for a budget that is about a share of it, and else the number of its
+    /// pods.
+    async fn size(
+        &self,
+        budget: &PodDisruptionBudget,
+        pods: &[Arc<Pod>],
+    ) -> Result<usize, size::Error> {
         if !budget.spec.as_ref().is_some_and(plan::is_relative) {
             return Ok(pods.len());
         }
         let size = self.sizes.of(pods).await?;
         if size.has_unmanaged {
-            let selector = serde_json::to_value(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
-            let selector = selector.ok().and_then(|selector| Selector::from_value(&selector).ok());
+            let selector =
+                serde_json::to_value(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
+            let selector = selector
+                .ok()
+                .and_then(|selector| Selector::from_value(&selector).ok());
             let message = format!(
                 "Pods selected by this PodDisruptionBudget (selector: {}) were found to be unmanaged. As a result, the \
                  status of the PDB cannot be calculated correctly, which may result in undefined behavior. To account for \
                  these pods please set \".spec.minAvailable\" field of the PDB to an integer value.",
-                selector.map(|selector| selector.to_string()).unwrap_or_default()
+                selector
+                    .map(|selector| selector.to_string())
+                    .unwrap_or_default()
             );
-            self.events.warning(&reference(budget), "UnmanagedPods", message);
+            self.events
+                .warning(&reference(budget), "UnmanagedPods", message);
         }
         Ok(size.pods)
     }
 
-    async fn write(&self, budget: &PodDisruptionBudget, status: &PodDisruptionBudgetStatus) -> Result<(), Error> {
+    async fn write(
+        &self,
+        budget: &PodDisruptionBudget,
+        status: &PodDisruptionBudgetStatus,
+    ) -> Result<(), Error> {
         Ok(patching::write_status(&self.client, budget, budget.status.as_ref(), status).await?)
     }
 }
@@ -69,18 +84,24 @@ impl Reconciler for Budgets {
         };
         let about = reference(budget.as_ref());
         let snapshot = self.pods.store();
-        let pods: Vec<Arc<Pod>> =
-            snapshot.namespace(&key.namespace).filter(|pod| super::covers(&budget, pod)).cloned().collect();
+        let pods: Vec<Arc<Pod>> = snapshot
+            .namespace(&key.namespace)
+            .filter(|pod| super::covers(&budget, pod))
+            .cloned()
+            .collect();
         if pods.is_empty() {
-            self.events.normal(&about, "NoPods", "No matching pods found");
+            self.events
+                .normal(&about, "NoPods", "No matching pods found");
         }
         let now = Timestamp::now();
         let size = match self.size(&budget, &pods).await {
             Ok(size) => size,
             Err(error) => {
                 let message = format!("Failed to calculate the number of expected pods: {error}");
-                self.events.warning(&about, "CalculateExpectedPodCountFailed", message);
-                self.write(&budget, &plan::unknown(&budget, &error.to_string(), now)).await?;
+                self.events
+                    .warning(&about, "CalculateExpectedPodCountFailed", message);
+                self.write(&budget, &plan::unknown(&budget, &error.to_string(), now))
+                    .await?;
                 return match error {
                     size::Error::Scale(scales::Error::Client(error)) => Err(error.into()),
                     _ => Ok(None),
@@ -93,9 +114,14 @@ impl Reconciler for Budgets {
         let granted = plan::granted(&budget, &pods, now);
         for pod in &granted.overdue {
             let message = format!("Pod was expected by PDB {key} to be deleted but it wasn't");
-            self.events.warning(&reference(pod.as_ref()), "NotDeleted", message);
+            self.events
+                .warning(&reference(pod.as_ref()), "NotDeleted", message);
         }
-        self.write(&budget, &plan::status(&budget, &pods, plan::expected(spec, size), &granted, now)).await?;
+        self.write(
+            &budget,
+            &plan::status(&budget, &pods, plan::expected(spec, size), &granted, now),
+        )
+        .await?;
         Ok(granted.requeue_after)
     }
 }

@@ -1,4 +1,5 @@
-//! How many pods an application is to have: what its controllers are asked for, by whatever kind they are.
+//! How many pods an application is to have: what its controllers are asked for, by whatever kind
+//! they are.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl Sizes {
 
     /// The sum over the controllers of these pods.
     pub async fn of(&self, pods: &[Arc<Pod>]) -> Result<Size, Error> {
-        // Scales are keyed by the UID of the controller that a pod names. A Deployment's ReplicaSets have the same scale.
+        // Scales are keyed by the UID of the controller that a pod names. A Deployment's
+        // ReplicaSets have the same scale.
         let mut seen: HashMap<&str, Scale> = HashMap::new();
         let mut has_unmanaged = false;
         for pod in pods {
@@ -68,41 +70,67 @@ impl Sizes {
             };
             if !seen.contains_key(owner.uid.as_str()) {
                 let scale = self.scale(meta::namespace(&pod.metadata), owner).await?;
-                let scale = scale.ok_or_else(|| Error::NoController(meta::name(&pod.metadata).to_owned()))?;
+                let scale = scale
+                    .ok_or_else(|| Error::NoController(meta::name(&pod.metadata).to_owned()))?;
                 seen.insert(&owner.uid, scale);
             }
         }
         let scales: HashMap<String, i32> = seen.into_values().collect();
-        let pods = scales.values().map(|scale| usize::try_from(*scale).unwrap_or(0)).sum();
-        Ok(Size { pods, has_unmanaged })
+        let pods = scales
+            .values()
+            .map(|scale| usize::try_from(*scale).unwrap_or(0))
+            .sum();
+        Ok(Size {
+            pods,
+            has_unmanaged,
+        })
     }
 
     /// Returns the controller that scales this owner's pods, and its desired number of replicas.
     async fn scale(&self, namespace: &str, owner: &OwnerReference) -> Result<Option<Scale>, Error> {
-        let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+        let group = owner
+            .api_version
+            .split_once('/')
+            .map_or("", |(group, _)| group);
         Ok(match (group, owner.kind.as_str()) {
             ("apps", "ReplicaSet") => {
-                let Some(set) = find(&self.replica_sets, namespace, owner) else { return Ok(None) };
-                let above = meta::controller_of(&set.metadata).filter(|above| above.kind == "Deployment");
+                let Some(set) = find(&self.replica_sets, namespace, owner) else {
+                    return Ok(None);
+                };
+                let above =
+                    meta::controller_of(&set.metadata).filter(|above| above.kind == "Deployment");
                 let deployment = above.and_then(|above| find(&self.deployments, namespace, above));
                 match deployment {
                     Some(above) => asked(&above.metadata, above.spec.replicas),
                     None => asked(&set.metadata, set.spec.replicas),
                 }
             }
-            ("apps", "StatefulSet") => {
-                find(&self.stateful_sets, namespace, owner).and_then(|set| asked(&set.metadata, set.spec.replicas))
+            ("apps", "StatefulSet") => find(&self.stateful_sets, namespace, owner)
+                .and_then(|set| asked(&set.metadata, set.spec.replicas)),
+            ("", "ReplicationController") => {
+                find(&self.controllers, namespace, owner).and_then(|controller| {
+                    asked(&controller.metadata, controller.spec.as_ref()?.replicas)
+                })
             }
-            ("", "ReplicationController") => find(&self.controllers, namespace, owner)
-                .and_then(|controller| asked(&controller.metadata, controller.spec.as_ref()?.replicas)),
             _ => self.scale_of_other(namespace, owner).await?,
         })
     }
 
-    async fn scale_of_other(&self, namespace: &str, owner: &OwnerReference) -> Result<Option<Scale>, Error> {
-        let target = Target { api_version: &owner.api_version, kind: &owner.kind, namespace, name: &owner.name };
+    async fn scale_of_other(
+        &self,
+        namespace: &str,
+        owner: &OwnerReference,
+    ) -> Result<Option<Scale>, Error> {
+        let target = Target {
+            api_version: &owner.api_version,
+            kind: &owner.kind,
+            namespace,
+            name: &owner.name,
+        };
         match self.others.get(target).await {
-            Ok(scale) if scale.uid() == owner.uid => Ok(Some((owner.uid.clone(), scale.spec.replicas))),
+            Ok(scale) if scale.uid() == owner.uid => {
+                Ok(Some((owner.uid.clone(), scale.spec.replicas)))
+            }
             Ok(_) => Ok(None),
             Err(scales::Error::Client(error)) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
@@ -110,7 +138,11 @@ impl Sizes {
     }
 }
 
-fn find<K: Shared>(objects: &Informer<K>, namespace: &str, reference: &OwnerReference) -> Option<Arc<K>> {
+fn find<K: Shared>(
+    objects: &Informer<K>,
+    namespace: &str,
+    reference: &OwnerReference,
+) -> Option<Arc<K>> {
     let object = objects.get(namespace, &reference.name)?;
     (meta::uid(object.metadata()) == reference.uid).then_some(object)
 }

@@ -25,7 +25,10 @@ fn time_left(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if condition.status != "True" || condition.reason.as_deref() == Some(BY_AGENT) {
         return None;
     }
-    let since = condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
+    let since = condition
+        .last_transition_time
+        .as_ref()
+        .map_or(Timestamp::UNIX_EPOCH, |time| time.0);
     Some(Duration::try_from(TIMEOUT - now.duration_since(since)).unwrap_or_default())
 }
 
@@ -38,7 +41,9 @@ impl Reconciler for Stale {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
-        let Some(pod) = self.pods.get_key(key) else { return Ok(None) };
+        let Some(pod) = self.pods.get_key(key) else {
+            return Ok(None);
+        };
         let now = Timestamp::now();
         match time_left(&pod, now) {
             None => return Ok(None),
@@ -52,7 +57,12 @@ impl Reconciler for Stale {
                 "lastTransitionTime": meta::time(now),
             }]},
         }));
-        match self.client.namespaced::<Pod>(&key.namespace).patch_status(&key.name, &patch).await {
+        match self
+            .client
+            .namespaced::<Pod>(&key.namespace)
+            .patch_status(&key.name, &patch)
+            .await
+        {
             Err(error) if !error.is_not_found() => Err(error.into()),
             _ => Ok(None),
         }
@@ -90,14 +100,26 @@ mod tests {
             object::<Pod>(json!({"status": {"phase": phase, "conditions": [condition]}}))
         };
         let cases = [
-            (pod("Running", "True", "EvictionByEvictionAPI"), 160, Some(60)),
-            (pod("Running", "True", "EvictionByEvictionAPI"), 999, Some(0)),
+            (
+                pod("Running", "True", "EvictionByEvictionAPI"),
+                160,
+                Some(60),
+            ),
+            (
+                pod("Running", "True", "EvictionByEvictionAPI"),
+                999,
+                Some(0),
+            ),
             (pod("Running", "False", ""), 999, None),
             (pod("Running", "True", BY_AGENT), 999, None),
             (pod("Failed", "True", "EvictionByEvictionAPI"), 999, None),
         ];
         for (pod, now, expected) in cases {
-            assert_eq!(time_left(&pod, at(now)), expected.map(Duration::from_secs), "{pod:?}");
+            assert_eq!(
+                time_left(&pod, at(now)),
+                expected.map(Duration::from_secs),
+                "{pod:?}"
+            );
         }
     }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
-    ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget,
-    MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource, PodsMetricStatus,
+    ExternalMetricSource, ExternalMetricStatus, MetricIdentifier, MetricSpec, MetricStatus,
+    MetricTarget, MetricValueStatus, ObjectMetricSource, ObjectMetricStatus, PodsMetricSource,
+    PodsMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use keelson_client::Client;
@@ -51,20 +52,36 @@ pub struct Failure {
 
 impl Failure {
     fn new(reason: &'static str, what: &str, message: String) -> Failure {
-        Failure { reason, in_sum: format!("failed to get {what}: {message}"), message }
+        Failure {
+            reason,
+            in_sum: format!("failed to get {what}: {message}"),
+            message,
+        }
     }
 }
 
 pub async fn propose(scaled: &Scaled<'_>, metric: &MetricSpec) -> Result<Proposal, Failure> {
     if let Some(source) = &metric.resource {
-        let measured = Measured { resource: &source.name, container: None };
-        let failed = |message| {
-            Failure::new("FailedGetResourceMetric", &format!("{} resource metric value", source.name), message)
+        let measured = Measured {
+            resource: &source.name,
+            container: None,
         };
-        return of_resource(scaled, measured, &source.target).await.map_err(failed);
+        let failed = |message| {
+            Failure::new(
+                "FailedGetResourceMetric",
+                &format!("{} resource metric value", source.name),
+                message,
+            )
+        };
+        return of_resource(scaled, measured, &source.target)
+            .await
+            .map_err(failed);
     }
     if let Some(source) = &metric.container_resource {
-        let measured = Measured { resource: &source.name, container: Some(&source.container) };
+        let measured = Measured {
+            resource: &source.name,
+            container: Some(&source.container),
+        };
         let failed = |message| {
             Failure::new(
                 "FailedGetContainerResourceMetric",
@@ -72,7 +89,9 @@ pub async fn propose(scaled: &Scaled<'_>, metric: &MetricSpec) -> Result<Proposa
                 message,
             )
         };
-        return of_resource(scaled, measured, &source.target).await.map_err(failed);
+        return of_resource(scaled, measured, &source.target)
+            .await
+            .map_err(failed);
     }
     if let Some(source) = &metric.pods {
         return of_pods(scaled, source)
@@ -86,25 +105,42 @@ pub async fn propose(scaled: &Scaled<'_>, metric: &MetricSpec) -> Result<Proposa
     }
     if let Some(source) = &metric.external {
         let what = format!("{} external metric value", source.metric.name);
-        return external(scaled, source).await.map_err(|why| Failure::new("FailedGetExternalMetric", &what, why));
+        return external(scaled, source)
+            .await
+            .map_err(|why| Failure::new("FailedGetExternalMetric", &what, why));
     }
     let message = format!("unknown metric source type {:?}", metric.type_);
-    Err(Failure { reason: "InvalidMetricSourceType", in_sum: message.clone(), message })
+    Err(Failure {
+        reason: "InvalidMetricSourceType",
+        in_sum: message.clone(),
+        message,
+    })
 }
 
-async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &MetricTarget) -> Result<Proposal, String> {
+async fn of_resource(
+    scaled: &Scaled<'_>,
+    measured: Measured<'_>,
+    target: &MetricTarget,
+) -> Result<Proposal, String> {
     let name = measured.resource;
     let value = milli(target.average_value.as_ref());
     let (kind, shown) = match value {
         Some(_) => ("usage", format!("{name} resource")),
-        None => ("utilization", format!("{name} resource utilization (percentage of request)")),
+        None => (
+            "utilization",
+            format!("{name} resource utilization (percentage of request)"),
+        ),
     };
     let count = async {
         let samples = usage::read(scaled.client, scaled.namespace, scaled.selector, measured).await;
-        let samples = samples.map_err(|error| format!("unable to get metrics for resource {name}: {error}"))?;
+        let samples = samples
+            .map_err(|error| format!("unable to get metrics for resource {name}: {error}"))?;
         let aim = match (value, target.average_utilization) {
             (Some(value), _) => Aim::Average(value),
-            (None, Some(percent)) => Aim::Utilization { percent, requests: usage::requests(scaled.pods, measured)? },
+            (None, Some(percent)) => Aim::Utilization {
+                percent,
+                requests: usage::requests(scaled.pods, measured)?,
+            },
             (None, None) => {
                 return Err("invalid resource metric source: neither an average utilization target nor an average \
                             value (usage) target was set"
@@ -112,71 +148,176 @@ async fn of_resource(scaled: &Scaled<'_>, measured: Measured<'_>, target: &Metri
             }
         };
         let is_cpu = name == "cpu";
-        count::replicas(scaled.replicas, scaled.pods, &samples, &aim, is_cpu, scaled.timeout, scaled.now)
+        count::replicas(
+            scaled.replicas,
+            scaled.pods,
+            &samples,
+            &aim,
+            is_cpu,
+            scaled.timeout,
+            scaled.now,
+        )
     };
-    let count = count.await.map_err(|error| format!("failed to get {name} {kind}: {error}"))?;
-    Ok(Proposal { replicas: count.replicas, name: shown, status: status::metric(measured, &count) })
+    let count = count
+        .await
+        .map_err(|error| format!("failed to get {name} {kind}: {error}"))?;
+    Ok(Proposal {
+        replicas: count.replicas,
+        name: shown,
+        status: status::metric(measured, &count),
+    })
 }
 
 async fn of_pods(scaled: &Scaled<'_>, source: &PodsMetricSource) -> Result<Proposal, String> {
     let name = &source.metric.name;
-    let samples = scaled.metric(&source.metric).of_pods(scaled.selector, scaled.now).await;
+    let samples = scaled
+        .metric(&source.metric)
+        .of_pods(scaled.selector, scaled.now)
+        .await;
     let samples = samples.map_err(|why| format!("unable to get metric {name}: {why}"))?;
-    let aim = Aim::Average(milli(source.target.average_value.as_ref()).ok_or("no average value target was set")?);
-    let count = count::replicas(scaled.replicas, scaled.pods, &samples, &aim, false, scaled.timeout, scaled.now)?;
-    let current = MetricValueStatus { average_value: Some(quantity(count.average)), ..Default::default() };
-    let pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
-    let status = MetricStatus { type_: "Pods".to_owned(), pods, ..Default::default() };
-    Ok(Proposal { replicas: count.replicas, name: format!("pods metric {name}"), status })
+    let aim = Aim::Average(
+        milli(source.target.average_value.as_ref()).ok_or("no average value target was set")?,
+    );
+    let count = count::replicas(
+        scaled.replicas,
+        scaled.pods,
+        &samples,
+        &aim,
+        false,
+        scaled.timeout,
+        scaled.now,
+    )?;
+    let current = MetricValueStatus {
+        average_value: Some(quantity(count.average)),
+        ..Default::default()
+    };
+    let pods = Some(PodsMetricStatus {
+        metric: source.metric.clone(),
+        current,
+    });
+    let status = MetricStatus {
+        type_: "Pods".to_owned(),
+        pods,
+        ..Default::default()
+    };
+    Ok(Proposal {
+        replicas: count.replicas,
+        name: format!("pods metric {name}"),
+        status,
+    })
 }
 
 async fn of_object(scaled: &Scaled<'_>, source: &ObjectMetricSource) -> Result<Proposal, String> {
     let (name, about) = (&source.metric.name, &source.described_object);
     let total = scaled.metric(&source.metric).of_object(about).await;
     let total = total.map_err(|why| {
-        format!("unable to get metric {name}: {} on {} {}/{why}", about.kind, scaled.namespace, about.name)
+        format!(
+            "unable to get metric {name}: {} on {} {}/{why}",
+            about.kind, scaled.namespace, about.name
+        )
     })?;
     let (replicas, current) = scaled.by_total(total, &source.target)?;
-    let object = Some(ObjectMetricStatus { metric: source.metric.clone(), described_object: about.clone(), current });
-    let status = MetricStatus { type_: "Object".to_owned(), object, ..Default::default() };
-    Ok(Proposal { replicas, name: format!("{} metric {name}", about.kind), status })
+    let object = Some(ObjectMetricStatus {
+        metric: source.metric.clone(),
+        described_object: about.clone(),
+        current,
+    });
+    let status = MetricStatus {
+        type_: "Object".to_owned(),
+        object,
+        ..Default::default()
+    };
+    Ok(Proposal {
+        replicas,
+        name: format!("{} metric {name}", about.kind),
+        status,
+    })
 }
 
 async fn external(scaled: &Scaled<'_>, source: &ExternalMetricSource) -> Result<Proposal, String> {
     let (name, metric) = (&source.metric.name, scaled.metric(&source.metric));
-    let selector = if source.metric.selector.is_some() { metric.selector()? } else { "nil".to_owned() };
+    let selector = if source.metric.selector.is_some() {
+        metric.selector()?
+    } else {
+        "nil".to_owned()
+    };
     let total = metric.external().await;
-    let total =
-        total.map_err(|why| format!("unable to get external metric {}/{name}/{selector}: {why}", scaled.namespace))?;
+    let total = total.map_err(|why| {
+        format!(
+            "unable to get external metric {}/{name}/{selector}: {why}",
+            scaled.namespace
+        )
+    })?;
     let (replicas, current) = scaled.by_total(total, &source.target)?;
-    let external = Some(ExternalMetricStatus { metric: source.metric.clone(), current });
-    let status = MetricStatus { type_: "External".to_owned(), external, ..Default::default() };
-    Ok(Proposal { replicas, name: format!("external metric {name}({selector})"), status })
+    let external = Some(ExternalMetricStatus {
+        metric: source.metric.clone(),
+        current,
+    });
+    let status = MetricStatus {
+        type_: "External".to_owned(),
+        external,
+        ..Default::default()
+    };
+    Ok(Proposal {
+        replicas,
+        name: format!("external metric {name}({selector})"),
+        status,
+    })
 }
 
 impl Scaled<'_> {
     fn metric<'a>(&'a self, identifier: &'a MetricIdentifier) -> Metric<'a> {
-        Metric { client: self.client, namespace: self.namespace, identifier }
+        Metric {
+            client: self.client,
+            namespace: self.namespace,
+            identifier,
+        }
     }
 
     /// What one value for all pods asks for, and how the status shows it.
-    fn by_total(&self, total: i64, target: &MetricTarget) -> Result<(i32, MetricValueStatus), String> {
+    fn by_total(
+        &self,
+        total: i64,
+        target: &MetricTarget,
+    ) -> Result<(i32, MetricValueStatus), String> {
         let tolerance = self.timeout.tolerance;
-        if let Some(each) =
-            milli(target.average_value.as_ref()).filter(|_| target.type_ != "Value" || target.value.is_none())
+        if let Some(each) = milli(target.average_value.as_ref())
+            .filter(|_| target.type_ != "Value" || target.value.is_none())
         {
             let average = (total as f64 / f64::from(self.present.max(1))).ceil() as i64;
-            let current = MetricValueStatus { average_value: Some(quantity(average)), ..Default::default() };
-            return Ok((count::sharing(self.present, total as f64 / each as f64, tolerance), current));
+            let current = MetricValueStatus {
+                average_value: Some(quantity(average)),
+                ..Default::default()
+            };
+            return Ok((
+                count::sharing(self.present, total as f64 / each as f64, tolerance),
+                current,
+            ));
         }
-        let value = milli(target.value.as_ref()).ok_or("neither a value target nor an average value target was set")?;
-        let replicas = count::in_proportion(self.replicas, self.pods, total as f64 / value as f64, tolerance)?;
-        Ok((replicas, MetricValueStatus { value: Some(quantity(total)), ..Default::default() }))
+        let value = milli(target.value.as_ref())
+            .ok_or("neither a value target nor an average value target was set")?;
+        let replicas = count::in_proportion(
+            self.replicas,
+            self.pods,
+            total as f64 / value as f64,
+            tolerance,
+        )?;
+        Ok((
+            replicas,
+            MetricValueStatus {
+                value: Some(quantity(total)),
+                ..Default::default()
+            },
+        ))
     }
 }
 
 fn milli(value: Option<&WireQuantity>) -> Option<i64> {
-    value?.0.parse::<Quantity>().ok().map(|value| value.milli_value())
+    value?
+        .0
+        .parse::<Quantity>()
+        .ok()
+        .map(|value| value.milli_value())
 }
 
 fn quantity(milli: i64) -> WireQuantity {

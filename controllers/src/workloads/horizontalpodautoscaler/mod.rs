@@ -45,7 +45,9 @@ impl From<&Autoscaling> for Settings {
 pub const ENTRY: Entry = Entry {
     name: "horizontal-pod-autoscaler-controller",
     prepare: |options| {
-        let workers = options.concurrency.concurrent_horizontal_pod_autoscaler_syncs;
+        let workers = options
+            .concurrency
+            .concurrent_horizontal_pod_autoscaler_syncs;
         let settings = Settings::from(&options.autoscaling);
         entry::ready(move |context| start(context, workers, settings))
     },
@@ -53,7 +55,8 @@ pub const ENTRY: Entry = Entry {
 
 async fn start(context: Arc<Context>, workers: usize, settings: Settings) {
     let queue = context.queue();
-    let scalers: Informer<HorizontalPodAutoscaler> = context.own_informer(InformerOptions::default());
+    let scalers: Informer<HorizontalPodAutoscaler> =
+        context.own_informer(InformerOptions::default());
     let controller = Arc::new(Autoscalers::new(&context, scalers.clone(), settings));
     scalers.synced().await;
     context.informer::<Pod>().synced().await;
@@ -61,7 +64,8 @@ async fn start(context: Arc<Context>, workers: usize, settings: Settings) {
     context.spawn_vital(ENTRY.name, follow_scalers(scalers, queue));
 }
 
-/// Queues those that are new or want something else. After that they come by themselves, as long as they are there.
+/// Queues those that are new or want something else. After that they come by themselves, as long as
+/// they are there.
 async fn follow_scalers(scalers: Informer<HorizontalPodAutoscaler>, queue: WorkQueue<ObjectKey>) {
     let changed = |old: Option<&HorizontalPodAutoscaler>, new: &HorizontalPodAutoscaler| {
         if old.is_none_or(|old| old.spec != new.spec || old.uid() != new.uid()) {

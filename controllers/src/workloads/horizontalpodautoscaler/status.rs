@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
-    ContainerResourceMetricStatus, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus, MetricStatus,
-    MetricValueStatus, ResourceMetricStatus,
+    ContainerResourceMetricStatus, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus,
+    MetricStatus, MetricValueStatus, ResourceMetricStatus,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as WireQuantity;
 use keelson_formats::quantity::Quantity;
@@ -25,16 +25,28 @@ pub struct Report {
 
 impl Report {
     pub fn new(before: Option<&HorizontalPodAutoscalerStatus>, now: Timestamp) -> Report {
-        Report { status: before.cloned().unwrap_or_default(), now }
+        Report {
+            status: before.cloned().unwrap_or_default(),
+            now,
+        }
     }
 
     pub fn is_scaled_to_zero(&self) -> bool {
-        self.status.conditions.iter().flatten().any(|it| it.type_ == SCALED_TO_ZERO && it.status == "True")
+        self.status
+            .conditions
+            .iter()
+            .flatten()
+            .any(|it| it.type_ == SCALED_TO_ZERO && it.status == "True")
     }
 
     pub fn set_scaled_to_zero(&mut self, holds: bool) {
         match holds {
-            true => self.set(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero"),
+            true => self.set(
+                SCALED_TO_ZERO,
+                true,
+                SCALED_TO_ZERO,
+                "the HPA controller scaled the workload to zero",
+            ),
             false => self.set(
                 SCALED_TO_ZERO,
                 false,
@@ -47,10 +59,16 @@ impl Report {
     pub fn set(&mut self, kind: &str, holds: bool, reason: &str, message: impl Into<String>) {
         let status = if holds { "True" } else { "False" };
         let conditions = self.status.conditions.get_or_insert_default();
-        let condition = match conditions.iter_mut().find(|condition| condition.type_ == kind) {
+        let condition = match conditions
+            .iter_mut()
+            .find(|condition| condition.type_ == kind)
+        {
             Some(condition) => condition,
             None => {
-                conditions.push(HorizontalPodAutoscalerCondition { type_: kind.to_owned(), ..Default::default() });
+                conditions.push(HorizontalPodAutoscalerCondition {
+                    type_: kind.to_owned(),
+                    ..Default::default()
+                });
                 conditions.last_mut().expect("one was added just now")
             }
         };
@@ -79,7 +97,11 @@ pub fn metric(measured: Measured<'_>, count: &Count) -> MetricStatus {
         },
         Some(container) => MetricStatus {
             type_: "ContainerResource".to_owned(),
-            container_resource: Some(ContainerResourceMetricStatus { name, container: container.to_owned(), current }),
+            container_resource: Some(ContainerResourceMetricStatus {
+                name,
+                container: container.to_owned(),
+                current,
+            }),
             ..Default::default()
         },
     }
@@ -98,7 +120,10 @@ mod tests {
             report.set(ABLE, holds, "Reason", format!("{second}"));
             let conditions = report.status.conditions.clone().expect("conditions");
             assert_eq!(conditions.len(), 1);
-            assert_eq!(conditions[0].last_transition_time, Some(meta::time(at(since))));
+            assert_eq!(
+                conditions[0].last_transition_time,
+                Some(meta::time(at(since)))
+            );
             assert_eq!(conditions[0].message, Some(second.to_string()));
             status = Some(report.status);
         }

@@ -1,7 +1,8 @@
 //! Counting each pod of a Job exactly once, whatever fails in between.
 //!
-//! A pod that ended is held by a finalizer. It is counted in three steps, each of which can be taken again: its uid is
-//! written into the status as uncounted; its finalizer is removed; then its uid leaves the status as the counter grows.
+//! A pod that ended is held by a finalizer. It is counted in three steps, each of which can be
+//! taken again: its uid is written into the status as uncounted; its finalizer is removed; then its
+//! uid leaves the status as the counter grows.
 
 use std::sync::Arc;
 
@@ -18,16 +19,19 @@ use crate::objects::{Pod, meta, pods};
 const MAX_UNCOUNTED: usize = 500;
 
 fn grow(counter: &mut Option<i32>, by: usize) {
-    let sum = counter.unwrap_or(0).saturating_add(i32::try_from(by).unwrap_or(i32::MAX));
+    let sum = counter
+        .unwrap_or(0)
+        .saturating_add(i32::try_from(by).unwrap_or(i32::MAX));
     *counter = Some(sum).filter(|sum| *sum != 0);
 }
 
 /// Counts the pods that are held no longer.
 pub fn settle(status: &mut JobStatus, is_held: impl Fn(&str) -> bool) {
     let uncounted = status.uncounted_terminated_pods.get_or_insert_default();
-    for (uids, counter) in
-        [(&mut uncounted.succeeded, &mut status.succeeded), (&mut uncounted.failed, &mut status.failed)]
-    {
+    for (uids, counter) in [
+        (&mut uncounted.succeeded, &mut status.succeeded),
+        (&mut uncounted.failed, &mut status.failed),
+    ] {
         let Some(present) = uids else { continue };
         let before = present.len();
         present.retain(|uid| is_held(uid));
@@ -38,9 +42,14 @@ pub fn settle(status: &mut JobStatus, is_held: impl Fn(&str) -> bool) {
     }
 }
 
-/// Writes the pods that ended into the status. Returns the pods that can be let go when that is stored, and whether
-/// these are all.
-pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut JobStatus) -> (Vec<Arc<Pod>>, bool) {
+/// Writes the pods that ended into the status. Returns the pods that can be let go when that is
+/// stored, and whether these are all.
+pub fn enter(
+    view: &View<'_>,
+    facts: &Facts,
+    end: Option<&End>,
+    status: &mut JobStatus,
+) -> (Vec<Arc<Pod>>, bool) {
     let (known_succeeded, known_failed) = view.uncounted();
     let uncounted = status.uncounted_terminated_pods.get_or_insert_default();
     let mut new_indexes = Vec::new();
@@ -49,12 +58,22 @@ pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut Job
     let is_over = end.is_some() || view.job.metadata.deletion_timestamp.is_some();
     for pod in view.pods.iter().filter(|pod| view.is_tracked(pod)) {
         let uid = meta::uid(&pod.metadata);
-        let index = facts.by_index.as_ref().and_then(|by_index| pod::index(pod, by_index.completions));
+        let index = facts
+            .by_index
+            .as_ref()
+            .and_then(|by_index| pod::index(pod, by_index.completions));
         let has_succeeded = pods::phase(pod) == "Succeeded";
         let has_failed = pod::is_failed(pod, view.spec);
-        let is_held = facts.by_index.as_ref().zip(index).is_some_and(|(by_index, index)| {
-            by_index.held.get(&index).is_some_and(|held| meta::uid(&held.metadata) == uid)
-        });
+        let is_held = facts
+            .by_index
+            .as_ref()
+            .zip(index)
+            .is_some_and(|(by_index, index)| {
+                by_index
+                    .held
+                    .get(&index)
+                    .is_some_and(|held| meta::uid(&held.metadata) == uid)
+            });
         if !is_over && !has_succeeded && (!has_failed || is_held) {
             continue;
         }
@@ -62,9 +81,14 @@ pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut Job
         if has_succeeded && !known_failed.contains(uid) {
             match (&facts.by_index, index) {
                 // The index itself is remembered, and no uid needed.
-                (Some(by_index), Some(index)) if !by_index.counted.contains(index) => new_indexes.push(index),
+                (Some(by_index), Some(index)) if !by_index.counted.contains(index) => {
+                    new_indexes.push(index)
+                }
                 (None, _) if !known_succeeded.contains(uid) => {
-                    uncounted.succeeded.get_or_insert_default().push(uid.to_owned());
+                    uncounted
+                        .succeeded
+                        .get_or_insert_default()
+                        .push(uid.to_owned());
                 }
                 _ => {}
             }
@@ -74,10 +98,15 @@ pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut Job
             && view.is_valid(pod)
             && view.evaluate(pod) != Failure::Ignored
         {
-            uncounted.failed.get_or_insert_default().push(uid.to_owned());
+            uncounted
+                .failed
+                .get_or_insert_default()
+                .push(uid.to_owned());
         }
         let count = |uids: &Option<Vec<String>>| uids.as_ref().map_or(0, Vec::len);
-        if new_indexes.len() + count(&uncounted.succeeded) + count(&uncounted.failed) >= MAX_UNCOUNTED {
+        if new_indexes.len() + count(&uncounted.succeeded) + count(&uncounted.failed)
+            >= MAX_UNCOUNTED
+        {
             is_complete = false;
             break;
         }
@@ -92,7 +121,8 @@ pub fn enter(view: &View<'_>, facts: &Facts, end: Option<&End>, status: &mut Job
     (released, is_complete)
 }
 
-/// Sets a condition. One that is false is only set where it was there. Says whether anything changed.
+/// Sets a condition. One that is false is only set where it was there. Says whether anything
+/// changed.
 pub fn set_condition(
     status: &mut JobStatus,
     kind: &str,
@@ -135,11 +165,19 @@ pub fn set_condition(
 /// Tells the end for good, if every pod is gone or has ended, and is counted.
 pub fn conclude(status: &mut JobStatus, end: &End, now: Timestamp) -> bool {
     let uncounted = status.uncounted_terminated_pods.as_ref();
-    let is_counted = uncounted.is_none_or(|uncounted| uncounted.succeeded.is_none() && uncounted.failed.is_none());
+    let is_counted = uncounted
+        .is_none_or(|uncounted| uncounted.succeeded.is_none() && uncounted.failed.is_none());
     if !is_counted || status.terminating.unwrap_or(0) > 0 {
         return false;
     }
-    set_condition(status, end.conditions().1, true, &end.reason, &end.message, now);
+    set_condition(
+        status,
+        end.conditions().1,
+        true,
+        &end.reason,
+        &end.message,
+        now,
+    );
     if end.succeeded {
         status.completion_time = Some(meta::time(now));
     }

@@ -29,7 +29,10 @@ impl View<'_> {
     /// The number of indexes of an Indexed Job.
     pub fn completions(&self) -> Option<u32> {
         let is_indexed = self.spec.completion_mode.as_deref() == Some("Indexed");
-        self.spec.completions.filter(|_| is_indexed).and_then(|count| u32::try_from(count).ok())
+        self.spec
+            .completions
+            .filter(|_| is_indexed)
+            .and_then(|count| u32::try_from(count).ok())
     }
 
     pub fn is_suspended(&self) -> bool {
@@ -43,19 +46,39 @@ impl View<'_> {
 
     /// Whether the pod counts at all: in an Indexed Job only those with an index do.
     pub fn is_valid(&self, pod: &Pod) -> bool {
-        self.completions().is_none_or(|completions| pod::index(pod, completions).is_some())
+        self.completions()
+            .is_none_or(|completions| pod::index(pod, completions).is_some())
     }
 
     pub fn evaluate(&self, pod: &Pod) -> Failure {
-        policy::evaluate(self.spec.pod_failure_policy.as_ref().map_or(&[], |policy| &policy.rules), pod)
+        policy::evaluate(
+            self.spec
+                .pod_failure_policy
+                .as_ref()
+                .map_or(&[], |policy| &policy.rules),
+            pod,
+        )
     }
 
     /// The uids of pods that were counted as ended, but may not have been let go.
     pub fn uncounted(&self) -> (HashSet<&str>, HashSet<&str>) {
-        let uncounted = self.job.status.as_ref().and_then(|status| status.uncounted_terminated_pods.as_ref());
-        let succeeded = uncounted.and_then(|uncounted| uncounted.succeeded.as_ref()).into_iter().flatten();
-        let failed = uncounted.and_then(|uncounted| uncounted.failed.as_ref()).into_iter().flatten();
-        (succeeded.map(String::as_str).collect(), failed.map(String::as_str).collect())
+        let uncounted = self
+            .job
+            .status
+            .as_ref()
+            .and_then(|status| status.uncounted_terminated_pods.as_ref());
+        let succeeded = uncounted
+            .and_then(|uncounted| uncounted.succeeded.as_ref())
+            .into_iter()
+            .flatten();
+        let failed = uncounted
+            .and_then(|uncounted| uncounted.failed.as_ref())
+            .into_iter()
+            .flatten();
+        (
+            succeeded.map(String::as_str).collect(),
+            failed.map(String::as_str).collect(),
+        )
     }
 }
 
@@ -68,7 +91,8 @@ pub struct ByIndex {
     pub succeeded: Indexes,
     /// Only where failures are limited by index.
     pub failed: Option<Indexes>,
-    /// The last failed pod of each index that is to be tried again: it stays until the next one carries on its count.
+    /// The last failed pod of each index that is to be tried again: it stays until the next one
+    /// carries on its count.
     pub held: BTreeMap<u32, Arc<Pod>>,
 }
 
@@ -83,7 +107,9 @@ pub struct Facts {
 }
 
 fn number(count: Option<i32>) -> usize {
-    count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
+    count
+        .and_then(|count| usize::try_from(count).ok())
+        .unwrap_or(0)
 }
 
 pub fn gather(view: &View<'_>) -> Facts {
@@ -92,12 +118,23 @@ pub fn gather(view: &View<'_>) -> Facts {
     let is_new = |pod: &Pod, known: &HashSet<&str>| {
         view.is_tracked(pod) && view.is_valid(pod) && !known.contains(meta::uid(&pod.metadata))
     };
-    let count = |evaluate: &dyn Fn(&Pod) -> bool| view.pods.iter().filter(|pod| evaluate(pod)).count();
+    let count =
+        |evaluate: &dyn Fn(&Pod) -> bool| view.pods.iter().filter(|pod| evaluate(pod)).count();
     let new_succeeded = count(&|pod| pods::phase(pod) == "Succeeded" && is_new(pod, &succeeded));
-    let new_failed =
-        count(&|pod| pod::is_failed(pod, view.spec) && is_new(pod, &failed) && view.evaluate(pod) != Failure::Ignored);
-    let active: Vec<_> = view.pods.iter().filter(|pod| pods::is_active(pod)).cloned().collect();
-    let by_index = view.completions().map(|completions| by_index(view, completions, &active));
+    let new_failed = count(&|pod| {
+        pod::is_failed(pod, view.spec)
+            && is_new(pod, &failed)
+            && view.evaluate(pod) != Failure::Ignored
+    });
+    let active: Vec<_> = view
+        .pods
+        .iter()
+        .filter(|pod| pods::is_active(pod))
+        .cloned()
+        .collect();
+    let by_index = view
+        .completions()
+        .map(|completions| by_index(view, completions, &active));
     Facts {
         terminating: count(&pods::is_terminating),
         ready: active.iter().filter(|pod| pods::is_ready(pod)).count(),
@@ -113,31 +150,62 @@ pub fn gather(view: &View<'_>) -> Facts {
 
 fn by_index(view: &View<'_>, completions: u32, active: &[Arc<Pod>]) -> ByIndex {
     let status = view.job.status.as_ref();
-    let known = |text: Option<&String>| Indexes::parse(text.map_or("", String::as_str), completions);
+    let known =
+        |text: Option<&String>| Indexes::parse(text.map_or("", String::as_str), completions);
     let with_index = |pod: &Arc<Pod>| Some((pod::index(pod, completions)?, pod.clone()));
-    let tracked: Vec<_> = view.pods.iter().filter(|pod| pod::is_tracked(pod)).filter_map(with_index).collect();
+    let tracked: Vec<_> = view
+        .pods
+        .iter()
+        .filter(|pod| pod::is_tracked(pod))
+        .filter_map(with_index)
+        .collect();
     let counted = known(status.and_then(|status| status.completed_indexes.as_ref()));
-    let ended_well = tracked.iter().filter(|(_, pod)| pods::phase(pod) == "Succeeded").map(|(index, _)| *index);
+    let ended_well = tracked
+        .iter()
+        .filter(|(_, pod)| pods::phase(pod) == "Succeeded")
+        .map(|(index, _)| *index);
     let succeeded = counted.with(ended_well);
-    let mut by_index = ByIndex { completions, counted, succeeded, ..Default::default() };
-    let Some(limit) = view.spec.backoff_limit_per_index.and_then(|limit| u32::try_from(limit).ok()) else {
+    let mut by_index = ByIndex {
+        completions,
+        counted,
+        succeeded,
+        ..Default::default()
+    };
+    let Some(limit) = view
+        .spec
+        .backoff_limit_per_index
+        .and_then(|limit| u32::try_from(limit).ok())
+    else {
         return by_index;
     };
-    let failures: Vec<_> = tracked.into_iter().filter(|(_, pod)| pod::is_failed(pod, view.spec)).collect();
+    let failures: Vec<_> = tracked
+        .into_iter()
+        .filter(|(_, pod)| pod::is_failed(pod, view.spec))
+        .collect();
     let is_final = |pod: &Pod| match view.evaluate(pod) {
         Failure::FailsIndex => true,
         Failure::Ignored => false,
         Failure::Counts | Failure::FailsJob(_) => pod::failures(pod).0 >= limit,
     };
-    let given_up = failures.iter().filter(|(_, pod)| is_final(pod)).map(|(index, _)| *index);
+    let given_up = failures
+        .iter()
+        .filter(|(_, pod)| is_final(pod))
+        .map(|(index, _)| *index);
     let failed = known(status.and_then(|status| status.failed_indexes.as_ref())).with(given_up);
-    let active: HashSet<u32> = active.iter().filter_map(|pod| pod::index(pod, completions)).collect();
+    let active: HashSet<u32> = active
+        .iter()
+        .filter_map(|pod| pod::index(pod, completions))
+        .collect();
     for (index, pod) in failures {
         if active.contains(&index) || by_index.succeeded.contains(index) || failed.contains(index) {
             continue;
         }
         let rank = |pod: &Pod| (pod::failures(pod), pod::ended_at(pod));
-        if by_index.held.get(&index).is_none_or(|held| rank(held) <= rank(&pod)) {
+        if by_index
+            .held
+            .get(&index)
+            .is_none_or(|held| rank(held) <= rank(&pod))
+        {
             by_index.held.insert(index, pod);
         }
     }

@@ -31,7 +31,13 @@ impl Indexes {
 
     /// With more indexes, in any order.
     pub fn with(&self, more: impl IntoIterator<Item = u32>) -> Self {
-        Self::from_intervals(self.0.iter().copied().chain(more.into_iter().map(|index| (index, index))).collect())
+        Self::from_intervals(
+            self.0
+                .iter()
+                .copied()
+                .chain(more.into_iter().map(|index| (index, index)))
+                .collect(),
+        )
     }
 
     pub fn joined(&self, other: &Self) -> Self {
@@ -44,7 +50,10 @@ impl Indexes {
     }
 
     pub fn len(&self) -> usize {
-        self.0.iter().map(|(first, last)| (last - first) as usize + 1).sum()
+        self.0
+            .iter()
+            .map(|(first, last)| (last - first) as usize + 1)
+            .sum()
     }
 
     /// How many are in both.
@@ -54,9 +63,12 @@ impl Indexes {
 
     /// The first indexes below `limit` that are not in the set.
     pub fn missing(&self, limit: u32) -> impl Iterator<Item = u32> {
-        let starts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last.saturating_add(1)));
+        let starts =
+            std::iter::once(0).chain(self.0.iter().map(|(_, last)| last.saturating_add(1)));
         let ends = self.0.iter().map(|(first, _)| *first).chain([limit]);
-        starts.zip(ends).flat_map(move |(start, end)| start..end.min(limit))
+        starts
+            .zip(ends)
+            .flat_map(move |(start, end)| start..end.min(limit))
     }
 }
 
@@ -81,8 +93,14 @@ mod tests {
 
     #[test]
     fn written_and_read() {
-        let cases =
-            [("", ""), ("1,3-5,7", "1,3-5,7"), ("5,4,3", "3-5"), ("1-2", "1,2"), ("x,2-1,6,9-20", "6,9"), ("10", "")];
+        let cases = [
+            ("", ""),
+            ("1,3-5,7", "1,3-5,7"),
+            ("5,4,3", "3-5"),
+            ("1-2", "1,2"),
+            ("x,2-1,6,9-20", "6,9"),
+            ("10", ""),
+        ];
         for (text, expected) in cases {
             assert_eq!(Indexes::parse(text, 10).to_string(), expected, "{text}");
         }

@@ -15,8 +15,11 @@ static SYNC_SECONDS: Histograms = Histograms::new(
     OF_SYNC,
     Buckets::Exponential(0.004, 2.0, 15),
 );
-static JOBS: Counters =
-    Counters::new("job_controller_jobs_finished_total", "Jobs that finished", &["completion_mode", "reason", "result"]);
+static JOBS: Counters = Counters::new(
+    "job_controller_jobs_finished_total",
+    "Jobs that finished",
+    &["completion_mode", "reason", "result"],
+);
 static PODS: Counters = Counters::new(
     "job_controller_job_pods_finished_total",
     "Pods of Jobs that finished and were counted",
@@ -28,7 +31,8 @@ pub const RECONCILING: &str = "reconciling";
 pub const TRACKING: &str = "tracking";
 
 fn mode(spec: Option<&JobSpec>) -> &str {
-    spec.and_then(|spec| spec.completion_mode.as_deref()).unwrap_or("NonIndexed")
+    spec.and_then(|spec| spec.completion_mode.as_deref())
+        .unwrap_or("NonIndexed")
 }
 
 pub fn action(order: &Order) -> &'static str {
@@ -40,20 +44,39 @@ pub fn action(order: &Order) -> &'static str {
 }
 
 pub fn synced(job: &Job, action: &str, succeeded: bool, taken: Duration) {
-    let labels = [action, mode(job.spec.as_ref()), if succeeded { "success" } else { "error" }];
+    let labels = [
+        action,
+        mode(job.spec.as_ref()),
+        if succeeded { "success" } else { "error" },
+    ];
     SYNCS.inc(&labels);
     SYNC_SECONDS.time(&labels, taken);
 }
 
 /// A new status was stored.
 pub fn stored(before: &Job, after: &Job) {
-    let counts = |job: &Job| job.status.as_ref().map_or([None; 2], |status| [status.succeeded, status.failed]);
-    for ((old, new), result) in counts(before).into_iter().zip(counts(after)).zip(["succeeded", "failed"]) {
+    let counts = |job: &Job| {
+        job.status
+            .as_ref()
+            .map_or([None; 2], |status| [status.succeeded, status.failed])
+    };
+    for ((old, new), result) in counts(before)
+        .into_iter()
+        .zip(counts(after))
+        .zip(["succeeded", "failed"])
+    {
         let more = new.unwrap_or(0).saturating_sub(old.unwrap_or(0));
-        PODS.add(&[mode(after.spec.as_ref()), result], u64::try_from(more).unwrap_or(0));
+        PODS.add(
+            &[mode(after.spec.as_ref()), result],
+            u64::try_from(more).unwrap_or(0),
+        );
     }
 }
 
 pub fn finished(spec: &JobSpec, end: &End) {
-    JOBS.inc(&[mode(Some(spec)), &end.reason, if end.succeeded { "succeeded" } else { "failed" }]);
+    JOBS.inc(&[
+        mode(Some(spec)),
+        &end.reason,
+        if end.succeeded { "succeeded" } else { "failed" },
+    ]);
 }

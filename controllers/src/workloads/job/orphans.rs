@@ -15,7 +15,10 @@ use crate::objects::{Pod, meta};
 /// The Job that the pod names as its controller.
 fn job_of(pod: &Pod) -> Option<(ObjectKey, &str)> {
     let owner = meta::controller_of(&pod.metadata).filter(|owner| owner.kind == "Job")?;
-    Some((ObjectKey::new(meta::namespace(&pod.metadata), &owner.name), &owner.uid))
+    Some((
+        ObjectKey::new(meta::namespace(&pod.metadata), &owner.name),
+        &owner.uid,
+    ))
 }
 
 /// Whether this is the Job with the uid, and somebody may still count its pods.
@@ -27,16 +30,26 @@ pub async fn follow_jobs(jobs: Informer<Job>, pods: Informer<Pod>, queue: WorkQu
     let mut changes = jobs.subscribe();
     while let Some(event) = changes.next().await {
         let gone = match event {
-            Event::Applied { old: Some(old), new } if !counts(&new, old.uid()) => old,
+            Event::Applied {
+                old: Some(old),
+                new,
+            } if !counts(&new, old.uid()) => old,
             Event::Deleted(job) => job,
             Event::Applied { .. } => continue,
             Event::Resync => {
                 let tracked = pods.store();
-                tracked.values().filter(|pod| pod::is_tracked(pod)).for_each(|pod| offer(pod, &jobs, &queue));
+                tracked
+                    .values()
+                    .filter(|pod| pod::is_tracked(pod))
+                    .for_each(|pod| offer(pod, &jobs, &queue));
                 continue;
             }
         };
-        for pod in pods.by_index(index::OWNER, gone.uid()).iter().filter(|pod| pod::is_tracked(pod)) {
+        for pod in pods
+            .by_index(index::OWNER, gone.uid())
+            .iter()
+            .filter(|pod| pod::is_tracked(pod))
+        {
             queue.add(pod.key());
         }
     }
@@ -48,7 +61,8 @@ pub async fn follow_pods(pods: Informer<Pod>, jobs: Informer<Job>, queue: WorkQu
 
 /// Queues a pod unless its Job may still count it.
 fn offer(pod: &Pod, jobs: &Informer<Job>, queue: &WorkQueue<ObjectKey>) {
-    let is_there = |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
+    let is_there =
+        |(job, uid): (ObjectKey, &str)| jobs.get_key(&job).is_some_and(|job| counts(&job, uid));
     if !job_of(pod).is_some_and(is_there) {
         queue.add(pod.key());
     }
@@ -61,7 +75,10 @@ pub struct Orphans {
 
 impl Orphans {
     pub fn new(context: &Context) -> Self {
-        Self { client: context.client.clone(), pods: context.informer() }
+        Self {
+            client: context.client.clone(),
+            pods: context.informer(),
+        }
     }
 }
 
@@ -74,7 +91,11 @@ impl Reconciler for Orphans {
         };
         // The cache may not show a young Job yet: only the API server knows that there is none.
         if let Some((job, uid)) = job_of(&pod)
-            && let Some(present) = self.client.namespaced::<Job>(&job.namespace).find(&job.name).await?
+            && let Some(present) = self
+                .client
+                .namespaced::<Job>(&job.namespace)
+                .find(&job.name)
+                .await?
             && counts(&present, uid)
         {
             return Ok(None);

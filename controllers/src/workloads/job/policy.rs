@@ -22,11 +22,15 @@ pub enum Failure {
 /// Evaluates a failed pod by the first rule that matches it.
 pub fn evaluate(rules: &[PodFailurePolicyRule], pod: &Pod) -> Failure {
     for (index, rule) in rules.iter().enumerate() {
-        let Some(what) = matched(rule, pod) else { continue };
+        let Some(what) = matched(rule, pod) else {
+            continue;
+        };
         return match rule.action.as_str() {
             "Ignore" => Failure::Ignored,
             "FailIndex" => Failure::FailsIndex,
-            "FailJob" => Failure::FailsJob(format!("{what} matching FailJob rule at index {index}")),
+            "FailJob" => {
+                Failure::FailsJob(format!("{what} matching FailJob rule at index {index}"))
+            }
             _ => Failure::Counts,
         };
     }
@@ -37,14 +41,27 @@ pub fn evaluate(rules: &[PodFailurePolicyRule], pod: &Pod) -> Failure {
 fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     let key = meta::key(&pod.metadata);
     if let Some(codes) = &rule.on_exit_codes {
-        let is_meant =
-            |status: &&ContainerStatus| codes.container_name.as_ref().is_none_or(|name| *name == status.name);
+        let is_meant = |status: &&ContainerStatus| {
+            codes
+                .container_name
+                .as_ref()
+                .is_none_or(|name| *name == status.name)
+        };
         let status = pod.status.as_ref()?;
-        let statuses = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
+        let statuses = status
+            .container_statuses
+            .iter()
+            .chain(&status.init_container_statuses)
+            .flatten();
         return statuses.filter(is_meant).find_map(|status| {
             let code = status.state.as_ref()?.terminated.as_ref()?.exit_code;
             let matches = code != 0 && codes.values.contains(&code) == (codes.operator == "In");
-            matches.then(|| format!("Container {} for pod {key} failed with exit code {code}", status.name))
+            matches.then(|| {
+                format!(
+                    "Container {} for pod {key} failed with exit code {code}",
+                    status.name
+                )
+            })
         });
     }
     rule.on_pod_conditions.iter().flatten().find_map(|pattern| {
@@ -55,13 +72,24 @@ fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
 }
 
 /// Why the Job has succeeded with only these indexes, if it has.
-pub fn success(policy: Option<&SuccessPolicy>, succeeded: &Indexes, completions: u32) -> Option<String> {
+pub fn success(
+    policy: Option<&SuccessPolicy>,
+    succeeded: &Indexes,
+    completions: u32,
+) -> Option<String> {
     let rules = policy.iter().flat_map(|policy| &policy.rules);
     let index = rules.into_iter().position(|rule| {
-        let required = rule.succeeded_indexes.as_deref().map(|text| Indexes::parse(text, completions));
-        let count = rule.succeeded_count.and_then(|count| usize::try_from(count).ok());
+        let required = rule
+            .succeeded_indexes
+            .as_deref()
+            .map(|text| Indexes::parse(text, completions));
+        let count = rule
+            .succeeded_count
+            .and_then(|count| usize::try_from(count).ok());
         match (required, count) {
-            (Some(required), count) => succeeded.common(&required) >= count.unwrap_or(required.len()),
+            (Some(required), count) => {
+                succeeded.common(&required) >= count.unwrap_or(required.len())
+            }
             (None, Some(count)) => succeeded.len() >= count,
             (None, None) => false,
         }
@@ -72,7 +100,8 @@ pub fn success(policy: Option<&SuccessPolicy>, succeeded: &Indexes, completions:
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::batch::v1::{
-        PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern, SuccessPolicyRule,
+        PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern,
+        SuccessPolicyRule,
     };
     use serde_json::json;
 
@@ -81,21 +110,24 @@ mod tests {
 
     fn failed(code: i32) -> Pod {
         let container = json!({"name": "main", "state": {"terminated": {"exitCode": code}}});
-        let conditions = (code == 137).then(|| [json!({"type": "DisruptionTarget", "status": "True"})]);
+        let conditions =
+            (code == 137).then(|| [json!({"type": "DisruptionTarget", "status": "True"})]);
         let status = json!({"containerStatuses": [container], "conditions": conditions});
         object(json!({"metadata": {"name": "work-1", "namespace": "default"}, "status": status}))
     }
 
     #[test]
     fn the_first_rule_that_matches_decides() {
-        let on_codes = |action: &str, container: Option<&str>, operator: &str, values: &[i32]| PodFailurePolicyRule {
-            action: action.to_owned(),
-            on_exit_codes: Some(PodFailurePolicyOnExitCodesRequirement {
-                container_name: container.map(str::to_owned),
-                operator: operator.to_owned(),
-                values: values.to_vec(),
-            }),
-            on_pod_conditions: None,
+        let on_codes = |action: &str, container: Option<&str>, operator: &str, values: &[i32]| {
+            PodFailurePolicyRule {
+                action: action.to_owned(),
+                on_exit_codes: Some(PodFailurePolicyOnExitCodesRequirement {
+                    container_name: container.map(str::to_owned),
+                    operator: operator.to_owned(),
+                    values: values.to_vec(),
+                }),
+                on_pod_conditions: None,
+            }
         };
         let rules = [
             PodFailurePolicyRule {
@@ -129,12 +161,27 @@ mod tests {
             succeeded_indexes: indexes.map(str::to_owned),
             succeeded_count: count,
         };
-        let policy =
-            SuccessPolicy { rules: vec![rule(Some("0-2"), Some(2)), rule(Some("5"), None), rule(None, Some(4))] };
-        let cases = [("", None), ("0,7", None), ("0,2", Some(0)), ("5", Some(1)), ("6-9", Some(2))];
+        let policy = SuccessPolicy {
+            rules: vec![
+                rule(Some("0-2"), Some(2)),
+                rule(Some("5"), None),
+                rule(None, Some(4)),
+            ],
+        };
+        let cases = [
+            ("", None),
+            ("0,7", None),
+            ("0,2", Some(0)),
+            ("5", Some(1)),
+            ("6-9", Some(2)),
+        ];
         for (succeeded, expected) in cases {
             let told = success(Some(&policy), &Indexes::parse(succeeded, 10), 10);
-            assert_eq!(told, expected.map(|index| format!("Matched rules at index {index}")), "{succeeded}");
+            assert_eq!(
+                told,
+                expected.map(|index| format!("Matched rules at index {index}")),
+                "{succeeded}"
+            );
         }
         assert_eq!(success(None, &Indexes::parse("1", 10), 10), None);
     }

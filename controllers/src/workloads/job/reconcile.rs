@@ -36,7 +36,10 @@ const CONCURRENCY: usize = 32;
 
 /// Whether no other controller is named for the Job.
 pub fn is_ours(job: &Job) -> bool {
-    job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref()).is_none_or(|manager| manager == MANAGER)
+    job.spec
+        .as_ref()
+        .and_then(|spec| spec.managed_by.as_deref())
+        .is_none_or(|manager| manager == MANAGER)
 }
 
 pub struct Jobs {
@@ -55,7 +58,10 @@ pub async fn release(client: &Client, pod: &Pod) -> Result<(), keelson_client::E
         "uid": meta::uid(&pod.metadata),
     }});
     let api = client.namespaced::<Pod>(meta::namespace(&pod.metadata));
-    match api.patch(meta::name(&pod.metadata), &Patch::Strategic(patch)).await {
+    match api
+        .patch(meta::name(&pod.metadata), &Patch::Strategic(patch))
+        .await
+    {
         // Gone, or another pod of the name.
         Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
         outcome => outcome.map(drop),
@@ -93,7 +99,10 @@ impl Jobs {
     ) -> (HashSet<String>, Option<keelson_client::Error>) {
         let release = |pod: Arc<Pod>| async move { (release(&self.client, &pod).await, pod) };
         let releases: Vec<_> = pods.into_iter().map(release).collect();
-        let outcomes: Vec<_> = futures::stream::iter(releases).buffer_unordered(CONCURRENCY).collect().await;
+        let outcomes: Vec<_> = futures::stream::iter(releases)
+            .buffer_unordered(CONCURRENCY)
+            .collect()
+            .await;
         let (mut gone, mut failure) = (HashSet::new(), None);
         for (outcome, pod) in outcomes {
             match outcome {
@@ -105,7 +114,13 @@ impl Jobs {
         (gone, failure)
     }
 
-    async fn delete(&self, name: &str, about: &ObjectReference, facts: &Facts, pods: Vec<Arc<Pod>>) -> After {
+    async fn delete(
+        &self,
+        name: &str,
+        about: &ObjectReference,
+        facts: &Facts,
+        pods: Vec<Arc<Pod>>,
+    ) -> After {
         let ready = pods.iter().filter(|pod| pods::is_ready(pod)).count();
         let outcome = self.control.delete(name, about, pods).await;
         After {
@@ -134,25 +149,45 @@ impl Jobs {
         };
         match order {
             Order::None => unchanged,
-            Order::Wait(rest) => After { wait: Some(rest), ..unchanged },
+            Order::Wait(rest) => After {
+                wait: Some(rest),
+                ..unchanged
+            },
             Order::Create(pods) => {
                 let outcome = self.control.create(&name, about, pods).await;
-                After { active: facts.active.len() + outcome.done, failure: outcome.failure, ..unchanged }
+                After {
+                    active: facts.active.len() + outcome.done,
+                    failure: outcome.failure,
+                    ..unchanged
+                }
             }
             Order::Delete(pods) => match self.release_all(memory, pods.clone()).await {
                 (_, None) => self.delete(&name, about, facts, pods).await,
-                (_, failure) => After { failure, ..unchanged },
+                (_, failure) => After {
+                    failure,
+                    ..unchanged
+                },
             },
         }
     }
 
     /// Stores a status, and responds with the Job as it is then.
-    async fn store(&self, job: Arc<Job>, status: &JobStatus) -> Result<Arc<Job>, keelson_client::Error> {
+    async fn store(
+        &self,
+        job: Arc<Job>,
+        status: &JobStatus,
+    ) -> Result<Arc<Job>, keelson_client::Error> {
         if Some(status) == job.status.as_ref() {
             return Ok(job);
         }
-        let patch = patching::status(job.status.as_ref(), status, job.metadata.resource_version.as_deref());
-        let api = self.client.namespaced::<Job>(meta::namespace(&job.metadata));
+        let patch = patching::status(
+            job.status.as_ref(),
+            status,
+            job.metadata.resource_version.as_deref(),
+        );
+        let api = self
+            .client
+            .namespaced::<Job>(meta::namespace(&job.metadata));
         let stored = api.patch_status(meta::name(&job.metadata), &patch).await?;
         metrics::stored(&job, &stored);
         Ok(Arc::new(stored))
@@ -161,11 +196,19 @@ impl Jobs {
     fn tell_of_pause(&self, about: &ObjectReference, view: &View<'_>, status: &mut JobStatus) {
         let now = view.now;
         if view.is_suspended() {
-            if count::set_condition(status, "Suspended", true, "JobSuspended", "Job suspended", now) {
+            if count::set_condition(
+                status,
+                "Suspended",
+                true,
+                "JobSuspended",
+                "Job suspended",
+                now,
+            ) {
                 self.events.normal(about, "Suspended", "Job suspended");
                 status.start_time = None;
             }
-        } else if count::set_condition(status, "Suspended", false, "JobResumed", "Job resumed", now) {
+        } else if count::set_condition(status, "Suspended", false, "JobResumed", "Job resumed", now)
+        {
             self.events.normal(about, "Resumed", "Job resumed");
             // A deadline counts the time that the Job is active without a pause.
             status.start_time = Some(meta::time(now));
@@ -177,7 +220,10 @@ impl Jobs {
         if !end.succeeded {
             return self.events.warning(about, &end.reason, end.message.clone());
         }
-        if spec.completions.is_some_and(|needed| status.succeeded.unwrap_or(0) > needed) {
+        if spec
+            .completions
+            .is_some_and(|needed| status.succeeded.unwrap_or(0) > needed)
+        {
             let message = "Too many succeeded pods running after completion count reached";
             self.events.warning(about, "TooManySucceededPods", message);
         }
@@ -203,7 +249,14 @@ impl Jobs {
         count::settle(&mut status, |uid| held.contains(uid));
         let (released, is_complete) = count::enter(view, facts, end, &mut status);
         if let Some(end) = end {
-            count::set_condition(&mut status, end.conditions().0, true, &end.reason, &end.message, view.now);
+            count::set_condition(
+                &mut status,
+                end.conditions().0,
+                true,
+                &end.reason,
+                &end.message,
+                view.now,
+            );
         }
         let job = self.store(job, &status).await?;
         memory.note_stored(&job);
@@ -229,7 +282,11 @@ impl Reconciler for Jobs {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Option<Duration>, Error> {
         let kept = self.memories.lock().remove(key);
-        let Some(job) = self.jobs.get_key(key).filter(|job| is_ours(job) && finished(job).is_none()) else {
+        let Some(job) = self
+            .jobs
+            .get_key(key)
+            .filter(|job| is_ours(job) && finished(job).is_none())
+        else {
             return Ok(None);
         };
         let mut memory = Memory::of(&job, kept);
@@ -254,36 +311,63 @@ impl Jobs {
         memory: &mut Memory,
         action: &mut &str,
     ) -> Result<Option<Duration>, Error> {
-        let Some((spec, selector)) = job.spec.as_ref().and_then(|spec| Some((spec, spec.selector.as_ref()?))) else {
+        let Some((spec, selector)) = job
+            .spec
+            .as_ref()
+            .and_then(|spec| Some((spec, spec.selector.as_ref()?)))
+        else {
             return Ok(None);
         };
         let ready_to_plan = self.control.expectations.satisfied(&key.to_string());
-        let pods = claims::claim(&self.client, &self.pods, job.as_ref(), selector, |_| true).await?;
+        let pods =
+            claims::claim(&self.client, &self.pods, job.as_ref(), selector, |_| true).await?;
         memory.observe(spec, &pods);
         let (released, now) = (memory.released.clone(), Timestamp::now());
-        let view = View { job: &job, spec, pods: &pods, released: &released, backoff: memory.backoff(now), now };
+        let view = View {
+            job: &job,
+            spec,
+            pods: &pods,
+            released: &released,
+            backoff: memory.backoff(now),
+            now,
+        };
         let facts = facts::gather(&view);
         let about = reference(job.as_ref());
         let mut status = job.status.clone().unwrap_or_default();
         if !view.is_suspended() {
-            status.start_time.get_or_insert_with(|| meta::time(view.now));
+            status
+                .start_time
+                .get_or_insert_with(|| meta::time(view.now));
         }
         let mut end = plan::end(&view, &facts);
         let after = if end.is_some() {
             *action = metrics::TRACKING;
-            let after = self.delete(&key.to_string(), &about, &facts, facts.active.clone()).await;
+            let after = self
+                .delete(&key.to_string(), &about, &facts, facts.active.clone())
+                .await;
             // There may be pods that are not gone, or not even seen.
             end = end.filter(|_| after.active == 0 && ready_to_plan);
             after
         } else {
             let is_managed = ready_to_plan && job.metadata.deletion_timestamp.is_none();
-            let order = if is_managed { plan::order(&view, &facts) } else { Order::None };
-            *action = if ready_to_plan { metrics::action(&order) } else { metrics::RECONCILING };
+            let order = if is_managed {
+                plan::order(&view, &facts)
+            } else {
+                Order::None
+            };
+            *action = if ready_to_plan {
+                metrics::action(&order)
+            } else {
+                metrics::RECONCILING
+            };
             let span = match order {
                 Order::None | Order::Wait(_) => tracing::Span::none(),
                 _ => trace::continued(&job.metadata, || traced!("job sync", job = %key)),
             };
-            let after = self.carry_out(key, memory, &about, &facts, order).instrument(span).await;
+            let after = self
+                .carry_out(key, memory, &about, &facts, order)
+                .instrument(span)
+                .await;
             end = plan::completion(&view, &facts, after.active);
             if end.is_none() && is_managed {
                 self.tell_of_pause(&about, &view, &mut status);
@@ -293,13 +377,20 @@ impl Jobs {
         status.active = Some(saturating_i32(after.active)).filter(|count| *count != 0);
         status.ready = Some(saturating_i32(after.ready));
         status.terminating = Some(saturating_i32(after.terminating));
-        // A pod keeps its finalizer until it is counted, so a delay loses nothing. After a failure, the next round may be far off.
+        // A pod keeps its finalizer until it is counted, so a delay loses nothing. After a failure,
+        // the next round may be far off.
         let may_wait = end.is_none() && after.failure.is_none();
-        let count_delay = memory.count_delay(&job, &status, Instant::now()).filter(|_| may_wait);
+        let count_delay = memory
+            .count_delay(&job, &status, Instant::now())
+            .filter(|_| may_wait);
         if count_delay.is_none() {
-            self.count(memory, &view, &facts, end.as_ref(), job.clone(), status).await?;
+            self.count(memory, &view, &facts, end.as_ref(), job.clone(), status)
+                .await?;
         }
-        let next_round = [plan::until_deadline(&view), after.wait, count_delay].into_iter().flatten().min();
+        let next_round = [plan::until_deadline(&view), after.wait, count_delay]
+            .into_iter()
+            .flatten()
+            .min();
         match after.failure {
             Some(failure) => Err(failure.into()),
             None => Ok(requeue_after(ready_to_plan, next_round)),

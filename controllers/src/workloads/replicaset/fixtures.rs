@@ -36,18 +36,28 @@ impl Sketch {
     }
 
     pub fn label(mut self, key: &str, value: &str) -> Self {
-        self.0.metadata.labels.get_or_insert_default().insert(key.to_owned(), value.to_owned());
+        self.0
+            .metadata
+            .labels
+            .get_or_insert_default()
+            .insert(key.to_owned(), value.to_owned());
         self
     }
 
     pub fn cost(mut self, cost: &str) -> Self {
         let annotations = self.0.metadata.annotations.get_or_insert_default();
-        annotations.insert("controller.kubernetes.io/pod-deletion-cost".to_owned(), cost.to_owned());
+        annotations.insert(
+            "controller.kubernetes.io/pod-deletion-cost".to_owned(),
+            cost.to_owned(),
+        );
         self
     }
 
     pub fn node(mut self, node: &str) -> Self {
-        self.0.spec = Some(PodSpec { node_name: Some(node.to_owned()), ..Default::default() });
+        self.0.spec = Some(PodSpec {
+            node_name: Some(node.to_owned()),
+            ..Default::default()
+        });
         self
     }
 
@@ -66,7 +76,10 @@ impl Sketch {
     }
 
     pub fn restarts(mut self, count: i32) -> Self {
-        self.status().container_statuses = Some(vec![ContainerStatus { restart_count: count, ..Default::default() }]);
+        self.status().container_statuses = Some(vec![ContainerStatus {
+            restart_count: count,
+            ..Default::default()
+        }]);
         self
     }
 
@@ -76,7 +89,11 @@ impl Sketch {
 }
 
 pub fn replica_set(wanted: i32, min_ready_seconds: i32) -> ReplicaSet {
-    let owner = ObjectMeta { name: Some("web".into()), uid: Some("web-uid".into()), ..Default::default() };
+    let owner = ObjectMeta {
+        name: Some("web".into()),
+        uid: Some("web-uid".into()),
+        ..Default::default()
+    };
     object(json!({
         "metadata": {
             "name": "web-1", "namespace": "default", "uid": "set-uid", "generation": 3, "creationTimestamp": ago(0),

@@ -20,7 +20,12 @@ use reconcile::ReplicaSets;
 
 pub const ENTRY: Entry = Entry {
     name: ReplicaSet::CONTROLLER,
-    prepare: |options| entry::with(options.concurrency.concurrent_replicaset_syncs, start::<ReplicaSet>),
+    prepare: |options| {
+        entry::with(
+            options.concurrency.concurrent_replicaset_syncs,
+            start::<ReplicaSet>,
+        )
+    },
 };
 
 /// A kind that keeps up a number of equal pods: a ReplicaSet, or what can be seen as one.
@@ -59,9 +64,16 @@ pub async fn start<O: Replicated>(context: Arc<Context>, workers: usize) {
     let (sets, pods): (Informer<O>, Informer<Pod>) = (context.informer(), context.informer());
     let controller = Arc::new(ReplicaSets::<O>::new(&context));
     let expectations = controller.control.expectations.clone();
-    // Nothing is planned on half a view: the first keys are worked on when both caches are complete.
+    // Nothing is planned on half a view: the first keys are worked on when both caches are
+    // complete.
     tokio::join!(sets.synced(), pods.synced());
     context.start_workers(O::CONTROLLER, workers, &queue, controller);
-    context.spawn_vital(O::CONTROLLER, owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()));
-    context.spawn_vital(O::CONTROLLER, owners::follow_pods(pods, sets, queue, expectations));
+    context.spawn_vital(
+        O::CONTROLLER,
+        owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()),
+    );
+    context.spawn_vital(
+        O::CONTROLLER,
+        owners::follow_pods(pods, sets, queue, expectations),
+    );
 }

@@ -29,12 +29,17 @@ pub fn sort(pods: &mut [Arc<Pod>], colocated: &Colocated, now: Timestamp) {
     pods.sort_by(|a, b| order(a, b, colocated, now));
 }
 
-/// A total order, or sorting could not rely on it: each rule decides only if all before it found no difference, and the
-/// uid comes last.
+/// A total order, or sorting could not rely on it: each rule decides only if all before it found no
+/// difference, and the uid comes last.
 fn order(a: &Pod, b: &Pod, colocated: &Colocated, now: Timestamp) -> Ordering {
     let neighbours = |pod: &Pod| Reverse(colocated.get(pods::node_name(pod)).copied().unwrap_or(0));
     let ready_age = |pod: &Pod| magnitude(pods::ready_since(pod), now);
-    let age = |pod: &Pod| magnitude(pod.metadata.creation_timestamp.as_ref().map(|time| time.0), now);
+    let age = |pod: &Pod| {
+        magnitude(
+            pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
+            now,
+        )
+    };
     is_assigned(a)
         .cmp(&is_assigned(b))
         .then_with(|| phase_rank(a).cmp(&phase_rank(b)))
@@ -60,12 +65,14 @@ fn phase_rank(pod: &Pod) -> u8 {
 }
 
 fn deletion_cost(pod: &Pod) -> i32 {
-    meta::annotation(&pod.metadata, DELETION_COST).and_then(|text| text.parse().ok()).unwrap_or(0)
+    meta::annotation(&pod.metadata, DELETION_COST)
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(0)
 }
 
-/// The power of two of an age in nanoseconds: the younger goes first, an unknown age before all. Ages of one magnitude
-/// count as the same age, so the youngest are not always the ones to go, and a failure domain that was filled last does
-/// not lose everything.
+/// The power of two of an age in nanoseconds: the younger goes first, an unknown age before all.
+/// Ages of one magnitude count as the same age, so the youngest are not always the ones to go, and
+/// a failure domain that was filled last does not lose everything.
 fn magnitude(since: Option<Timestamp>, now: Timestamp) -> i32 {
     let Some(since) = since else {
         return -2;
@@ -84,7 +91,9 @@ mod tests {
 
     fn names(mut pods: Vec<Arc<Pod>>, related: &[Arc<Pod>]) -> Vec<String> {
         sort(&mut pods, &colocated(related), now());
-        pods.iter().map(|pod| meta::name(&pod.metadata).to_owned()).collect()
+        pods.iter()
+            .map(|pod| meta::name(&pod.metadata).to_owned())
+            .collect()
     }
 
     #[test]
@@ -94,18 +103,36 @@ mod tests {
         // (goes first, stays)
         let cases = [
             (Sketch::new("first"), Sketch::new("stays").node("n1")),
-            (Sketch::new("first").node("n1").phase("Pending"), running().named("stays")),
-            (Sketch::new("first").node("n1").phase("Unknown"), running().named("stays")),
+            (
+                Sketch::new("first").node("n1").phase("Pending"),
+                running().named("stays"),
+            ),
+            (
+                Sketch::new("first").node("n1").phase("Unknown"),
+                running().named("stays"),
+            ),
             (running().named("first"), ready().named("stays")),
             (ready().named("first").cost("-5"), ready().named("stays")),
             (ready().named("first"), ready().named("stays").cost("10")),
-            (running().named("first").ready_for(10), running().named("stays").ready_for(100_000)),
-            (ready().named("first").restarts(7), ready().named("stays").restarts(1)),
-            (ready().named("first").age(10), ready().named("stays").age(100_000)),
+            (
+                running().named("first").ready_for(10),
+                running().named("stays").ready_for(100_000),
+            ),
+            (
+                ready().named("first").restarts(7),
+                ready().named("stays").restarts(1),
+            ),
+            (
+                ready().named("first").age(10),
+                ready().named("stays").age(100_000),
+            ),
         ];
         for (first, stays) in cases {
             let (first, stays) = (first.pod(), stays.pod());
-            for pair in [vec![first.clone(), stays.clone()], vec![stays.clone(), first.clone()]] {
+            for pair in [
+                vec![first.clone(), stays.clone()],
+                vec![stays.clone(), first.clone()],
+            ] {
                 assert_eq!(names(pair, &[]), ["first", "stays"], "{first:?} {stays:?}");
             }
         }
@@ -113,7 +140,13 @@ mod tests {
 
     #[test]
     fn crowded_nodes_lose_pods_first() {
-        let on = |name: &str, node: &str| Sketch::new(name).node(node).phase("Running").ready_for(1000).pod();
+        let on = |name: &str, node: &str| {
+            Sketch::new(name)
+                .node(node)
+                .phase("Running")
+                .ready_for(1000)
+                .pod()
+        };
         let pods = vec![on("a", "n1"), on("b", "n2"), on("c", "n2")];
         let related = [pods.clone(), vec![on("x", "n1"), on("y", "n1")]].concat();
         assert_eq!(names(pods, &related)[0], "a");
@@ -121,9 +154,18 @@ mod tests {
 
     #[test]
     fn ages_of_one_magnitude_are_one_age() {
-        let aged = |name: &str, age: i64| Sketch::new(name).node("n1").phase("Running").ready_for(age).pod();
+        let aged = |name: &str, age: i64| {
+            Sketch::new(name)
+                .node("n1")
+                .phase("Running")
+                .ready_for(age)
+                .pod()
+        };
         // 1000 and 1050 seconds share a power of two: the uid, here the name, decides.
-        assert_eq!(names(vec![aged("b", 1000), aged("a", 1050)], &[]), ["a", "b"]);
+        assert_eq!(
+            names(vec![aged("b", 1000), aged("a", 1050)], &[]),
+            ["a", "b"]
+        );
         assert_eq!(names(vec![aged("b", 10), aged("a", 1050)], &[]), ["b", "a"]);
     }
 
@@ -135,7 +177,13 @@ mod tests {
                 for uid in ["a", "b", "c"] {
                     let name = format!("{uid}{age}{restarts}");
                     let running = Sketch::new(&name).node("n1").phase("Running");
-                    mixture.push(running.ready_for(age).restarts(restarts).age(2050 - age).pod());
+                    mixture.push(
+                        running
+                            .ready_for(age)
+                            .restarts(restarts)
+                            .age(2050 - age)
+                            .pod(),
+                    );
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! The identity of a StatefulSet's pod: its name with its ordinal, what follows from that name, and its revision.
+//! The identity of a StatefulSet's pod: its name with its ordinal, what follows from that name, and
+//! its revision.
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -18,7 +19,9 @@ pub fn pod_name(set: &StatefulSet, ordinal: i32) -> String {
 
 /// The ordinal in a pod's name; nothing if it has not the name of a pod of the set.
 pub fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i32> {
-    let rest = meta::name(&pod.metadata).strip_prefix(meta::name(&set.metadata))?.strip_prefix('-')?;
+    let rest = meta::name(&pod.metadata)
+        .strip_prefix(meta::name(&set.metadata))?
+        .strip_prefix('-')?;
     let ordinal = rest.parse::<u32>().ok()?;
     // "web-07" and "web-+7" are nobody of the set.
     if rest != ordinal.to_string() {
@@ -29,21 +32,35 @@ pub fn ordinal(set: &StatefulSet, pod: &Pod) -> Option<i32> {
 
 pub fn revision(pod: &Pod) -> &str {
     let labels = pod.metadata.labels.as_ref();
-    labels.and_then(|labels| labels.get(revisions::OF_POD)).map_or("", String::as_str)
+    labels
+        .and_then(|labels| labels.get(revisions::OF_POD))
+        .map_or("", String::as_str)
 }
 
 /// The pod of this ordinal as the revision describes it.
-pub fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision: &ControllerRevision) -> NewPod {
+pub fn pod(
+    set: &StatefulSet,
+    ordinal: i32,
+    template: &PodTemplateSpec,
+    revision: &ControllerRevision,
+) -> NewPod {
     let mut pod = new_pod(template, set);
     let name = pod_name(set, ordinal);
     pod.metadata.generate_name = None;
     pod.metadata.name = Some(name.clone());
     let labels = pod.metadata.labels.get_or_insert_default();
-    labels.insert(revisions::OF_POD.to_owned(), meta::name(&revision.metadata).to_owned());
+    labels.insert(
+        revisions::OF_POD.to_owned(),
+        meta::name(&revision.metadata).to_owned(),
+    );
     mark(&mut pod.metadata, &name, ordinal);
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name);
-    spec.subdomain = set.spec.service_name.clone().filter(|name| !name.is_empty());
+    spec.subdomain = set
+        .spec
+        .service_name
+        .clone()
+        .filter(|name| !name.is_empty());
     storage::mount(set, ordinal, spec);
     pod
 }
@@ -58,7 +75,9 @@ fn mark(pod: &mut ObjectMeta, name: &str, ordinal: i32) {
 pub fn repaired(pod: &Pod, ordinal: i32) -> Option<Pod> {
     let name = meta::name(&pod.metadata);
     let labels = pod.metadata.labels.as_ref();
-    let is_marked = labels.and_then(|labels| labels.get(POD_NAME)).is_some_and(|label| label == name);
+    let is_marked = labels
+        .and_then(|labels| labels.get(POD_NAME))
+        .is_some_and(|label| label == name);
     (!is_marked).then(|| {
         let mut repaired = pod.clone();
         mark(&mut repaired.metadata, name, ordinal);

@@ -38,7 +38,8 @@ impl Workload for StatefulSet {
 
 async fn start(context: Arc<Context>, workers: usize) {
     let queue = context.queue();
-    let (sets, pods): (Informer<StatefulSet>, Informer<Pod>) = (context.informer(), context.informer());
+    let (sets, pods): (Informer<StatefulSet>, Informer<Pod>) =
+        (context.informer(), context.informer());
     let controller = Arc::new(StatefulSets::new(&context));
     let expectations = controller.expectations.clone();
     // Nothing is planned on half a view: the first keys are worked on when all caches are complete.
@@ -47,9 +48,18 @@ async fn start(context: Arc<Context>, workers: usize) {
     let claims: Informer<PersistentVolumeClaim> = context.informer();
     claims.synced().await;
     context.start_workers(ENTRY.name, workers, &queue, controller);
-    context.spawn_vital(ENTRY.name, follow_claims(claims, sets.clone(), queue.clone()));
-    context.spawn_vital(ENTRY.name, owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()));
-    context.spawn_vital(ENTRY.name, owners::follow_pods(pods, sets, queue, expectations));
+    context.spawn_vital(
+        ENTRY.name,
+        follow_claims(claims, sets.clone(), queue.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        owners::follow_owners(sets.clone(), queue.clone(), expectations.clone()),
+    );
+    context.spawn_vital(
+        ENTRY.name,
+        owners::follow_pods(pods, sets, queue, expectations),
+    );
 }
 
 /// Queues the sets that may have to make a claim anew, or to change its owners.
@@ -62,7 +72,8 @@ async fn follow_claims(
         if old.is_none_or(|old| old.metadata.owner_references != new.metadata.owner_references) {
             let (claim, sets) = (new.key(), sets.store());
             let keys = sets.namespace(&claim.namespace).map(|set| set.key());
-            keys.filter(|set| claim.name.contains(&*set.name)).for_each(|set| queue.add(set));
+            keys.filter(|set| claim.name.contains(&*set.name))
+                .for_each(|set| queue.add(set));
         }
     };
     follow::changes(&claims, &sets, &queue, changed).await;

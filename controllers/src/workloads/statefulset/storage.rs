@@ -1,25 +1,37 @@
 //! The PersistentVolumeClaims that a pod of a StatefulSet has for itself.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::objects::ownership::controller_reference;
 use crate::objects::{Pod, meta};
 
 fn templates(set: &StatefulSet) -> &[PersistentVolumeClaim] {
-    set.spec.volume_claim_templates.as_deref().unwrap_or_default()
+    set.spec
+        .volume_claim_templates
+        .as_deref()
+        .unwrap_or_default()
 }
 
 fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -> String {
-    format!("{}-{}-{ordinal}", meta::name(&template.metadata), meta::name(&set.metadata))
+    format!(
+        "{}-{}-{ordinal}",
+        meta::name(&template.metadata),
+        meta::name(&set.metadata)
+    )
 }
 
 pub fn claim_names(set: &StatefulSet, ordinal: i32) -> impl Iterator<Item = String> {
-    templates(set).iter().map(move |template| claim_name(set, template, ordinal))
+    templates(set)
+        .iter()
+        .map(move |template| claim_name(set, template, ordinal))
 }
 
-/// Puts the claims among the volumes of the pod with this ordinal, instead of volumes with their names.
+/// Puts the claims among the volumes of the pod with this ordinal, instead of volumes with their
+/// names.
 pub fn mount(set: &StatefulSet, ordinal: i32, spec: &mut PodSpec) {
     let templates = templates(set);
     if templates.is_empty() {
@@ -35,7 +47,11 @@ pub fn mount(set: &StatefulSet, ordinal: i32, spec: &mut PodSpec) {
     };
     let mut volumes: Vec<Volume> = templates.iter().map(volume).collect();
     let others = spec.volumes.take().into_iter().flatten();
-    volumes.extend(others.filter(|other| !templates.iter().any(|one| one.metadata.name.as_ref() == Some(&other.name))));
+    volumes.extend(others.filter(|other| {
+        !templates
+            .iter()
+            .any(|one| one.metadata.name.as_ref() == Some(&other.name))
+    }));
     spec.volumes = Some(volumes);
 }
 
@@ -50,8 +66,13 @@ pub fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeClaim> {
                 name: Some(claim_name(set, template, ordinal)),
                 namespace: set.metadata.namespace.clone(),
                 labels: Some(labels),
-                owner_references: deletes(set, When::Deleted)
-                    .then(|| vec![controller_reference(&set.metadata, "apps/v1", "StatefulSet")]),
+                owner_references: deletes(set, When::Deleted).then(|| {
+                    vec![controller_reference(
+                        &set.metadata,
+                        "apps/v1",
+                        "StatefulSet",
+                    )]
+                }),
                 ..template.metadata.clone()
             },
             spec: template.spec.clone(),
@@ -76,27 +97,37 @@ fn deletes(set: &StatefulSet, when: When) -> bool {
     policy == Some("Delete")
 }
 
-/// Whether the claim is on its way out, by itself or after an earlier pod of this one's name: the pod has to wait for a
-/// new one.
+/// Whether the claim is on its way out, by itself or after an earlier pod of this one's name: the
+/// pod has to wait for a new one.
 pub fn is_leaving(set: &StatefulSet, claim: &ObjectMeta, pod: &ObjectMeta) -> bool {
     let mut owners = claim.owner_references.iter().flatten();
     claim.deletion_timestamp.is_some()
-        || (deletes(set, When::Scaled) && owners.any(|owner| owner.kind == "Pod" && owner.name == meta::name(pod)))
+        || (deletes(set, When::Scaled)
+            && owners.any(|owner| owner.kind == "Pod" && owner.name == meta::name(pod)))
 }
 
-/// The owners that the retention policy gives a claim of the pod, if it has others now. A claim that somebody else
-/// controls is theirs to delete.
-pub fn new_owners(set: &StatefulSet, claim: &ObjectMeta, pod: &Pod, condemned: bool) -> Option<Vec<OwnerReference>> {
+/// The owners that the retention policy gives a claim of the pod, if it has others now. A claim
+/// that somebody else controls is theirs to delete.
+pub fn new_owners(
+    set: &StatefulSet,
+    claim: &ObjectMeta,
+    pod: &Pod,
+    condemned: bool,
+) -> Option<Vec<OwnerReference>> {
     let present = claim.owner_references.as_deref().unwrap_or_default();
-    let is_ours =
-        |owner: &OwnerReference| [&set.metadata, &pod.metadata].iter().any(|ours| meta::uid(ours) == owner.uid);
+    let is_ours = |owner: &OwnerReference| {
+        [&set.metadata, &pod.metadata]
+            .iter()
+            .any(|ours| meta::uid(ours) == owner.uid)
+    };
     let (ours, mut owners): (Vec<_>, Vec<_>) = present.iter().cloned().partition(is_ours);
     let wanted = if owners.iter().any(|owner| owner.controller == Some(true)) {
         None
     } else if condemned && deletes(set, When::Scaled) {
         Some(controller_reference(&pod.metadata, "v1", "Pod"))
     } else {
-        deletes(set, When::Deleted).then(|| controller_reference(&set.metadata, "apps/v1", "StatefulSet"))
+        deletes(set, When::Deleted)
+            .then(|| controller_reference(&set.metadata, "apps/v1", "StatefulSet"))
     };
     if ours == wanted.as_slice() {
         return None;
@@ -112,13 +143,21 @@ mod tests {
     use super::*;
 
     fn named(name: &str) -> ObjectMeta {
-        ObjectMeta { name: Some(name.into()), uid: Some(name.into()), ..Default::default() }
+        ObjectMeta {
+            name: Some(name.into()),
+            uid: Some(name.into()),
+            ..Default::default()
+        }
     }
 
     fn owner(name: &str) -> OwnerReference {
         match name {
             "set" => controller_reference(&named(name), "apps/v1", "StatefulSet"),
-            "friend" => OwnerReference { uid: name.into(), name: name.into(), ..Default::default() },
+            "friend" => OwnerReference {
+                uid: name.into(),
+                name: name.into(),
+                ..Default::default()
+            },
             _ => controller_reference(&named(name), "v1", "Pod"),
         }
     }
@@ -137,12 +176,27 @@ mod tests {
         ];
         let owners = |names: &str| names.split_whitespace().map(owner).collect::<Vec<_>>();
         for (deleted, scaled, condemned, before, after) in table {
-            let mut set = StatefulSet { metadata: named("set"), ..Default::default() };
-            set.spec.persistent_volume_claim_retention_policy =
-                Some(Policy { when_deleted: Some(deleted.into()), when_scaled: Some(scaled.into()) });
-            let pod = Pod { metadata: named("pod"), ..Default::default() };
-            let claim = ObjectMeta { owner_references: Some(owners(before)), ..Default::default() };
-            assert_eq!(new_owners(&set, &claim, &pod, condemned), after.map(owners), "{deleted} {scaled} {before}");
+            let mut set = StatefulSet {
+                metadata: named("set"),
+                ..Default::default()
+            };
+            set.spec.persistent_volume_claim_retention_policy = Some(Policy {
+                when_deleted: Some(deleted.into()),
+                when_scaled: Some(scaled.into()),
+            });
+            let pod = Pod {
+                metadata: named("pod"),
+                ..Default::default()
+            };
+            let claim = ObjectMeta {
+                owner_references: Some(owners(before)),
+                ..Default::default()
+            };
+            assert_eq!(
+                new_owners(&set, &claim, &pod, condemned),
+                after.map(owners),
+                "{deleted} {scaled} {before}"
+            );
             assert_eq!(is_leaving(&set, &claim, &pod.metadata), before == "pod");
         }
     }

@@ -1,7 +1,8 @@
-//! The supervisor's part: has local and scheduled backups taken when they are due, and reports how that goes.
+//! The supervisor's part: has local and scheduled backups taken when they are due, and reports how
+//! that goes.
 //!
-//! A process of its own does the work, which may wait long for a disk. Delays are measured by the monotonic clock, so a clock that
-//! jumps raises no alarm.
+//! A process of its own does the work, which may wait long for a disk. Delays are measured by the
+//! monotonic clock, so a clock that jumps raises no alarm.
 
 mod local;
 mod progress;
@@ -45,7 +46,8 @@ async fn keep_all(layout: &Layout) {
 
 /// Runs `keelson backup` with this flag.
 async fn attempt(layout: &Layout, flag: String, longest: Duration) -> Outcome {
-    const NO_QUORUM: Outcome = Outcome::Postponed("the store has no quorum", Duration::from_secs(1));
+    const NO_QUORUM: Outcome =
+        Outcome::Postponed("the store has no quorum", Duration::from_secs(1));
     if Present::confirmed(layout).await.is_err() {
         return NO_QUORUM;
     }
@@ -62,14 +64,27 @@ async fn attempt(layout: &Layout, flag: String, longest: Duration) -> Outcome {
 async fn run(layout: &Layout, flag: &str, longest: Duration) -> Result<()> {
     let mut command = tokio::process::Command::new("/proc/self/exe");
     command.args(["backup", flag]);
-    command.arg(format!("--supervisor={}", std::process::id())).arg("--root").arg(layout.root()).kill_on_drop(true);
+    command
+        .arg(format!("--supervisor={}", std::process::id()))
+        .arg("--root")
+        .arg(layout.root())
+        .kill_on_drop(true);
     let output = in_time("take a backup", longest, command.output()).await?;
     let [said, errors] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     if output.status.success() {
-        said.lines().chain(errors.lines()).for_each(|line| tracing::info!(flag, "{line}"));
+        said.lines()
+            .chain(errors.lines())
+            .for_each(|line| tracing::info!(flag, "{line}"));
         return Ok(());
     }
-    let lines = errors.lines().map(|line| line.trim_start_matches("keelson: ").trim_start_matches([' ', '|']));
+    let lines = errors.lines().map(|line| {
+        line.trim_start_matches("keelson: ")
+            .trim_start_matches([' ', '|'])
+    });
     let lines = lines.collect::<Vec<_>>().join("; ");
-    Err(Error::new(if lines.is_empty() { format!("its process ended with {}", output.status) } else { lines }))
+    Err(Error::new(if lines.is_empty() {
+        format!("its process ended with {}", output.status)
+    } else {
+        lines
+    }))
 }

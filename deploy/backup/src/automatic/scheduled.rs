@@ -1,6 +1,7 @@
 //! Has scheduled backups taken when they are due, and reports how that goes.
 //!
-//! Every server runs this loop. The one that has taken the last backup goes first, and the others step in if it does not.
+//! Every server runs this loop. The one that has taken the last backup goes first, and the others
+//! step in if it does not.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -23,7 +24,8 @@ use crate::servers;
 /// How often the store is read while nothing changes on this server.
 const READ_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_HEAD_START: Duration = Duration::from_secs(60);
-/// A copy that stalls is ended much sooner, and one that is cut off here goes on in the next backup.
+/// A copy that stalls is ended much sooner, and one that is cut off here goes on in the next
+/// backup.
 const MAX_BACKUP_TIME_WITH_VOLUMES: Duration = Duration::from_secs(48 * 3600);
 
 /// What this server has tried for one schedule.
@@ -48,7 +50,10 @@ pub async fn keep(layout: &Layout, server: &str) {
     let (mut read, mut published, mut running) = (None::<(Instant, _)>, None, None::<Running<'_>>);
     loop {
         let stamp = files::stamp(&record::view_file(layout));
-        if read.as_ref().is_none_or(|(at, seen)| at.elapsed() >= READ_INTERVAL || *seen != stamp) {
+        if read
+            .as_ref()
+            .is_none_or(|(at, seen)| at.elapsed() >= READ_INTERVAL || *seen != stamp)
+        {
             read = Some((Instant::now(), stamp));
             match refresh(layout, server, &mut all, &mut published).await {
                 Ok(current) => view = current,
@@ -57,35 +62,66 @@ pub async fn keep(layout: &Layout, server: &str) {
         }
         for schedule in &view.record.schedules {
             let attempts = all.entry(schedule.name.clone()).or_default();
-            let is_first =
-                schedule.state.server == server || attempts.is_orphaned || schedule.state.store != view.store;
+            let is_first = schedule.state.server == server
+                || attempts.is_orphaned
+                || schedule.state.store != view.store;
             if attempts.wants_one(schedule, view.store, is_first) && running.is_none() {
-                let longest = if schedule.volumes.is_some() { MAX_BACKUP_TIME_WITH_VOLUMES } else { MAX_BACKUP_TIME };
+                let longest = if schedule.volumes.is_some() {
+                    MAX_BACKUP_TIME_WITH_VOLUMES
+                } else {
+                    MAX_BACKUP_TIME
+                };
                 let work = attempt(layout, format!("--due={}", schedule.name), longest).boxed();
-                running = Some(Running { schedule: schedule.name.clone(), started: Instant::now(), work });
+                running = Some(Running {
+                    schedule: schedule.name.clone(),
+                    started: Instant::now(),
+                    work,
+                });
             }
-            let waiting_for = running.as_ref().map_or(Duration::ZERO, |running| running.started.elapsed());
-            let copying = if is_first { waiting_for.min(schedule.time_to_copy()) } else { schedule.time_to_copy() };
-            let problem = Instant::now().checked_sub(copying).and_then(|now| attempts.progress.problem(now));
+            let waiting_for = running
+                .as_ref()
+                .map_or(Duration::ZERO, |running| running.started.elapsed());
+            let copying = if is_first {
+                waiting_for.min(schedule.time_to_copy())
+            } else {
+                schedule.time_to_copy()
+            };
+            let problem = Instant::now()
+                .checked_sub(copying)
+                .and_then(|now| attempts.progress.problem(now));
             // The servers' texts may differ, so only one server replaces that of another.
             let may_write = schedule.state.problem.is_none() || schedule.state.server == server;
             if may_write && problem.is_some() && problem != schedule.state.problem {
                 note_problem(layout, schedule, problem).await;
             }
         }
-        let Some(Running { schedule, started, work }) = &mut running else {
+        let Some(Running {
+            schedule,
+            started,
+            work,
+        }) = &mut running
+        else {
             next_poll(POLL).await;
             continue;
         };
         if let Ok(outcome) = tokio::time::timeout(POLL, work).await {
-            if let Some((attempts, schedule)) = all.get_mut(schedule).zip(view.record.find(schedule)) {
-                // After a backup, the new state ends the attempts. Otherwise the process has left the backup to somebody else.
-                // The backups of a restored cluster wait for the end of the restore, and its problems are to show soon after.
-                let is_just_restored = schedule.state.store != view.store && schedule.state.waits_until.is_none();
-                let pause =
-                    if is_just_restored { POLL } else { head_start(schedule).min(schedule.every.unsigned_abs()) };
+            if let Some((attempts, schedule)) =
+                all.get_mut(schedule).zip(view.record.find(schedule))
+            {
+                // After a backup, the new state ends the attempts. Otherwise the process has left
+                // the backup to somebody else. The backups of a restored cluster wait for the end
+                // of the restore, and its problems are to show soon after.
+                let is_just_restored =
+                    schedule.state.store != view.store && schedule.state.waits_until.is_none();
+                let pause = if is_just_restored {
+                    POLL
+                } else {
+                    head_start(schedule).min(schedule.every.unsigned_abs())
+                };
                 let outcome = match outcome {
-                    Outcome::Done => Outcome::Postponed("no server that has their location takes them", pause),
+                    Outcome::Done => {
+                        Outcome::Postponed("no server that has their location takes them", pause)
+                    }
                     other => other,
                 };
                 attempts.progress.note(outcome, *started, Instant::now());
@@ -116,10 +152,16 @@ impl Attempts {
         if self.since != reached {
             (self.progress, self.since) = (Progress::default(), reached);
         }
-        if schedule.state.waits_until.is_some_and(|until| until > Timestamp::now()) {
+        if schedule
+            .state
+            .waits_until
+            .is_some_and(|until| until > Timestamp::now())
+        {
             self.progress.excuse(now);
         }
-        let is_time = self.progress.wants_attempt(schedule.is_due(store) || self.is_orphaned, now);
+        let is_time = self
+            .progress
+            .wants_attempt(schedule.is_due(store) || self.is_orphaned, now);
         is_time && (is_first || self.progress.due_for(now) >= head_start(schedule))
     }
 }
@@ -134,11 +176,15 @@ async fn refresh(
     let view = View::current(layout).await?;
     all.retain(|name, _| view.record.find(name).is_some());
     for schedule in &view.record.schedules {
-        let is_orphaned = schedule.state.server != server && servers::has_left(layout, &schedule.state.server).await;
+        let is_orphaned = schedule.state.server != server
+            && servers::has_left(layout, &schedule.state.server).await;
         all.entry(schedule.name.clone()).or_default().is_orphaned = is_orphaned;
     }
     let reports = report::of_schedules(&view.record.schedules);
-    if published.as_ref().is_none_or(|(last, at)| *last != reports || at.elapsed() > RESYNC) {
+    if published
+        .as_ref()
+        .is_none_or(|(last, at)| *last != reports || at.elapsed() > RESYNC)
+    {
         match report::publish_scheduled(layout, &reports).await {
             Ok(()) => *published = Some((reports, Instant::now())),
             Err(error) => tracing::debug!(%error, "the state of the backups is not published yet"),

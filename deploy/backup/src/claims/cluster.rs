@@ -29,17 +29,33 @@ pub fn ledger_of(volume: &PersistentVolume) -> Ledger {
 impl Volumes {
     pub async fn list(layout: &Layout, timeout: Duration) -> Result<Volumes> {
         let client = api::client(layout)?;
-        let listed = in_time("list the volumes", timeout, client.all().list(&ListOptions::default())).await?;
-        Ok(Volumes { client, all: listed.items })
+        let listed = in_time(
+            "list the volumes",
+            timeout,
+            client.all().list(&ListOptions::default()),
+        )
+        .await?;
+        Ok(Volumes {
+            client,
+            all: listed.items,
+        })
     }
 
-    /// Finds the present form of a volume that a backup has. A volume of the same name may be another one.
+    /// Finds the present form of a volume that a backup has. A volume of the same name may be
+    /// another one.
     pub fn find(&self, saved: &PersistentVolume) -> Option<&PersistentVolume> {
-        self.all.iter().find(|volume| volume.metadata.uid == saved.metadata.uid)
+        self.all
+            .iter()
+            .find(|volume| volume.metadata.uid == saved.metadata.uid)
     }
 
-    /// Applies a change to the volume's ledger, and again if the volume has changed meanwhile. It writes only a ledger that differs.
-    pub async fn update(&self, volume: &PersistentVolume, change: impl Fn(&mut Ledger)) -> Result<()> {
+    /// Applies a change to the volume's ledger, and again if the volume has changed meanwhile. It
+    /// writes only a ledger that differs.
+    pub async fn update(
+        &self,
+        volume: &PersistentVolume,
+        change: impl Fn(&mut Ledger),
+    ) -> Result<()> {
         let updated = async {
             let (mut present, mut attempts) = (volume.clone(), 1);
             loop {

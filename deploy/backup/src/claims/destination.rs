@@ -36,45 +36,85 @@ pub enum Finding {
 
 /// Returns the place of a shelf as this server sees it.
 pub fn place_of(layout: &Layout, shelf: &Shelf) -> Result<Place> {
-    let Shelf::Directory(directory) = shelf else { return Ok(Place { location: shelf.to_string(), server: None }) };
-    Ok(Place { location: resolved(directory).display().to_string(), server: Some(own_name(layout)?) })
+    let Shelf::Directory(directory) = shelf else {
+        return Ok(Place {
+            location: shelf.to_string(),
+            server: None,
+        });
+    };
+    Ok(Place {
+        location: resolved(directory).display().to_string(),
+        server: Some(own_name(layout)?),
+    })
 }
 
 pub fn own_name(layout: &Layout) -> Result<String> {
-    Cluster::demand(layout)?.node_names().into_iter().next().ok_or_else(|| Error::new("this machine has no node"))
+    Cluster::demand(layout)?
+        .node_names()
+        .into_iter()
+        .next()
+        .ok_or_else(|| Error::new("this machine has no node"))
 }
 
-/// Resolves the links in as much of the path as exists, so that all ways to write a directory name one place.
+/// Resolves the links in as much of the path as exists, so that all ways to write a directory name
+/// one place.
 fn resolved(directory: &Path) -> PathBuf {
     let below = |above: &Path| {
         let rest = directory.strip_prefix(above).ok()?;
-        Some(above.canonicalize().ok()?.components().chain(rest.components()).collect())
+        Some(
+            above
+                .canonicalize()
+                .ok()?
+                .components()
+                .chain(rest.components())
+                .collect(),
+        )
     };
-    directory.ancestors().find_map(below).unwrap_or_else(|| directory.to_owned())
+    directory
+        .ancestors()
+        .find_map(below)
+        .unwrap_or_else(|| directory.to_owned())
 }
 
 impl<'a> Destination<'a> {
     pub fn open(layout: &'a Layout, shelf: &'a Shelf) -> Result<Destination<'a>> {
         let (objects, nodes) = (Objects::open(shelf)?, Cluster::demand(layout)?.node_names());
-        Ok(Destination { layout, objects, nodes, place: place_of(layout, shelf)? })
+        Ok(Destination {
+            layout,
+            objects,
+            nodes,
+            place: place_of(layout, shelf)?,
+        })
     }
 
     /// Returns the size of a file, or `None` if it does not exist.
     pub async fn size(&self, name: &str) -> Result<Option<u64>> {
-        Ok(self.objects.list(name).await?.into_iter().find(|(path, _)| path == name).map(|(_, size)| size))
+        Ok(self
+            .objects
+            .list(name)
+            .await?
+            .into_iter()
+            .find(|(path, _)| path == name)
+            .map(|(_, size)| size))
     }
 
     pub async fn sha256(&self, name: &str, size: u64) -> Result<String> {
         let mut hash = Sha256::new();
         for start in (0..size).step_by(PART_BYTES as usize) {
-            hash.update(self.objects.read(name, Some(start..size.min(start + PART_BYTES))).await?);
+            hash.update(
+                self.objects
+                    .read(name, Some(start..size.min(start + PART_BYTES)))
+                    .await?,
+            );
         }
         Ok(hex::encode(hash.finalize()))
     }
 
     /// Returns the part of a fingerprint that is about the backup's file.
     pub async fn fingerprint(&self, name: &str) -> Fingerprint {
-        let Ok(Some(size)) = self.size(name).await else { return Fingerprint::default() };
+        let Ok(Some(size)) = self.size(name).await else {
+            return Fingerprint::default();
+        };
         Fingerprint {
             file_bytes: Some(size),
             file_sha256: self.sha256(name, size).await.ok(),
@@ -92,7 +132,9 @@ impl<'a> Destination<'a> {
     ) -> Saved {
         let (index_digest, pack_bytes) = self.measure(repository).await.ok().unzip();
         let same_disk_nodes = match &self.objects {
-            Objects::Directory(directory) => disks::nodes_sharing(self.layout, &self.nodes, directory, volume),
+            Objects::Directory(directory) => {
+                disks::nodes_sharing(self.layout, &self.nodes, directory, volume)
+            }
             Objects::S3(_) => Vec::new(),
         };
         Saved {
@@ -104,7 +146,11 @@ impl<'a> Destination<'a> {
             taken: copied.time,
             seen: Some(Timestamp::now()),
             same_disk_nodes,
-            fingerprint: Fingerprint { index_digest, pack_bytes, ..of_file.clone() },
+            fingerprint: Fingerprint {
+                index_digest,
+                pack_bytes,
+                ..of_file.clone()
+            },
             ..Saved::default()
         }
     }
@@ -112,30 +158,68 @@ impl<'a> Destination<'a> {
     /// Returns the digest of a repository's index, and the size of all its packs.
     async fn measure(&self, path: &str) -> Result<(String, u64)> {
         let repository = Repository::new(&self.objects, path, Rights::Read);
-        // A prune writes its index before it removes packs. In this order, the packs that it has removed never pass for lost ones.
-        let pack_bytes = repository.list(Kind::Pack).await?.iter().map(|(_, size)| size).sum();
-        let mut index = Vec::from_iter(repository.list(Kind::Index).await?.into_iter().map(|(id, _)| id));
+        // A prune writes its index before it removes packs. In this order, the packs that it has
+        // removed never pass for lost ones.
+        let pack_bytes = repository
+            .list(Kind::Pack)
+            .await?
+            .iter()
+            .map(|(_, size)| size)
+            .sum();
+        let mut index = Vec::from_iter(
+            repository
+                .list(Kind::Index)
+                .await?
+                .into_iter()
+                .map(|(id, _)| id),
+        );
         index.sort();
-        Ok((hex::encode(&Sha256::digest(index.concat())[..8]), pack_bytes))
+        Ok((
+            hex::encode(&Sha256::digest(index.concat())[..8]),
+            pack_bytes,
+        ))
     }
 
     /// Checks that a backup's files are there, without reading them.
     pub async fn look(&self, saved: &Saved) -> Result<Finding> {
-        let Saved { file, repository, fingerprint, .. } = saved;
-        let Some(size) = self.size(file).await? else { return Ok(Finding::Missing(format!("{file} is gone"))) };
-        if self.size(&format!("{repository}/snapshots/{}", saved.snapshot)).await?.is_none() {
-            return Ok(Finding::Missing(format!("its snapshot is gone from {repository}")));
+        let Saved {
+            file,
+            repository,
+            fingerprint,
+            ..
+        } = saved;
+        let Some(size) = self.size(file).await? else {
+            return Ok(Finding::Missing(format!("{file} is gone")));
+        };
+        if self
+            .size(&format!("{repository}/snapshots/{}", saved.snapshot))
+            .await?
+            .is_none()
+        {
+            return Ok(Finding::Missing(format!(
+                "its snapshot is gone from {repository}"
+            )));
         }
-        if fingerprint.file_bytes.is_some_and(|written| written != size) {
+        if fingerprint
+            .file_bytes
+            .is_some_and(|written| written != size)
+        {
             return Ok(Finding::Damaged(format!("the size of {file} has changed")));
         }
         for part in ["config", "index"] {
-            if self.objects.list(&format!("{repository}/{part}")).await?.is_empty() {
+            if self
+                .objects
+                .list(&format!("{repository}/{part}"))
+                .await?
+                .is_empty()
+            {
                 return Ok(Finding::Missing(format!("{repository}/{part} is gone")));
             }
         }
         let (index_digest, pack_bytes) = self.measure(repository).await?;
-        if fingerprint.index_digest == Some(index_digest) && fingerprint.pack_bytes > Some(pack_bytes) {
+        if fingerprint.index_digest == Some(index_digest)
+            && fingerprint.pack_bytes > Some(pack_bytes)
+        {
             return Ok(Finding::Damaged(format!("data is gone from {repository}")));
         }
         Ok(Finding::Present)

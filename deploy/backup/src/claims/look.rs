@@ -12,42 +12,85 @@ use super::destination::{Destination, own_name};
 use super::states::states;
 use crate::Shelf;
 
-/// A look that finds nothing new is recorded only after this time, because monitoring may look every minute.
+/// A look that finds nothing new is recorded only after this time, because monitoring may look
+/// every minute.
 const REFRESH_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
-/// Checks that the backups which claims have on this shelf, or in other directories of this server, are still there. Returns a line
-/// for each claim whose backup on this shelf is not good.
+/// Checks that the backups which claims have on this shelf, or in other directories of this server,
+/// are still there. Returns a line for each claim whose backup on this shelf is not good.
 pub async fn look_again(layout: &Layout, shelf: &Shelf) -> Result<Vec<String>> {
-    let (volumes, destination) = (Volumes::list(layout, API_TIMEOUT).await?, Destination::open(layout, shelf)?);
+    let (volumes, destination) = (
+        Volumes::list(layout, API_TIMEOUT).await?,
+        Destination::open(layout, shelf)?,
+    );
     let place = &destination.place;
-    // A backup that another server has taken is in this directory, unless this server has a schedule of its own at the same path.
+    // A backup that another server has taken is in this directory, unless this server has a
+    // schedule of its own at the same path.
     let is_here = |ledger: &Ledger, saved: &Saved| {
-        let has_own =
-            ledger.saved.iter().any(|it| it.is_scheduled && it.is_sound() && it.place.as_ref() == Some(place));
-        saved.place.as_ref() == Some(place) || (saved.is_scheduled && saved.is_at(&place.location) && !has_own)
+        let has_own = ledger
+            .saved
+            .iter()
+            .any(|it| it.is_scheduled && it.is_sound() && it.place.as_ref() == Some(place));
+        saved.place.as_ref() == Some(place)
+            || (saved.is_scheduled && saved.is_at(&place.location) && !has_own)
     };
     look_at(&volumes, &destination, is_here).await?;
     look_at_own_directories(layout, &volumes, Some(&place.location)).await?;
 
     let is_bad = |claim: &&ClaimReport| {
-        claim.report.needs_repair() && claim.report.place.as_ref().is_some_and(|it| it.location == place.location)
+        claim.report.needs_repair()
+            && claim
+                .report
+                .place
+                .as_ref()
+                .is_some_and(|it| it.location == place.location)
     };
     let line = |claim: &ClaimReport| format!("{}/{} {}", claim.namespace, claim.name, claim.report);
-    Ok(states(layout, API_TIMEOUT).await?.iter().filter(is_bad).map(line).collect())
+    Ok(states(layout, API_TIMEOUT)
+        .await?
+        .iter()
+        .filter(is_bad)
+        .map(line)
+        .collect())
 }
 
-/// Checks the backups that this server has written to directories. Those in a bucket need its keys, which only a schedule keeps.
-pub async fn look_at_own_directories(layout: &Layout, volumes: &Volumes, except: Option<&str>) -> Result<()> {
+/// Checks the backups that this server has written to directories. Those in a bucket need its keys,
+/// which only a schedule keeps.
+pub async fn look_at_own_directories(
+    layout: &Layout,
+    volumes: &Volumes,
+    except: Option<&str>,
+) -> Result<()> {
     let server = Some(own_name(layout)?);
-    let places = volumes.all.iter().flat_map(|volume| ledger_of(volume).saved).filter_map(|saved| saved.place);
-    let directories = BTreeSet::from_iter(places.filter(|place| place.server == server).map(|place| place.location));
-    for directory in directories.iter().filter(|directory| Some(directory.as_str()) != except) {
+    let places = volumes
+        .all
+        .iter()
+        .flat_map(|volume| ledger_of(volume).saved)
+        .filter_map(|saved| saved.place);
+    let directories = BTreeSet::from_iter(
+        places
+            .filter(|place| place.server == server)
+            .map(|place| place.location),
+    );
+    for directory in directories
+        .iter()
+        .filter(|directory| Some(directory.as_str()) != except)
+    {
         let shelf = Shelf::Directory(directory.into());
         let is_here = |_: &Ledger, saved: &Saved| {
-            saved.place.as_ref().is_some_and(|place| place.server == server && place.location == *directory)
+            saved
+                .place
+                .as_ref()
+                .is_some_and(|place| place.server == server && place.location == *directory)
         };
         let looked = async { look_at(volumes, &Destination::open(layout, &shelf)?, is_here).await };
-        if let Err(error) = in_time(&format!("check the backups in {directory}"), API_TIMEOUT, looked).await {
+        if let Err(error) = in_time(
+            &format!("check the backups in {directory}"),
+            API_TIMEOUT,
+            looked,
+        )
+        .await
+        {
             output::warn(format_args!("Warning: {error}"));
         }
     }
@@ -65,9 +108,15 @@ async fn look_at(
             let (finding, now) = (destination.look(saved).await?, Timestamp::now());
             let record = |present: &mut Ledger| {
                 // A backup or a verification that has ended meanwhile knows better.
-                let Some(entry) = present.saved.iter_mut().find(|entry| *entry == saved) else { return };
+                let Some(entry) = present.saved.iter_mut().find(|entry| *entry == saved) else {
+                    return;
+                };
                 finding.apply(entry);
-                if entry != saved || saved.seen.is_none_or(|seen| now.duration_since(seen).abs() > REFRESH_AFTER) {
+                if entry != saved
+                    || saved
+                        .seen
+                        .is_none_or(|seen| now.duration_since(seen).abs() > REFRESH_AFTER)
+                {
                     entry.seen = Some(now);
                 }
             };

@@ -1,4 +1,5 @@
-//! Records on each volume what was last seen of its backups, from which [`keelson_volumes::backups`] derives its claim's state.
+//! Records on each volume what was last seen of its backups, from which
+//! [`keelson_volumes::backups`] derives its claim's state.
 //!
 //! A backup is none the worse if this fails, so the functions that record only warn.
 

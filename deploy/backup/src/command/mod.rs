@@ -20,18 +20,29 @@ use options::{Action, Local};
 
 use crate::{local, trial};
 
-const NONE: &str = "No automatic backups are scheduled. To begin: keelson backup DIRECTORY --every 6h";
+const NONE: &str =
+    "No automatic backups are scheduled. To begin: keelson backup DIRECTORY --every 6h";
 
 pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
     let takes_a_backup = options.names_a_setting() || options.target.is_some() || options.now;
     match &options.action {
         Some(_) if takes_a_backup || options.off || options.newest || options.local.is_some() => {
-            return Err(Error::new("`list` and `verify` take only a location and the flags that open a backup")
-                .hint("to save a backup of such a name, write ./list or ./verify"));
+            return Err(Error::new(
+                "`list` and `verify` take only a location and the flags that open a backup",
+            )
+            .hint("to save a backup of such a name, write ./list or ./verify"));
         }
-        Some(Action::List { location }) => return list::list(layout, location.as_deref(), &options.access).await,
+        Some(Action::List { location }) => {
+            return list::list(layout, location.as_deref(), &options.access).await;
+        }
         Some(Action::Verify { location, extract }) => {
-            return verify::verify(layout, location.as_deref(), &options.access, extract.as_deref()).await;
+            return verify::verify(
+                layout,
+                location.as_deref(),
+                &options.access,
+                extract.as_deref(),
+            )
+            .await;
         }
         None => {}
     }
@@ -40,20 +51,38 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
     Cluster::demand(layout)?.require_server("take backups on a server of the cluster")?;
     trial::refuse(&Cluster::demand(layout)?)?;
     match &options {
-        Options { local: Some(action), .. } => change_local(layout, *action, &options).await,
-        Options { due: Some(name), .. } => next::when_due(layout, name).await,
+        Options {
+            local: Some(action),
+            ..
+        } => change_local(layout, *action, &options).await,
+        Options {
+            due: Some(name), ..
+        } => next::when_due(layout, name).await,
         Options { now: true, .. } => next::now(layout).await,
         Options { off: true, .. } => change::turn_off(layout, &options).await,
         Options { newest: true, .. } => {
-            let advice = newest_good(layout).await.map_err(|error| error.hint("see `keelson backup`"))?.advice();
+            let advice = newest_good(layout)
+                .await
+                .map_err(|error| error.hint("see `keelson backup`"))?
+                .advice();
             output::lines([format!("On this server, {advice}")])
         }
-        Options { target: Some(_), every: None, .. } if options.names_a_schedule() => {
-            Err(Error::new("--schedule and the flags that begin with --keep are for a schedule")
-                .hint("add --every, such as --every 6h"))
+        Options {
+            target: Some(_),
+            every: None,
+            ..
+        } if options.names_a_schedule() => Err(Error::new(
+            "--schedule and the flags that begin with --keep are for a schedule",
+        )
+        .hint("add --every, such as --every 6h")),
+        Options {
+            target: Some(target),
+            every: None,
+            ..
+        } => save::save(layout, target, &options).await,
+        _ if options.names_a_setting() || options.access.names_any() => {
+            change::set(layout, &options).await
         }
-        Options { target: Some(target), every: None, .. } => save::save(layout, target, &options).await,
-        _ if options.names_a_setting() || options.access.names_any() => change::set(layout, &options).await,
         _ => show::show(layout).await,
     }
 }
@@ -62,12 +91,18 @@ pub async fn backup(layout: &Layout, options: Options) -> Result<()> {
 fn end_with(supervisor: i32) -> Result<()> {
     let asked = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL);
     asked.map_err(|error| Error::tried("end with the supervisor", error))?;
-    if nix::unistd::getppid().as_raw() == supervisor { Ok(()) } else { Err(Error::new("the supervisor has ended")) }
+    if nix::unistd::getppid().as_raw() == supervisor {
+        Ok(())
+    } else {
+        Err(Error::new("the supervisor has ended"))
+    }
 }
 
 async fn change_local(layout: &Layout, action: Local, options: &Options) -> Result<()> {
     if action != Local::On && (options.local_every.is_some() || options.local_size.is_some()) {
-        return Err(Error::new("--local-every and --local-size go with --local on"));
+        return Err(Error::new(
+            "--local-every and --local-size go with --local on",
+        ));
     }
     // One that cannot be read is written anew.
     let mut settings = local::Settings::load(layout).unwrap_or_default();
@@ -79,7 +114,9 @@ async fn change_local(layout: &Layout, action: Local, options: &Options) -> Resu
             settings.save(layout)?;
         }
         Local::Now if !settings.enabled => {
-            return Err(Error::new("local backups are off").hint("turn them on: keelson backup --local on"));
+            return Err(
+                Error::new("local backups are off").hint("turn them on: keelson backup --local on")
+            );
         }
         Local::Now | Local::Due => {}
     }
@@ -87,5 +124,9 @@ async fn change_local(layout: &Layout, action: Local, options: &Options) -> Resu
         let taken = local::update(layout, action == Local::Now).await?;
         output::lines(taken.map(|file| format!("Saved {}.", file.display())))?;
     }
-    if matches!(action, Local::On | Local::Off) { output::lines(local::describe(layout, &settings)?) } else { Ok(()) }
+    if matches!(action, Local::On | Local::Off) {
+        output::lines(local::describe(layout, &settings)?)
+    } else {
+        Ok(())
+    }
 }

@@ -24,7 +24,8 @@ pub struct Good {
     /// A path, or an s3:// URL.
     pub location: String,
     pub time: Timestamp,
-    /// For a shell of root's on this machine. It stops what runs of the cluster, and deletes nothing.
+    /// For a shell of root's on this machine. It stops what runs of the cluster, and deletes
+    /// nothing.
     pub restore_command: String,
     revision: i64,
     flaws_of_volumes: Option<Vec<String>>,
@@ -35,8 +36,17 @@ pub struct Good {
 impl Good {
     /// A sentence that ends in the command.
     pub fn advice(&self) -> String {
-        let Good { location, time, restore_command, .. } = self;
-        let passed_over: String = self.passed_over.iter().map(|why| format!(" Passed over: {why}.")).collect();
+        let Good {
+            location,
+            time,
+            restore_command,
+            ..
+        } = self;
+        let passed_over: String = self
+            .passed_over
+            .iter()
+            .map(|why| format!(" Passed over: {why}."))
+            .collect();
         let (what, volumes) = match self.flaws_of_volumes.as_deref() {
             None => ("good backup", String::new()),
             Some([]) => (
@@ -68,9 +78,16 @@ pub async fn newest_good(layout: &Layout) -> Result<Good> {
     }
     // Times only save work. Revisions decide, since the clock may have jumped.
     let is_later = |good: &Option<Good>, time: Option<Timestamp>| {
-        time.is_some_and(|time| good.as_ref().is_none_or(|good| time >= good.time || good.time > Timestamp::now()))
+        time.is_some_and(|time| {
+            good.as_ref()
+                .is_none_or(|good| time >= good.time || good.time > Timestamp::now())
+        })
     };
-    let newer = |one: Option<Good>, other: Option<Good>| one.into_iter().chain(other).max_by_key(|good| good.revision);
+    let newer = |one: Option<Good>, other: Option<Good>| {
+        one.into_iter()
+            .chain(other)
+            .max_by_key(|good| good.revision)
+    };
     let of_upgrade = kept::backup(layout);
     let written = of_upgrade.metadata().and_then(|file| file.modified());
     if is_later(&good, written.ok().and_then(|time| time.try_into().ok())) {
@@ -78,52 +95,104 @@ pub async fn newest_good(layout: &Layout) -> Result<Good> {
     }
     // A schedule of the previous release is in the cluster's record only once a store has run.
     let mut schedules = View::cached(layout).record.schedules;
-    let earlier = record::read_own_file(layout).ok().flatten().filter(|earlier| earlier.name.is_empty());
-    let own_name = Cluster::demand(layout).map(|cluster| cluster.node_names().remove(0)).unwrap_or_default();
-    schedules.extend(earlier.map(|earlier| Schedule { name: own_name, ..earlier }));
+    let earlier = record::read_own_file(layout)
+        .ok()
+        .flatten()
+        .filter(|earlier| earlier.name.is_empty());
+    let own_name = Cluster::demand(layout)
+        .map(|cluster| cluster.node_names().remove(0))
+        .unwrap_or_default();
+    schedules.extend(earlier.map(|earlier| Schedule {
+        name: own_name,
+        ..earlier
+    }));
     for schedule in schedules.iter().filter(|schedule| !schedule.is_locked) {
         if is_later(&good, schedule.state.last_good.or(Some(Timestamp::MAX))) {
             good = newer(good, scheduled(layout, schedule, &mut failures).await);
         }
     }
     match good {
-        Some(good) => Ok(Good { passed_over: failures, ..good }),
+        Some(good) => Ok(Good {
+            passed_over: failures,
+            ..good
+        }),
         None => Err(Error::new("this server has no backup that verifies").listing(failures)),
     }
 }
 
 async fn of_file(layout: &Layout, file: &Path, failures: &mut Vec<String>) -> Option<Good> {
     let shelf = Shelf::Directory(file.parent()?.to_owned());
-    verified(layout, &shelf, file.file_name()?.to_str()?, None, Vec::new(), "", failures).await
+    verified(
+        layout,
+        &shelf,
+        file.file_name()?.to_str()?,
+        None,
+        Vec::new(),
+        "",
+        failures,
+    )
+    .await
 }
 
-async fn scheduled(layout: &Layout, schedule: &Schedule, failures: &mut Vec<String>) -> Option<Good> {
+async fn scheduled(
+    layout: &Layout,
+    schedule: &Schedule,
+    failures: &mut Vec<String>,
+) -> Option<Good> {
     let (mut flags, mut notes) = (Vec::new(), Vec::new());
     if let Shelf::S3(bucket) = &schedule.shelf {
         flags = bucket.flags();
-        notes.extend(bucket.has_stored_keys().then_some("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set"));
+        notes.extend(
+            bucket
+                .has_stored_keys()
+                .then_some("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set"),
+        );
     }
     if let Some(passphrase) = &schedule.passphrase {
         let has_it = |file: &&Path| {
-            file.is_file() && files::text(file).is_ok_and(|text| text.lines().next() == Some(passphrase))
+            file.is_file()
+                && files::text(file).is_ok_and(|text| text.lines().next() == Some(passphrase))
         };
         let file = schedule.passphrase_file.as_deref().filter(has_it);
         notes.extend(file.is_none().then_some("type the passphrase, then Ctrl-D"));
-        flags.push(("--passphrase-file", file.map_or("/dev/stdin".to_owned(), |file| file.display().to_string())));
+        flags.push((
+            "--passphrase-file",
+            file.map_or("/dev/stdin".to_owned(), |file| file.display().to_string()),
+        ));
     }
     let note = if notes.is_empty() {
         String::new()
     } else {
-        format!("  # {} (see {})", notes.join("; "), record::view_file(layout).display())
+        format!(
+            "  # {} (see {})",
+            notes.join("; "),
+            record::view_file(layout).display()
+        )
     };
     let names = in_time("list the backups", LIST_TIMEOUT, schedule.taken()).await;
-    let names = names.inspect_err(|error| failures.push(error.to_string())).ok()?;
-    let (catalog, own) = (Catalog::load(layout, &schedule.shelf, &schedule.name), incarnation::cluster_id(layout).ok());
-    let may_be_own =
-        |name: &&String| catalog.summary(name).zip(own.as_ref()).is_none_or(|(it, own)| it.cluster == *own);
+    let names = names
+        .inspect_err(|error| failures.push(error.to_string()))
+        .ok()?;
+    let (catalog, own) = (
+        Catalog::load(layout, &schedule.shelf, &schedule.name),
+        incarnation::cluster_id(layout).ok(),
+    );
+    let may_be_own = |name: &&String| {
+        catalog
+            .summary(name)
+            .zip(own.as_ref())
+            .is_none_or(|(it, own)| it.cluster == *own)
+    };
     for name in names.iter().rev().filter(may_be_own).take(MAX_TRIED) {
-        let checked =
-            verified(layout, &schedule.shelf, name, schedule.passphrase.as_deref(), flags.clone(), &note, failures);
+        let checked = verified(
+            layout,
+            &schedule.shelf,
+            name,
+            schedule.passphrase.as_deref(),
+            flags.clone(),
+            &note,
+            failures,
+        );
         if let Some(good) = tokio::time::timeout(DOWNLOAD_TIMEOUT, checked).await.ok()? {
             return Some(good);
         }
@@ -140,9 +209,13 @@ async fn verified(
     note: &str,
     failures: &mut Vec<String>,
 ) -> Option<Good> {
-    let (verified, location) =
-        (verify::stored(layout, shelf, name, &Passphrases::exactly(passphrase)).await, shelf.location(name));
-    let verified = verified.inspect_err(|error| failures.push(format!("{name}: {error}"))).ok()?;
+    let (verified, location) = (
+        verify::stored(layout, shelf, name, &Passphrases::exactly(passphrase)).await,
+        shelf.location(name),
+    );
+    let verified = verified
+        .inspect_err(|error| failures.push(format!("{name}: {error}")))
+        .ok()?;
     let restore_command = restore_command(layout, &location, &flags) + note;
     Some(Good {
         location,
@@ -156,12 +229,25 @@ async fn verified(
 
 fn restore_command(layout: &Layout, location: &str, flags: &[(&str, String)]) -> String {
     let root = quoted(layout.root().display());
-    let root = if root == "/" { String::new() } else { format!(" --root {root}") };
+    let root = if root == "/" {
+        String::new()
+    } else {
+        format!(" --root {root}")
+    };
     let flags: String = flags
         .iter()
-        .map(|(flag, value)| if value.is_empty() { format!(" {flag}") } else { format!(" {flag} {}", quoted(value)) })
+        .map(|(flag, value)| {
+            if value.is_empty() {
+                format!(" {flag}")
+            } else {
+                format!(" {flag} {}", quoted(value))
+            }
+        })
         .collect();
-    format!("keelson down{root} && keelson restore --replace {}{flags}{root}", quoted(location))
+    format!(
+        "keelson down{root} && keelson restore --replace {}{flags}{root}",
+        quoted(location)
+    )
 }
 
 #[cfg(test)]
@@ -170,7 +256,10 @@ mod tests {
 
     #[test]
     fn the_command_can_be_pasted() {
-        let flags = [("--s3-instance-role", String::new()), ("--passphrase-file", "/etc/keelson/words".to_owned())];
+        let flags = [
+            ("--s3-instance-role", String::new()),
+            ("--passphrase-file", "/etc/keelson/words".to_owned()),
+        ];
         assert_eq!(
             restore_command(&Layout::new("/"), "s3://b/it's here", &flags),
             "keelson down && keelson restore --replace 's3://b/it'\\''s here' \

@@ -21,8 +21,8 @@ pub struct Options {
     #[command(subcommand)]
     pub(super) action: Option<Action>,
 
-    /// A file or s3://BUCKET/KEY; with --every a directory or s3://BUCKET/PREFIX. Without it, the automatic backups are shown, or
-    /// the flags change the schedule
+    /// A file or s3://BUCKET/KEY; with --every a directory or s3://BUCKET/PREFIX. Without it, the
+    /// automatic backups are shown, or the flags change the schedule
     #[arg(value_name = "LOCATION")]
     pub(super) target: Option<String>,
 
@@ -41,11 +41,13 @@ pub struct Options {
     #[arg(long, group = "settings")]
     pub(super) volumes: bool,
 
-    /// For how long a claim's pods may be paused, so that its copy is of one instant; with 0 they never are. 10s at first
+    /// For how long a claim's pods may be paused, so that its copy is of one instant; with 0 they
+    /// never are. 10s at first
     #[arg(long, value_name = "TIME", group = "settings", value_parser = durations::parse)]
     pub(super) max_pause: Option<Duration>,
 
-    /// Take one now, and again after each such time, such as 6h. A change of the schedule keeps what it does not name
+    /// Take one now, and again after each such time, such as 6h. A change of the schedule keeps
+    /// what it does not name
     #[arg(long, value_name = "TIME", group = "settings", value_parser = interval)]
     pub(super) every: Option<SignedDuration>,
 
@@ -77,7 +79,8 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["target", "off"])]
     pub(super) now: bool,
 
-    /// Save what a store member has even if no quorum confirms it, as on the last server that is left
+    /// Save what a store member has even if no quorum confirms it, as on the last server that is
+    /// left
     #[arg(long, requires = "target", conflicts_with_all = ["every", "off"])]
     pub(super) allow_stale: bool,
 
@@ -93,7 +96,8 @@ pub struct Options {
     #[arg(long, value_name = "QUANTITY", requires = "local", value_parser = size)]
     pub(super) local_size: Option<u64>,
 
-    /// Show the newest local or scheduled backup that verifies, and the command that restores it. The cluster need not run
+    /// Show the newest local or scheduled backup that verifies, and the command that restores it.
+    /// The cluster need not run
     #[arg(long, conflicts_with_all = ["target", "off", "now", "local"])]
     pub(super) newest: bool,
 
@@ -141,32 +145,55 @@ impl Options {
     pub(super) fn names_a_schedule(&self) -> bool {
         self.schedule.is_some()
             || self.every.is_some()
-            || self.keep.or(self.keep_daily).or(self.keep_weekly).or(self.keep_monthly).is_some()
+            || self
+                .keep
+                .or(self.keep_daily)
+                .or(self.keep_weekly)
+                .or(self.keep_monthly)
+                .is_some()
     }
 
     /// Returns true if a flag is given that says how backups are taken.
     pub(super) fn names_a_setting(&self) -> bool {
-        self.names_a_schedule() || self.unencrypted || self.no_volumes || self.volumes || self.max_pause.is_some()
+        self.names_a_schedule()
+            || self.unencrypted
+            || self.no_volumes
+            || self.volumes
+            || self.max_pause.is_some()
     }
 
     /// Returns the settings for volumes, with those that are not named taken from `earlier`.
     pub(super) fn volume_settings(&self, earlier: Option<volumes::Settings>) -> volumes::Settings {
-        volumes::Settings { max_pause: self.max_pause.or(earlier.map(|it| it.max_pause)).unwrap_or(DEFAULT_MAX_PAUSE) }
+        volumes::Settings {
+            max_pause: self
+                .max_pause
+                .or(earlier.map(|it| it.max_pause))
+                .unwrap_or(DEFAULT_MAX_PAUSE),
+        }
     }
 
     /// Returns the file with the passphrase for new backups, as the flag or the variable names it.
     pub(super) fn passphrase_file(&self) -> Option<PathBuf> {
-        self.access.passphrase_file.clone().or_else(passphrase::file_of_variable).filter(|_| !self.unencrypted)
+        self.access
+            .passphrase_file
+            .clone()
+            .or_else(passphrase::file_of_variable)
+            .filter(|_| !self.unencrypted)
     }
 }
 
 fn interval(text: &str) -> Result<SignedDuration, String> {
-    let time = text.parse().ok().filter(|time| *time >= SignedDuration::from_secs(1));
+    let time = text
+        .parse()
+        .ok()
+        .filter(|time| *time >= SignedDuration::from_secs(1));
     time.ok_or_else(|| "write a time such as 30m or 24h".to_owned())
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    let bytes = Quantity::from_value(&text.into()).ok().and_then(|size| u64::try_from(size.value()).ok());
+    let bytes = Quantity::from_value(&text.into())
+        .ok()
+        .and_then(|size| u64::try_from(size.value()).ok());
     bytes
         .filter(|bytes| *bytes >= 1 << 20)
         .ok_or_else(|| "write a size of at least 1Mi, such as 500Mi or 2Gi".to_owned())

@@ -19,7 +19,10 @@ pub async fn save(layout: &Layout, target: &str, options: &Options) -> Result<()
     let (shelf, name) = options.access.shelf_of_file(target, &schedules)?;
     let passphrase = match (
         options.passphrase_file(),
-        schedules.iter().filter(|it| !it.is_locked).find_map(|it| it.passphrase.clone()),
+        schedules
+            .iter()
+            .filter(|it| !it.is_locked)
+            .find_map(|it| it.passphrase.clone()),
     ) {
         _ if options.unencrypted => None,
         (Some(file), _) => Some(passphrase::read(&file)?),
@@ -30,7 +33,9 @@ pub async fn save(layout: &Layout, target: &str, options: &Options) -> Result<()
         (None, None) => Some(passphrase::ask_for_new()?),
     };
     let passphrase = passphrase.as_deref();
-    let _alone = (!options.no_volumes).then(|| workspace::lock(layout)).transpose()?;
+    let _alone = (!options.no_volumes)
+        .then(|| workspace::lock(layout))
+        .transpose()?;
     if shelf.names(name).await?.iter().any(|taken| taken == name) {
         return Err(Error::new(format!("{target} exists already")).hint("name another file"));
     }
@@ -40,23 +45,42 @@ pub async fn save(layout: &Layout, target: &str, options: &Options) -> Result<()
     };
     // The volumes come first, so that the store has the claims of all of them.
     let contents = match options.no_volumes {
-        true => Contents { is_without_volumes: true, ..volumes::count_left_out(layout).await },
-        false => copy_volumes(layout, &read_store().await?, &shelf, name, passphrase, options).await?,
+        true => Contents {
+            is_without_volumes: true,
+            ..volumes::count_left_out(layout).await
+        },
+        false => {
+            copy_volumes(
+                layout,
+                &read_store().await?,
+                &shelf,
+                name,
+                passphrase,
+                options,
+            )
+            .await?
+        }
     };
     let present = read_store().await?;
     let taken = take::take(layout, &present, passphrase, Some(&contents)).await?;
     shelf.put(name, &taken.file).await?;
     taken.warn_of_missing();
     if let Some(flaw) = taken.flaw {
-        return Err(Error::new(format!("{target} is saved, and does not verify: {flaw}"))
-            .hint("keep your earlier backups, mend the cluster and take another"));
+        return Err(
+            Error::new(format!("{target} is saved, and does not verify: {flaw}"))
+                .hint("keep your earlier backups, mend the cluster and take another"),
+        );
     }
     if present.may_be_stale {
         say!("Warning: {STALE}.");
     }
     claims::note_saved(layout, &shelf, name, &contents).await;
     contents.require_complete(target)?;
-    let flag = if passphrase.is_some() { " --passphrase-file FILE" } else { "" };
+    let flag = if passphrase.is_some() {
+        " --passphrase-file FILE"
+    } else {
+        ""
+    };
     say!(
         "Saved {target}. It holds the cluster's keys and Secrets. To use it: keelson restore {}{flag}",
         quoted(target)
@@ -64,8 +88,8 @@ pub async fn save(layout: &Layout, target: &str, options: &Options) -> Result<()
     Ok(())
 }
 
-/// A cluster whose API is down needs a backup most. So if no volume can be copied, the store is saved all the same, and the backup
-/// is partial.
+/// A cluster whose API is down needs a backup most. So if no volume can be copied, the store is
+/// saved all the same, and the backup is partial.
 async fn copy_volumes(
     layout: &Layout,
     present: &Present,
@@ -79,10 +103,24 @@ async fn copy_volumes(
     }
     let copied = async {
         if present.may_be_stale {
-            return Err(Error::new("without a quorum, no node copies its volumes").hint("--no-volumes leaves them out"));
+            return Err(Error::new("without a quorum, no node copies its volumes")
+                .hint("--no-volumes leaves them out"));
         }
-        let (objects, series) = (Objects::open(shelf)?, Series::open(layout, "manual", passphrase)?);
-        volumes::take(layout, &objects, &series, name, options.volume_settings(None)).await
+        let (objects, series) = (
+            Objects::open(shelf)?,
+            Series::open(layout, "manual", passphrase)?,
+        );
+        volumes::take(
+            layout,
+            &objects,
+            &series,
+            name,
+            options.volume_settings(None),
+        )
+        .await
     };
-    Ok(copied.await.unwrap_or_else(|error| Contents { failure: Some(error.to_string()), ..Contents::default() }))
+    Ok(copied.await.unwrap_or_else(|error| Contents {
+        failure: Some(error.to_string()),
+        ..Contents::default()
+    }))
 }

@@ -10,7 +10,8 @@ use crate::volumes::{Contents, Record, Repository, Rights};
 
 /// Reads all data of a backup's volumes, and fails if it is damaged or partial.
 pub async fn verify(layout: &Layout, shelf: &Shelf, name: &str, contents: &Contents) -> Result<()> {
-    let (objects, mut problems, mut results) = (Objects::open(shelf)?, contents.flaws(), Vec::new());
+    let (objects, mut problems, mut results) =
+        (Objects::open(shelf)?, contents.flaws(), Vec::new());
     for record in &contents.records {
         output::lines([format!("Volume:    {}", record.summary())])?;
         let Ok(copied) = &record.copied else { continue };
@@ -19,15 +20,27 @@ pub async fn verify(layout: &Layout, shelf: &Shelf, name: &str, contents: &Conte
             copied.snapshot,
             shelf.location(&record.repository)
         )])?;
-        let found = find_damage(&objects, record).await.unwrap_or_else(|error| vec![error.to_string()]);
-        problems.extend(found.iter().map(|line| format!("{}: {line}", record.title())));
+        let found = find_damage(&objects, record)
+            .await
+            .unwrap_or_else(|error| vec![error.to_string()]);
+        problems.extend(
+            found
+                .iter()
+                .map(|line| format!("{}: {line}", record.title())),
+        );
         results.extend(copied.flaws.is_empty().then_some((record, found)));
     }
     note_verified(layout, shelf, name, &results).await;
     for saved in &contents.images {
         output::lines([format!("Image:     {}", saved.summary())])?;
         if saved.flaw.is_none() {
-            problems.extend(saved.verify(&objects).await.err().map(|error| format!("{}: {error}", saved.title())));
+            problems.extend(
+                saved
+                    .verify(&objects)
+                    .await
+                    .err()
+                    .map(|error| format!("{}: {error}", saved.title())),
+            );
         }
     }
     contents.left_out.iter().for_each(output::warn);
@@ -43,9 +56,13 @@ pub async fn verify(layout: &Layout, shelf: &Shelf, name: &str, contents: &Conte
 async fn find_damage(objects: &Objects<'_>, record: &Record) -> Result<Vec<String>> {
     let mut lines = record.survey(objects, "").await?.damage.lines();
     if !lines.is_empty()
-        && let Err(error) = Repository::new(objects, &record.repository, Rights::Read).retire().await
+        && let Err(error) = Repository::new(objects, &record.repository, Rights::Read)
+            .retire()
+            .await
     {
-        lines.push(format!("further backups to this location would share the damage: {error}"));
+        lines.push(format!(
+            "further backups to this location would share the damage: {error}"
+        ));
     }
     Ok(lines)
 }

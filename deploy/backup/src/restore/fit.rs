@@ -13,33 +13,47 @@ pub fn fit(
     addresses: &host::Addresses,
 ) -> Result<()> {
     let before = cluster.clone();
-    (cluster.founders, cluster.recovering, cluster.recovering_store) = (Some(1), None, None);
+    (
+        cluster.founders,
+        cluster.recovering,
+        cluster.recovering_store,
+    ) = (Some(1), None, None);
     if let Some(joined) = &mut cluster.joined {
         joined.members = Some(Vec::new());
     }
-    if let Some(name) =
-        name.cloned().or_else(|| former_name(layout, cluster)).filter(|name| !cluster.node_names().contains(name))
+    if let Some(name) = name
+        .cloned()
+        .or_else(|| former_name(layout, cluster))
+        .filter(|name| !cluster.node_names().contains(name))
     {
         rename(cluster, name)?;
         cluster.rename_flags(&before);
     }
     if !cluster.address.is_some_and(host::is_here) {
-        // Workers behind NAT would be sent to this machine's private address, and could not be called back from there.
-        let must_be_given = cluster.networking.is_encrypted() && addresses.advertise_address.is_none();
+        // Workers behind NAT would be sent to this machine's private address, and could not be
+        // called back from there.
+        let must_be_given =
+            cluster.networking.is_encrypted() && addresses.advertise_address.is_none();
         if let Some(public) = cluster.advertise_address.filter(|_| must_be_given) {
             return Err(Error::new(format!(
                 "other sites reached the backup's server at {public}, and this is another machine"
             ))
             .hint("say at which address they reach this one, also if it is the same: --advertise-address ADDRESS"));
         }
-        (cluster.address, cluster.address_is_given, cluster.advertise_address) = (None, false, None);
+        (
+            cluster.address,
+            cluster.address_is_given,
+            cluster.advertise_address,
+        ) = (None, false, None);
     }
     if !cluster.second_address.is_some_and(host::is_here) {
         (cluster.second_address, cluster.second_address_is_given) = (None, false);
     }
-    // With its cable unplugged, the machine of the backup could not hold the address either, and keeps it.
-    let unholdable =
-        cluster.virtual_ip.filter(|address| cluster.address.is_none() && keelson_virtual_ip::check(*address).is_err());
+    // With its cable unplugged, the machine of the backup could not hold the address either, and
+    // keeps it.
+    let unholdable = cluster.virtual_ip.filter(|address| {
+        cluster.address.is_none() && keelson_virtual_ip::check(*address).is_err()
+    });
     cluster.virtual_ip = cluster.virtual_ip.filter(|_| unholdable.is_none());
     // The address is not chosen by the way to servers that are lost.
     servers::replace(draft, &[], 0)?;
@@ -49,7 +63,10 @@ pub fn fit(
             "The virtual IP {address} is in no subnet of this machine, so the API has none. To set one: keelson up --virtual-ip ADDRESS"
         );
     }
-    if let (Some(then), Some(now)) = (before.address, cluster.address.filter(|now| Some(*now) != before.address)) {
+    if let (Some(then), Some(now)) = (
+        before.address,
+        cluster.address.filter(|now| Some(*now) != before.address),
+    ) {
         say!("The server had the address {then}, and has {now} now.");
     }
     Ok(())
@@ -65,7 +82,8 @@ fn former_name(layout: &Layout, cluster: &Cluster) -> Option<String> {
 
 fn rename(cluster: &mut Cluster, name: String) -> Result<()> {
     if cluster.nodes > 1 {
-        return Err(Error::new("the backup is of a machine with several nodes").hint("leave --node-name out"));
+        return Err(Error::new("the backup is of a machine with several nodes")
+            .hint("leave --node-name out"));
     }
     say!(
         "This machine is the node {name}. The backup's server, {}, can join again under its name.",
@@ -88,11 +106,26 @@ mod tests {
     #[test]
     fn the_public_address_of_a_server_of_sites_is_not_dropped_unasked() {
         let root = tempfile::tempdir().expect("a directory");
-        let (layout, mut cluster) = (Layout::new(root.path()), Cluster::new(0, Network::Host, 1, 1, "/".into()));
-        (cluster.address, cluster.advertise_address) = (Some([203, 0, 113, 5].into()), Some([203, 0, 113, 10].into()));
-        cluster.networking.encryption = Some(Encryption { revision: 1, enabled: true });
-        let error =
-            fit(&layout, &layout, &mut cluster, None, &host::Addresses::default()).expect_err("it has to be given");
+        let (layout, mut cluster) = (
+            Layout::new(root.path()),
+            Cluster::new(0, Network::Host, 1, 1, "/".into()),
+        );
+        (cluster.address, cluster.advertise_address) = (
+            Some([203, 0, 113, 5].into()),
+            Some([203, 0, 113, 10].into()),
+        );
+        cluster.networking.encryption = Some(Encryption {
+            revision: 1,
+            enabled: true,
+        });
+        let error = fit(
+            &layout,
+            &layout,
+            &mut cluster,
+            None,
+            &host::Addresses::default(),
+        )
+        .expect_err("it has to be given");
         assert!(error.to_string().contains("203.0.113.10"), "{error}");
     }
 }

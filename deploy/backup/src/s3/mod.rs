@@ -1,7 +1,8 @@
-//! Backups in S3, with the bucket in the path. The crate `object_store` signs, retries and speaks the protocol.
+//! Backups in S3, with the bucket in the path. The crate `object_store` signs, retries and speaks
+//! the protocol.
 //!
-//! It runs over our HTTP client, because its own would switch HTTP/2 on for image pulls, and send the metadata service's requests
-//! through a proxy.
+//! It runs over our HTTP client, because its own would switch HTTP/2 on for image pulls, and send
+//! the metadata service's requests through a proxy.
 
 mod checksums;
 mod credentials;
@@ -35,7 +36,8 @@ use super::workspace::temporary;
 
 /// A larger file is uploaded in parts of this size. S3 takes 10,000 parts.
 const PART_BYTES: u64 = 8 << 20;
-/// A request is repeated for so long. The library also stops at a number of retries, which must therefore be out of reach.
+/// A request is repeated for so long. The library also stops at a number of retries, which must
+/// therefore be out of reach.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 /// A larger file of CAs is the machine's bundle, which other servers have too.
 const MAX_COPIED_CA_BYTES: usize = 64 << 10;
@@ -52,8 +54,9 @@ pub struct Server {
     #[arg(long, value_name = "NAME", env = "AWS_REGION", global = true)]
     s3_region: Option<String>,
 
-    /// Certificates in PEM that are trusted beside the machine's: a private CA, or the server's own; automatic backups read the
-    /// file each time [default: the variables AWS_CA_BUNDLE and SSL_CERT_FILE]
+    /// Certificates in PEM that are trusted beside the machine's: a private CA, or the server's
+    /// own; automatic backups read the file each time [default: the variables AWS_CA_BUNDLE and
+    /// SSL_CERT_FILE]
     #[arg(long, value_name = "FILE", global = true)]
     s3_ca_file: Vec<PathBuf>,
 
@@ -69,11 +72,23 @@ impl Server {
     /// Also the variables count here, since the supervisor does not have them.
     fn ca_files(&self) -> Result<Vec<PathBuf>> {
         if self.s3_ca_file.is_empty() {
-            let variables = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].into_iter().filter_map(std::env::var_os);
-            return Ok(variables.filter_map(|file| lasting(file.as_ref())).collect());
+            let variables = ["AWS_CA_BUNDLE", "SSL_CERT_FILE"]
+                .into_iter()
+                .filter_map(std::env::var_os);
+            return Ok(variables
+                .filter_map(|file| lasting(file.as_ref()))
+                .collect());
         }
-        let not_lasting = |file: &Path| Error::new(format!("--s3-ca-file: {} is not a regular file", file.display()));
-        self.s3_ca_file.iter().map(|file| lasting(file).ok_or_else(|| not_lasting(file))).collect()
+        let not_lasting = |file: &Path| {
+            Error::new(format!(
+                "--s3-ca-file: {} is not a regular file",
+                file.display()
+            ))
+        };
+        self.s3_ca_file
+            .iter()
+            .map(|file| lasting(file).ok_or_else(|| not_lasting(file)))
+            .collect()
     }
 }
 
@@ -107,35 +122,53 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// `location` is `BUCKET/PREFIX`. What `server` does not name is taken from `earlier`, unless that is at another endpoint.
+    /// `location` is `BUCKET/PREFIX`. What `server` does not name is taken from `earlier`, unless
+    /// that is at another endpoint.
     pub fn new(location: &str, server: &Server, earlier: Option<&Bucket>) -> Result<Self> {
         let mut parts = location.split('/').filter(|part| !part.is_empty());
-        let name = parts.next().ok_or_else(|| Error::new("bucket or key is missing").hint("write s3://BUCKET/KEY"))?;
-        let endpoint = server.s3_endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/'));
-        let earlier = earlier.filter(|earlier| endpoint.is_none_or(|endpoint| endpoint == earlier.endpoint));
+        let name = parts
+            .next()
+            .ok_or_else(|| Error::new("bucket or key is missing").hint("write s3://BUCKET/KEY"))?;
+        let endpoint = server
+            .s3_endpoint
+            .as_deref()
+            .map(|endpoint| endpoint.trim_end_matches('/'));
+        let earlier =
+            earlier.filter(|earlier| endpoint.is_none_or(|endpoint| endpoint == earlier.endpoint));
         let endpoint = endpoint.or(earlier.map(|earlier| earlier.endpoint.as_str()));
-        let endpoint = endpoint.ok_or_else(|| Error::new("no server of S3 is named").hint("give --s3-endpoint"))?;
-        let region = server.s3_region.as_deref().or(earlier.map(|earlier| earlier.region.as_str()));
-        let (ca_files, ca_copies) = match earlier.filter(|it| server.s3_ca_file.is_empty() && !it.ca_files.is_empty()) {
-            Some(earlier) => (earlier.ca_files.clone(), earlier.ca_copies.clone()),
-            None => (server.ca_files()?, BTreeMap::new()),
-        };
+        let endpoint = endpoint
+            .ok_or_else(|| Error::new("no server of S3 is named").hint("give --s3-endpoint"))?;
+        let region = server
+            .s3_region
+            .as_deref()
+            .or(earlier.map(|earlier| earlier.region.as_str()));
+        let (ca_files, ca_copies) =
+            match earlier.filter(|it| server.s3_ca_file.is_empty() && !it.ca_files.is_empty()) {
+                Some(earlier) => (earlier.ca_files.clone(), earlier.ca_copies.clone()),
+                None => (server.ca_files()?, BTreeMap::new()),
+            };
         Ok(Self {
             endpoint: endpoint.to_owned(),
             region: region.unwrap_or(DEFAULT_REGION).to_owned(),
             ca_files,
             ca_copies,
-            credentials: server.credentials.find(earlier.map(|earlier| &earlier.credentials))?,
+            credentials: server
+                .credentials
+                .find(earlier.map(|earlier| &earlier.credentials))?,
             name: name.to_owned(),
             prefix: parts.flat_map(|part| [part, "/"]).collect(),
         })
     }
 
-    /// Takes in what its files of keys and CAs have now, so that a server without them can take its backups over.
+    /// Takes in what its files of keys and CAs have now, so that a server without them can take its
+    /// backups over.
     pub fn copy_files(&mut self) {
         self.credentials.copy_file();
         for file in &self.ca_files {
-            if let Some(text) = keelson_machine::files::text(file).ok().filter(|it| it.len() <= MAX_COPIED_CA_BYTES) {
+            if let Some(text) = keelson_machine::files::text(file)
+                .ok()
+                .filter(|it| it.len() <= MAX_COPIED_CA_BYTES)
+            {
                 self.ca_copies.insert(file.clone(), text);
             }
         }
@@ -157,24 +190,40 @@ impl Bucket {
 
     /// Returns the flags with which a command reaches this bucket, each with its value.
     pub fn flags(&self) -> Vec<(&'static str, String)> {
-        let mut flags = vec![("--s3-endpoint", self.endpoint.clone()), ("--s3-region", self.region.clone())];
-        flags.extend(self.ca_files.iter().map(|file| ("--s3-ca-file", file.display().to_string())));
+        let mut flags = vec![
+            ("--s3-endpoint", self.endpoint.clone()),
+            ("--s3-region", self.region.clone()),
+        ];
+        flags.extend(
+            self.ca_files
+                .iter()
+                .map(|file| ("--s3-ca-file", file.display().to_string())),
+        );
         [flags, self.credentials.flags()].concat()
     }
 
     /// The names below the prefix that begin so.
     pub async fn names(&self, beginning: &str) -> Result<Vec<String>> {
-        let files = Session::open(self)?.beginning_with(beginning, Some("/")).await?;
-        Ok(files.into_iter().map(|(name, _)| name).filter(|name| !name.contains('/')).collect())
+        let files = Session::open(self)?
+            .beginning_with(beginning, Some("/"))
+            .await?;
+        Ok(files
+            .into_iter()
+            .map(|(name, _)| name)
+            .filter(|name| !name.contains('/'))
+            .collect())
     }
 
     pub async fn put(&self, name: &str, file: &Path) -> Result<()> {
         let (builder, key) = (self.builder()?, self.key(name)?);
-        self.with_checksums("upload to", &checksums::OF_UPLOADS, async |sums| upload(&builder, sums, &key, file).await)
-            .await
+        self.with_checksums("upload to", &checksums::OF_UPLOADS, async |sums| {
+            upload(&builder, sums, &key, file).await
+        })
+        .await
     }
 
-    /// Tries one choice after the other, as long as the service asks for another. If none helps, the first error is shown.
+    /// Tries one choice after the other, as long as the service asks for another. If none helps,
+    /// the first error is shown.
     async fn with_checksums(
         &self,
         verb: &str,
@@ -197,11 +246,16 @@ impl Bucket {
 
     pub async fn get(&self, name: &str, file: &Path) -> Result<()> {
         let unwritable = |error| Error::file("write", file, error);
-        let object =
-            Session::open(self)?.client()?.get(&self.key(name)?).await.map_err(self.failed("download from"))?;
+        let object = Session::open(self)?
+            .client()?
+            .get(&self.key(name)?)
+            .await
+            .map_err(self.failed("download from"))?;
         let (mut chunks, mut output) = (object.into_stream(), temporary(file).map_err(unwritable)?);
         while let Some(chunk) = chunks.next().await {
-            output.write_all(&chunk.map_err(self.failed("download from"))?).map_err(unwritable)?;
+            output
+                .write_all(&chunk.map_err(self.failed("download from"))?)
+                .map_err(unwritable)?;
         }
         output.commit().map_err(unwritable)
     }
@@ -210,15 +264,20 @@ impl Bucket {
         Session::open(self)?.remove(name).await
     }
 
-    /// Parsed, and not converted: a conversion would escape some characters, and so name other objects than earlier releases did.
+    /// Parsed, and not converted: a conversion would escape some characters, and so name other
+    /// objects than earlier releases did.
     fn key(&self, name: &str) -> Result<Key> {
-        Key::parse(format!("{}{name}", self.prefix)).map_err(|error| Error::tried("use this as a key in S3", error))
+        Key::parse(format!("{}{name}", self.prefix))
+            .map_err(|error| Error::tried("use this as a key in S3", error))
     }
 
     fn builder(&self) -> Result<AmazonS3Builder> {
         // The library panics at what cannot stand in a URL or a header.
         for (what, text) in [("bucket", &self.name), ("region", &self.region)] {
-            if !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte)) {
+            if !text
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte))
+            {
                 return Err(Error::new(format!("{text:?} is not the name of a {what}")));
             }
         }
@@ -237,14 +296,24 @@ impl Bucket {
             });
         let builder = self.credentials.give(builder)?;
         // Its clients share the keys of the machine's role.
-        let keys = builder.clone().build().map_err(self.failed("use"))?.credentials().clone();
+        let keys = builder
+            .clone()
+            .build()
+            .map_err(self.failed("use"))?
+            .credentials()
+            .clone();
         Ok(builder.with_credentials(keys))
     }
 
     fn failed<'a>(&'a self, verb: &'a str) -> impl Fn(object_store::Error) -> Error + 'a {
         move |error| {
-            let (what, reason) =
-                (format!("cannot {verb} the bucket {} at {}", self.name, self.endpoint), reason(&error));
+            let (what, reason) = (
+                format!(
+                    "cannot {verb} the bucket {} at {}",
+                    self.name, self.endpoint
+                ),
+                reason(&error),
+            );
             let hint = match response_of(&error).map(RetryError::status) {
                 _ if reason.contains("invalid peer certificate") => {
                     "give its CA, or its own certificate, with --s3-ca-file, and use the name that the certificate has"
@@ -267,7 +336,8 @@ impl Bucket {
 /// Returns how the last attempt at a request has ended.
 fn response_of(error: &object_store::Error) -> Option<&RetryError> {
     let first: &(dyn std::error::Error + 'static) = error;
-    std::iter::successors(Some(first), |cause| cause.source()).find_map(|cause| cause.downcast_ref())
+    std::iter::successors(Some(first), |cause| cause.source())
+        .find_map(|cause| cause.downcast_ref())
 }
 
 fn reason(error: &object_store::Error) -> String {
@@ -278,16 +348,30 @@ fn reason(error: &object_store::Error) -> String {
     cause.to_string().chars().take(MAX_ERROR_CHARS).collect()
 }
 
-async fn upload(builder: &AmazonS3Builder, sums: Checksums, key: &Key, file: &Path) -> Result<(), Failure> {
+async fn upload(
+    builder: &AmazonS3Builder,
+    sums: Checksums,
+    key: &Key,
+    file: &Path,
+) -> Result<(), Failure> {
     let unreadable = |error| Failure::Own(Error::file("read", file, error));
     let source = std::fs::File::open(file).map_err(unreadable)?;
     let next_part = || {
         let mut part = Vec::new();
-        (&source).take(PART_BYTES).read_to_end(&mut part).map(|_| part).map_err(unreadable)
+        (&source)
+            .take(PART_BYTES)
+            .read_to_end(&mut part)
+            .map(|_| part)
+            .map_err(unreadable)
     };
     if source.metadata().map_err(unreadable)?.len() <= PART_BYTES {
         let body = next_part()?;
-        return Ok(sums.of_body(builder, &body).build()?.put(key, body.into()).await.map(drop)?);
+        return Ok(sums
+            .of_body(builder, &body)
+            .build()?
+            .put(key, body.into())
+            .await
+            .map(drop)?);
     }
     let client = sums.of_parts(builder).build()?;
     let id = client.create_multipart(key).await?;
@@ -298,7 +382,12 @@ async fn upload(builder: &AmazonS3Builder, sums: Checksums, key: &Key, file: &Pa
             if part.is_empty() {
                 return Ok(client.complete_multipart(key, &id, parts).await.map(drop)?);
             }
-            parts.push(sums.of_body(builder, &part).build()?.put_part(key, &id, parts.len(), part.into()).await?);
+            parts.push(
+                sums.of_body(builder, &part)
+                    .build()?
+                    .put_part(key, &id, parts.len(), part.into())
+                    .await?,
+            );
         }
     };
     let uploaded = uploaded.await;
@@ -313,9 +402,14 @@ async fn upload(builder: &AmazonS3Builder, sums: Checksums, key: &Key, file: &Pa
 fn base_url(text: &str, flag: &str) -> Result<String> {
     let is_plain = |url: &Url| {
         matches!(url.scheme(), "http" | "https")
-            && url.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
+            && url
+                .as_str()
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]".contains(&byte))
     };
     let url = Url::parse(text).ok().filter(is_plain);
-    let url = url.ok_or_else(|| Error::new(format!("{flag} is not a URL")).hint("write https://HOST[:PORT]"))?;
+    let url = url.ok_or_else(|| {
+        Error::new(format!("{flag} is not a URL")).hint("write https://HOST[:PORT]")
+    })?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }

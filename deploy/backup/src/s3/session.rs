@@ -25,7 +25,10 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     pub fn open(bucket: &Bucket) -> Result<Session<'_>> {
-        Ok(Session { bucket, builder: Mutex::new((bucket.builder()?, Instant::now())) })
+        Ok(Session {
+            bucket,
+            builder: Mutex::new((bucket.builder()?, Instant::now())),
+        })
     }
 
     fn builder(&self) -> Result<AmazonS3Builder> {
@@ -46,41 +49,68 @@ impl Session<'_> {
         beginning: &str,
         delimiter: Option<&'static str>,
     ) -> Result<Vec<(String, u64)>> {
-        let objects = self.pages(beginning, delimiter).await?.into_iter().flat_map(|page| page.objects);
-        Ok(objects.filter_map(|object| Some((self.relative(object.location.as_ref())?, object.size))).collect())
+        let objects = self
+            .pages(beginning, delimiter)
+            .await?
+            .into_iter()
+            .flat_map(|page| page.objects);
+        Ok(objects
+            .filter_map(|object| Some((self.relative(object.location.as_ref())?, object.size)))
+            .collect())
     }
 
     pub async fn list(&self, name: &str) -> Result<Vec<(String, u64)>> {
         let mut files = self.beginning_with(name, None).await?;
-        files.retain(|(path, _)| path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')));
+        files.retain(|(path, _)| {
+            path.strip_prefix(name)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        });
         Ok(files)
     }
 
     pub async fn directories(&self, name: &str) -> Result<Vec<String>> {
-        let prefixes =
-            self.pages(&format!("{name}/"), Some("/")).await?.into_iter().flat_map(|page| page.common_prefixes);
-        Ok(prefixes.filter_map(|prefix| self.relative(prefix.as_ref())).collect())
+        let prefixes = self
+            .pages(&format!("{name}/"), Some("/"))
+            .await?
+            .into_iter()
+            .flat_map(|page| page.common_prefixes);
+        Ok(prefixes
+            .filter_map(|prefix| self.relative(prefix.as_ref()))
+            .collect())
     }
 
     fn relative(&self, key: &str) -> Option<String> {
         key.strip_prefix(&self.bucket.prefix).map(str::to_owned)
     }
 
-    async fn pages(&self, beginning: &str, delimiter: Option<&'static str>) -> Result<Vec<ListResult>> {
+    async fn pages(
+        &self,
+        beginning: &str,
+        delimiter: Option<&'static str>,
+    ) -> Result<Vec<ListResult>> {
         let (client, prefix) = (self.client()?, format!("{}{beginning}", self.bucket.prefix));
         let (mut pages, mut page_token) = (Vec::new(), None);
         while pages.len() < MAX_PAGES {
-            let options =
-                PaginatedListOptions { page_token, delimiter: delimiter.map(Into::into), ..Default::default() };
-            let page = client.list_paginated(Some(&prefix), options).await.map_err(self.bucket.failed("list"))?;
+            let options = PaginatedListOptions {
+                page_token,
+                delimiter: delimiter.map(Into::into),
+                ..Default::default()
+            };
+            let page = client
+                .list_paginated(Some(&prefix), options)
+                .await
+                .map_err(self.bucket.failed("list"))?;
             pages.push(page.result);
             page_token = page.page_token.filter(|token| !token.is_empty());
             if page_token.is_none() {
                 return Ok(pages);
             }
         }
-        Err(Error::new(format!("the listing of s3://{}/{prefix} has more than {MAX_PAGES} pages", self.bucket.name))
-            .hint("give the backups a prefix of their own"))
+        Err(Error::new(format!(
+            "the listing of s3://{}/{prefix} has more than {MAX_PAGES} pages",
+            self.bucket.name
+        ))
+        .hint("give the backups a prefix of their own"))
     }
 
     /// Returns nothing for a range that lies beyond the end, as a file on a disk does.
@@ -88,22 +118,41 @@ impl Session<'_> {
         let (client, key, start) = (self.client()?, self.bucket.key(name)?, range.start);
         match client.get_range(&key, range).await {
             // Servers respond with 416 or in other ways, and the library does not tell the status.
-            Err(_) if client.head(&key).await.is_ok_and(|found| found.size <= start) => Ok(Vec::new()),
-            content => content.map(Vec::from).map_err(self.bucket.failed(&format!("download {name} from"))),
+            Err(_)
+                if client
+                    .head(&key)
+                    .await
+                    .is_ok_and(|found| found.size <= start) =>
+            {
+                Ok(Vec::new())
+            }
+            content => content
+                .map(Vec::from)
+                .map_err(self.bucket.failed(&format!("download {name} from"))),
         }
     }
 
     pub async fn write(&self, name: &str, body: Bytes) -> Result<()> {
         let (builder, key) = (self.builder()?, self.bucket.key(name)?);
         let put = async |sums: Checksums| {
-            Ok(sums.of_body(&builder, &body).build()?.put(&key, body.clone().into()).await.map(drop)?)
+            Ok(sums
+                .of_body(&builder, &body)
+                .build()?
+                .put(&key, body.clone().into())
+                .await
+                .map(drop)?)
         };
-        self.bucket.with_checksums("upload to", &checksums::OF_UPLOADS, put).await
+        self.bucket
+            .with_checksums("upload to", &checksums::OF_UPLOADS, put)
+            .await
     }
 
     pub async fn remove(&self, name: &str) -> Result<()> {
         let (builder, key) = (self.builder()?, self.bucket.key(name)?);
-        let delete = async |sums: Checksums| Ok(sums.of_body(&builder, &[]).build()?.delete(&key).await?);
-        self.bucket.with_checksums("delete from", &checksums::OF_DELETIONS, delete).await
+        let delete =
+            async |sums: Checksums| Ok(sums.of_body(&builder, &[]).build()?.delete(&key).await?);
+        self.bucket
+            .with_checksums("delete from", &checksums::OF_DELETIONS, delete)
+            .await
     }
 }

@@ -1,4 +1,5 @@
-//! The HTTP client below `object_store`: timeouts, a limit on responses, and no proxy on the way to the metadata service.
+//! The HTTP client below `object_store`: timeouts, a limit on responses, and no proxy on the way to
+//! the metadata service.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +10,8 @@ use futures::TryStreamExt;
 use keelson_terminal::{Error, Result, output};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use reqwest::header::{CONTENT_RANGE, ETAG, HeaderValue};
 use reqwest::{Body, Client, Method, StatusCode};
@@ -24,10 +26,12 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The size limit for every response except a download.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// A service that has never responded is tried only for this long, because its address is most likely wrong.
+/// A service that has never responded is tried only for this long, because its address is most
+/// likely wrong.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the service has responded to this process, and whether the user has been told that requests are repeated.
+/// Whether the service has responded to this process, and whether the user has been told that
+/// requests are repeated.
 static HAS_RESPONDED: AtomicBool = AtomicBool::new(false);
 static IS_RETRYING: AtomicBool = AtomicBool::new(false);
 
@@ -41,8 +45,16 @@ pub struct Transport {
 }
 
 impl Transport {
-    pub fn new(endpoint: &str, ca_files: &[PathBuf], ca_copies: &BTreeMap<PathBuf, String>) -> Result<Self> {
-        let builder = || Client::builder().connect_timeout(CONNECT_TIMEOUT).redirect(reqwest::redirect::Policy::none());
+    pub fn new(
+        endpoint: &str,
+        ca_files: &[PathBuf],
+        ca_copies: &BTreeMap<PathBuf, String>,
+    ) -> Result<Self> {
+        let builder = || {
+            Client::builder()
+                .connect_timeout(CONNECT_TIMEOUT)
+                .redirect(reqwest::redirect::Policy::none())
+        };
         // Plain HTTP also works on a machine without CA certificates.
         let to_s3 = match endpoint.starts_with("https:") {
             true => builder().tls_backend_preconfigured(tls::client_config(ca_files, ca_copies)?),
@@ -53,7 +65,11 @@ impl Transport {
             endpoint: format!("{endpoint}/"),
             created: Instant::now(),
             to_s3: to_s3.build().map_err(failed)?,
-            to_metadata: builder().no_proxy().tls_certs_only([]).build().map_err(failed)?,
+            to_metadata: builder()
+                .no_proxy()
+                .tls_certs_only([])
+                .build()
+                .map_err(failed)?,
         })
     }
 }
@@ -76,14 +92,20 @@ impl HttpService for Transport {
             Method::GET | Method::DELETE if !is_download => (&self.to_s3, REQUEST_TIMEOUT),
             _ => (&self.to_s3, TRANSFER_TIMEOUT),
         };
-        let request = client.request(head.method, url).headers(head.headers).timeout(timeout).body(Body::wrap(body));
+        let request = client
+            .request(head.method, url)
+            .headers(head.headers)
+            .timeout(timeout)
+            .body(Body::wrap(body));
         let mut received = match request.send().await {
             Ok(received) => received,
             Err(error) if is_for_s3 && HAS_RESPONDED.load(Ordering::Relaxed) => {
                 announce_retries("does not respond");
                 return Err(classified(error));
             }
-            Err(error) if self.created.elapsed() < FIRST_CONTACT_TIMEOUT => return Err(classified(error)),
+            Err(error) if self.created.elapsed() < FIRST_CONTACT_TIMEOUT => {
+                return Err(classified(error));
+            }
             Err(error) => return Err(HttpError::new(HttpErrorKind::Unknown, error)),
         };
         HAS_RESPONDED.fetch_or(is_for_s3, Ordering::Relaxed);
@@ -95,13 +117,18 @@ impl HttpService for Transport {
         }
 
         let mut response = HttpResponse::new(Vec::new().into());
-        (*response.status_mut(), *response.headers_mut()) = (received.status(), received.headers().clone());
+        (*response.status_mut(), *response.headers_mut()) =
+            (received.status(), received.headers().clone());
         if is_download && received.status().is_success() {
-            // rclone sends a range with the status 200. The library checks that it is the range which was asked for.
+            // rclone sends a range with the status 200. The library checks that it is the range
+            // which was asked for.
             if response.headers().contains_key(CONTENT_RANGE) {
                 *response.status_mut() = StatusCode::PARTIAL_CONTENT;
             }
-            let frames = received.bytes_stream().map_ok(http_body::Frame::data).map_err(classified);
+            let frames = received
+                .bytes_stream()
+                .map_ok(http_body::Frame::data)
+                .map_err(classified);
             *response.body_mut() = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
             return Ok(response);
         }
@@ -109,12 +136,19 @@ impl HttpService for Transport {
         while let Some(chunk) = received.chunk().await.map_err(classified)? {
             body.extend_from_slice(&chunk);
             if body.len() > MAX_RESPONSE_BYTES {
-                return Err(HttpError::new(HttpErrorKind::Decode, Error::new("the response is larger than 4 MiB")));
+                return Err(HttpError::new(
+                    HttpErrorKind::Decode,
+                    Error::new("the response is larger than 4 MiB"),
+                ));
             }
         }
         *response.body_mut() = body.into();
-        // The library insists on one after an upload. Backups do not need it, and have always worked with services that send none.
-        response.headers_mut().entry(ETAG).or_insert(HeaderValue::from_static("\"\""));
+        // The library insists on one after an upload. Backups do not need it, and have always
+        // worked with services that send none.
+        response
+            .headers_mut()
+            .entry(ETAG)
+            .or_insert(HeaderValue::from_static("\"\""));
         Ok(response)
     }
 }
@@ -122,7 +156,9 @@ impl HttpService for Transport {
 fn announce_retries(cause: &str) {
     if !IS_RETRYING.swap(true, Ordering::Relaxed) {
         let seconds = super::RETRY_TIMEOUT.as_secs();
-        output::warn(format_args!("The S3 service {cause}. Each request is repeated for up to {seconds} s ..."));
+        output::warn(format_args!(
+            "The S3 service {cause}. Each request is repeated for up to {seconds} s ..."
+        ));
     }
 }
 

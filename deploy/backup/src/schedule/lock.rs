@@ -1,7 +1,9 @@
-//! The lock that lets one server at a time take a scheduled backup or restore from one, since a backup ends with pruning.
+//! The lock that lets one server at a time take a scheduled backup or restore from one, since a
+//! backup ends with pruning.
 //!
-//! The holder rewrites a key of the store every few seconds, and gives up when it cannot. Others take the lock when the key has not
-//! changed for twice that long by their own monotonic clock. A lease of the store would not do, because a full store grants none.
+//! The holder rewrites a key of the store every few seconds, and gives up when it cannot. Others
+//! take the lock when the key has not changed for twice that long by their own monotonic clock. A
+//! lease of the store would not do, because a full store grants none.
 
 use std::fs::File;
 use std::thread::JoinHandle;
@@ -46,7 +48,14 @@ async fn read(layout: &Layout) -> Result<(Option<Holder>, i64)> {
 
 impl Holder {
     async fn write(&self, layout: &Layout, revision: i64) -> Result<Option<i64>> {
-        key::swap(layout, KEY, WHAT, serde_json::json!(self).to_string().into(), revision).await
+        key::swap(
+            layout,
+            KEY,
+            WHAT,
+            serde_json::json!(self).to_string().into(),
+            revision,
+        )
+        .await
     }
 
     /// Renews the lock until it is lost.
@@ -57,7 +66,11 @@ impl Holder {
             let began = Instant::now();
             let renewal = async {
                 let (holder, revision) = read(layout).await.ok()?;
-                if holder.as_ref() == Some(self) { self.write(layout, revision).await.ok()? } else { None }
+                if holder.as_ref() == Some(self) {
+                    self.write(layout, revision).await.ok()?
+                } else {
+                    None
+                }
             };
             if let Ok(Some(_)) = tokio::time::timeout_at(deadline.into(), renewal).await {
                 deadline = began + RENEW_DEADLINE;
@@ -82,7 +95,9 @@ impl Lock {
             match Self::unless_held(layout).await? {
                 Ok(lock) => return Ok(lock),
                 Err(_) if std::mem::replace(&mut has_told, true) => {}
-                Err(server) => output::warn(format_args!("Waiting for a backup or a restore on {server} ...")),
+                Err(server) => output::warn(format_args!(
+                    "Waiting for a backup or a restore on {server} ..."
+                )),
             }
         }
     }
@@ -91,7 +106,10 @@ impl Lock {
     pub async fn unless_held(layout: &Layout) -> Result<Result<Lock, String>> {
         let on_this_server = workspace::lock(layout)?;
         let server = Cluster::demand(layout)?.node_names().remove(0);
-        let own = Holder { server, store: Present::confirmed(layout).await?.store };
+        let own = Holder {
+            server,
+            store: Present::confirmed(layout).await?.store,
+        };
         let ((mut holder, mut revision), since) = (read(layout).await?, Instant::now());
         let first_revision = revision;
         loop {
@@ -104,8 +122,13 @@ impl Lock {
             }
             (holder, revision) = read(layout).await?;
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let (runtime, layout) = (runtime.map_err(|error| Error::tried(WHAT, error))?, layout.clone());
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        let (runtime, layout) = (
+            runtime.map_err(|error| Error::tried(WHAT, error))?,
+            layout.clone(),
+        );
         let ((release, released), (is_held, lost)) = (oneshot::channel(), oneshot::channel::<()>());
         // The command's own thread blocks for long while it packs and verifies a backup.
         let renewer = std::thread::spawn(move || {
@@ -117,7 +140,12 @@ impl Lock {
                 }
             });
         });
-        Ok(Ok(Lock { release: Some(release), lost, renewer: Some(renewer), _on_this_server: on_this_server }))
+        Ok(Ok(Lock {
+            release: Some(release),
+            lost,
+            renewer: Some(renewer),
+            _on_this_server: on_this_server,
+        }))
     }
 
     /// Does the work, and stops it if the lock is lost.

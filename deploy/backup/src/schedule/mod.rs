@@ -1,7 +1,8 @@
-//! Scheduled backups. A schedule belongs to the cluster: it lies in the store, and any server can take its backups.
+//! Scheduled backups. A schedule belongs to the cluster: it lies in the store, and any server can
+//! take its backups.
 //!
-//! [`record`] stores the schedules, [`Lock`] lets one server work on them at a time, [`writer`] decides whether a server may write to
-//! a schedule's location, and [`run`] takes one backup.
+//! [`record`] stores the schedules, [`Lock`] lets one server work on them at a time, [`writer`]
+//! decides whether a server may write to a schedule's location, and [`run`] takes one backup.
 
 mod lock;
 pub mod record;
@@ -29,8 +30,8 @@ pub const OVERDUE: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Schedule {
-    /// The server on which the schedule was first set. The names of its files and repositories derive from it, whoever takes them.
-    /// It is empty in a file of release 0.7.0.
+    /// The server on which the schedule was first set. The names of its files and repositories
+    /// derive from it, whoever takes them. It is empty in a file of release 0.7.0.
     #[serde(default)]
     pub name: String,
     /// The secret of its [`volumes::Series`].
@@ -78,7 +79,8 @@ pub struct State {
     pub problem: Option<String>,
     /// A command on another server waits for the next backup.
     pub is_requested: bool,
-    /// After a restore, the time by which the original cluster would have written again if it still ran.
+    /// After a restore, the time by which the original cluster would have written again if it still
+    /// ran.
     pub waits_until: Option<Timestamp>,
 }
 
@@ -89,9 +91,12 @@ pub struct Partial {
     pub is_repeated: bool,
 }
 
-/// Returns the time since `last`. If that lies in the future, the clock has jumped, and the distance counts all the same.
+/// Returns the time since `last`. If that lies in the future, the clock has jumped, and the
+/// distance counts all the same.
 pub fn time_since(last: Option<Timestamp>) -> Duration {
-    Timestamp::now().duration_since(last.unwrap_or_default()).unsigned_abs()
+    Timestamp::now()
+        .duration_since(last.unwrap_or_default())
+        .unsigned_abs()
 }
 
 impl Schedule {
@@ -100,21 +105,25 @@ impl Schedule {
         let every = self.every.unsigned_abs();
         let has_time_come = match &self.state.partial {
             // A backup pauses pods, so only one is taken early, in case a node was just restarting.
-            Some(partial) if !partial.is_repeated => time_since(Some(partial.time)) >= every.min(RETRY_PARTIAL),
+            Some(partial) if !partial.is_repeated => {
+                time_since(Some(partial.time)) >= every.min(RETRY_PARTIAL)
+            }
             Some(partial) => time_since(Some(partial.time)) >= every,
             None => time_since(self.state.last_good) >= every,
         };
         has_time_come || self.state.is_requested || self.state.store != store
     }
 
-    /// Returns how late a living cluster may begin a backup. Its other servers step in after half of that at most.
+    /// Returns how late a living cluster may begin a backup. Its other servers step in after half
+    /// of that at most.
     pub fn grace(&self) -> Duration {
         self.every.unsigned_abs().clamp(MIN_GRACE, OVERDUE)
     }
 
     /// A backup with volumes may take until the next one would be due before it counts as late.
     pub fn time_to_copy(&self) -> Duration {
-        self.volumes.map_or(Duration::ZERO, |_| self.every.unsigned_abs())
+        self.volumes
+            .map_or(Duration::ZERO, |_| self.every.unsigned_abs())
     }
 
     /// Returns what the names of its backups begin with. Several schedules may share a shelf.
@@ -125,38 +134,66 @@ impl Schedule {
     /// Returns the names of its backups, the oldest first.
     pub async fn taken(&self) -> Result<Vec<String>> {
         let names = self.shelf.names(&self.beginning()).await?;
-        Ok(names.into_iter().filter(|name| Name::parse(name).is_some()).collect())
+        Ok(names
+            .into_iter()
+            .filter(|name| Name::parse(name).is_some())
+            .collect())
     }
 
-    /// Returns the command that sets this schedule again, and so makes the server on which it is typed take it over.
+    /// Returns the command that sets this schedule again, and so makes the server on which it is
+    /// typed take it over.
     pub fn command(&self) -> String {
-        format!("keelson backup {} --every {}", quoted(&self.shelf), format!("{:#}", self.every).replace(' ', ""))
+        format!(
+            "keelson backup {} --every {}",
+            quoted(&self.shelf),
+            format!("{:#}", self.every).replace(' ', "")
+        )
     }
 
     /// Returns what is wrong, as words that go on from "the backups".
     pub fn problem(&self) -> Option<String> {
-        let partial = || Some(format!("are partial: {}", self.state.partial.as_ref()?.flaw));
-        self.state.problem.clone().or_else(partial).or_else(|| self.open_choices())
+        let partial = || {
+            Some(format!(
+                "are partial: {}",
+                self.state.partial.as_ref()?.flaw
+            ))
+        };
+        self.state
+            .problem
+            .clone()
+            .or_else(partial)
+            .or_else(|| self.open_choices())
     }
 
-    /// Release 0.7.0 left out the volumes and the encryption without being told to, so the owner of such a schedule has to choose.
+    /// Release 0.7.0 left out the volumes and the encryption without being told to, so the owner of
+    /// such a schedule has to choose.
     fn open_choices(&self) -> Option<String> {
         let mut open = Vec::new();
         if self.volumes.is_none() && !self.is_without_volumes {
             open.push(("have no volumes", "--volumes or --no-volumes"));
         }
         if self.passphrase.is_none() && !self.is_unencrypted {
-            open.push(("hold the cluster's keys in the clear", "--passphrase-file FILE or --unencrypted"));
+            open.push((
+                "hold the cluster's keys in the clear",
+                "--passphrase-file FILE or --unencrypted",
+            ));
         }
         let (faults, flags): (Vec<_>, Vec<_>) = open.into_iter().unzip();
         let (faults, flags) = (faults.join(" and "), flags.join(", and with "));
-        (!faults.is_empty()).then(|| format!("{faults}: choose by typing `{}` with {flags}", self.command()))
+        (!faults.is_empty()).then(|| {
+            format!(
+                "{faults}: choose by typing `{}` with {flags}",
+                self.command()
+            )
+        })
     }
 }
 
-/// Returns a line for each schedule whose directory may go with this server, for `keelson node remove`.
+/// Returns a line for each schedule whose directory may go with this server, for
+/// `keelson node remove`.
 pub fn notes_on_removal(schedules: &[Schedule], server: &str) -> Vec<String> {
-    let is_affected = |it: &&Schedule| it.state.server == server && matches!(it.shelf, Shelf::Directory(_));
+    let is_affected =
+        |it: &&Schedule| it.state.server == server && matches!(it.shelf, Shelf::Directory(_));
     let note = |it: &Schedule| {
         format!(
             "It took the scheduled backups to {}. They go on only if another server has that directory with its files; \

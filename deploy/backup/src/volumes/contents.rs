@@ -19,8 +19,8 @@ pub struct Contents {
     pub images: Vec<SavedImage>,
     /// Why the data of other volumes is not in the backup, in a sentence for each reason.
     pub left_out: Vec<String>,
-    /// The claims that have not opted out and whose volumes cannot be copied at all, as `namespace/name`, each with the reason.
-    /// They make the backup partial.
+    /// The claims that have not opted out and whose volumes cannot be copied at all, as
+    /// `namespace/name`, each with the reason. They make the backup partial.
     pub lacking: Vec<(String, String)>,
     /// See [`Summary::claims_without_data`].
     pub claims_without_data: Vec<String>,
@@ -32,7 +32,8 @@ pub struct Contents {
     pub is_without_volumes: bool,
     /// Why no volume at all could be copied.
     pub failure: Option<String>,
-    /// The secret of a schedule's series. It takes the place of this server's in the backup, where restic's users look for it.
+    /// The secret of a schedule's series. It takes the place of this server's in the backup, where
+    /// restic's users look for it.
     #[serde(skip)]
     pub secret: Option<String>,
 }
@@ -41,7 +42,8 @@ impl Contents {
     /// The name of the archive's entry that holds the contents.
     pub const FILE: &str = "volumes.json";
 
-    /// Reads the contents from an unpacked backup. A backup of an earlier release has no such file, and so no volumes.
+    /// Reads the contents from an unpacked backup. A backup of an earlier release has no such file,
+    /// and so no volumes.
     pub fn of_unpacked(directory: &Path) -> Result<Contents> {
         let file = directory.join(Self::FILE);
         if !file.exists() {
@@ -73,11 +75,20 @@ impl Contents {
         }
     }
 
-    /// Returns true if the backup has left volumes out although nobody has chosen that, as release 0.7.0 did. Its sentences are all
-    /// that it has stored of that.
+    /// Returns true if the backup has left volumes out although nobody has chosen that, as release
+    /// 0.7.0 did. Its sentences are all that it has stored of that.
     pub fn lacks_volumes_unasked(&self) -> bool {
-        let reasons = ["without --volumes", "with --no-volumes", "all volumes", "has not provisioned"];
-        !self.is_without_volumes && self.left_out.iter().any(|line| reasons.iter().any(|reason| line.contains(reason)))
+        let reasons = [
+            "without --volumes",
+            "with --no-volumes",
+            "all volumes",
+            "has not provisioned",
+        ];
+        !self.is_without_volumes
+            && self
+                .left_out
+                .iter()
+                .any(|line| reasons.iter().any(|reason| line.contains(reason)))
     }
 
     pub fn has_data(&self) -> bool {
@@ -86,12 +97,29 @@ impl Contents {
 
     /// Returns a line for each thing that makes the backup partial.
     pub fn flaws(&self) -> Vec<String> {
-        let lines =
-            |record: &Record| Vec::from_iter(record.flaws().iter().map(|flaw| format!("{}: {flaw}", record.title())));
-        let images =
-            self.images.iter().filter_map(|saved| Some(format!("{}: {}", saved.title(), saved.flaw.as_ref()?)));
-        let lacking = self.lacking.iter().map(|(claim, reason)| format!("{claim}: {reason}"));
-        self.records.iter().flat_map(lines).chain(lacking).chain(images).chain(self.failure.clone()).collect()
+        let lines = |record: &Record| {
+            Vec::from_iter(
+                record
+                    .flaws()
+                    .iter()
+                    .map(|flaw| format!("{}: {flaw}", record.title())),
+            )
+        };
+        let images = self
+            .images
+            .iter()
+            .filter_map(|saved| Some(format!("{}: {}", saved.title(), saved.flaw.as_ref()?)));
+        let lacking = self
+            .lacking
+            .iter()
+            .map(|(claim, reason)| format!("{claim}: {reason}"));
+        self.records
+            .iter()
+            .flat_map(lines)
+            .chain(lacking)
+            .chain(images)
+            .chain(self.failure.clone())
+            .collect()
     }
 
     /// Prints what the backup at `location` leaves out, and fails if it is partial.

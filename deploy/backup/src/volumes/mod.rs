@@ -1,6 +1,8 @@
-//! The volumes in a backup. Each has a restic repository beside the backup's file, which holds a [`Record`] of its snapshot.
+//! The volumes in a backup. Each has a restic repository beside the backup's file, which holds a
+//! [`Record`] of its snapshot.
 //!
-//! Nodes read and write the volumes, in [copiers](keelson_volumes::copier). Only this side touches the directory or the bucket.
+//! Nodes read and write the volumes, in [copiers](keelson_volumes::copier). Only this side touches
+//! the directory or the bucket.
 
 mod choice;
 mod contents;

@@ -1,4 +1,5 @@
-//! Has all nodes copy their volumes. What fails for one volume goes into its record, and the others are copied all the same.
+//! Has all nodes copy their volumes. What fails for one volume goes into its record, and the others
+//! are copied all the same.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -25,13 +26,14 @@ use crate::objects::Objects;
 /// The number of nodes that copy at once. Each node copies one group of volumes at a time.
 const PARALLEL_NODES: usize = 4;
 const API_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for counting the volumes that are left out. A backup without volumes needs no API server, and does not wait long for
-/// one.
+/// The timeout for counting the volumes that are left out. A backup without volumes needs no API
+/// server, and does not wait long for one.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a backup waits for a volume that is between two nodes.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 const MOVE_POLL: Duration = Duration::from_secs(1);
-/// How often a volume that has moved is tried, since its new node takes a moment to give the copy its name.
+/// How often a volume that has moved is tried, since its new node takes a moment to give the copy
+/// its name.
 const ATTEMPTS_AFTER_MOVE: usize = 3;
 /// How long a backup waits for an agent that restarts, as in a rollout.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,21 +46,45 @@ pub struct Settings {
 }
 
 async fn choose(client: &Client, timeout: Duration) -> Result<Choice> {
-    let (volumes, claims, namespaces) =
-        (client.all::<PersistentVolume>(), client.all::<PersistentVolumeClaim>(), client.all::<Namespace>());
+    let (volumes, claims, namespaces) = (
+        client.all::<PersistentVolume>(),
+        client.all::<PersistentVolumeClaim>(),
+        client.all::<Namespace>(),
+    );
     let (nodes, all) = (client.all::<Node>(), ListOptions::default());
-    let listed =
-        async { tokio::try_join!(volumes.list(&all), claims.list(&all), namespaces.list(&all), nodes.list(&all)) };
+    let listed = async {
+        tokio::try_join!(
+            volumes.list(&all),
+            claims.list(&all),
+            namespaces.list(&all),
+            nodes.list(&all)
+        )
+    };
     let (volumes, claims, namespaces, nodes) = in_time("list the volumes", timeout, listed).await?;
-    Ok(choice::choose(volumes.items, claims.items, &namespaces.items, &nodes.items))
+    Ok(choice::choose(
+        volumes.items,
+        claims.items,
+        &namespaces.items,
+        &nodes.items,
+    ))
 }
 
-/// Returns a sentence for each reason why volumes are left out. `reason` is the one for the volumes that are still wanted or lacking.
+/// Returns a sentence for each reason why volumes are left out. `reason` is the one for the volumes
+/// that are still wanted or lacking.
 fn sentences(mut choice: Choice, reason: &'static str) -> Vec<String> {
     let remaining = choice.wanted.len() + choice.lacking.len();
-    choice.left_out.extend((remaining > 0).then_some((reason, remaining)));
-    let sentence = |reason: &str, count: usize| format!("The data of {count} volume(s) is left out: {reason}.");
-    let mut sentences = Vec::from_iter(choice.left_out.iter().map(|(reason, count)| sentence(reason, *count)));
+    choice
+        .left_out
+        .extend((remaining > 0).then_some((reason, remaining)));
+    let sentence = |reason: &str, count: usize| {
+        format!("The data of {count} volume(s) is left out: {reason}.")
+    };
+    let mut sentences = Vec::from_iter(
+        choice
+            .left_out
+            .iter()
+            .map(|(reason, count)| sentence(reason, *count)),
+    );
     if !choice.unclaimed.is_empty() {
         let reason = format!("no claim is bound to {}", choice.unclaimed.join(", "));
         sentences.push(sentence(&reason, choice.unclaimed.len()));
@@ -72,7 +98,10 @@ pub async fn count_left_out(layout: &Layout) -> Contents {
         Ok(choice) => sentences(choice, "this is a backup with --no-volumes"),
         Err(_) => vec!["The data of all volumes is left out.".to_owned()],
     };
-    Contents { left_out, ..Contents::default() }
+    Contents {
+        left_out,
+        ..Contents::default()
+    }
 }
 
 struct Taking<'a> {
@@ -82,11 +111,13 @@ struct Taking<'a> {
     series: &'a Series,
     tag: &'a str,
     max_pause: Duration,
-    /// Lets only one repository be prepared at a time, because deriving the key from the password takes 128 MiB.
+    /// Lets only one repository be prepared at a time, because deriving the key from the password
+    /// takes 128 MiB.
     preparing: tokio::sync::Mutex<()>,
 }
 
-/// Copies the volumes and the pushed images into the series. `tag` marks the snapshots as this backup's.
+/// Copies the volumes and the pushed images into the series. `tag` marks the snapshots as this
+/// backup's.
 pub async fn take(
     layout: &Layout,
     objects: &Objects<'_>,
@@ -94,17 +125,43 @@ pub async fn take(
     tag: &str,
     Settings { max_pause }: Settings,
 ) -> Result<Contents> {
-    let taking =
-        Taking { layout, client: api::client(layout)?, objects, series, tag, max_pause, preparing: Default::default() };
+    let taking = Taking {
+        layout,
+        client: api::client(layout)?,
+        objects,
+        series,
+        tag,
+        max_pause,
+        preparing: Default::default(),
+    };
     let (existing, mut records) = (objects.directories(&series.path).await?, Vec::new());
-    let Choice { wanted, mut lacking, .. } = choose(&taking.client, API_TIMEOUT).await?;
+    let Choice {
+        wanted,
+        mut lacking,
+        ..
+    } = choose(&taking.client, API_TIMEOUT).await?;
     for (volume, claim) in wanted {
-        let names = [&claim.metadata.namespace, &claim.metadata.name, &volume.metadata.name]
-            .map(|it| it.as_deref().unwrap_or_default());
-        let repository =
-            Repository::current(objects, &existing, &series.repository(names[0], names[1], names[2])).await?;
+        let names = [
+            &claim.metadata.namespace,
+            &claim.metadata.name,
+            &volume.metadata.name,
+        ]
+        .map(|it| it.as_deref().unwrap_or_default());
+        let repository = Repository::current(
+            objects,
+            &existing,
+            &series.repository(names[0], names[1], names[2]),
+        )
+        .await?;
         let key = series.key(&repository);
-        records.push(Record { key, repository, volume, claim, copied: Err(String::new()), read_back: None });
+        records.push(Record {
+            key,
+            repository,
+            volume,
+            claim,
+            copied: Err(String::new()),
+            read_back: None,
+        });
     }
     let mut records = taking.of_all_nodes(records).await;
     taking.follow_moves(&mut records).await?;
@@ -118,19 +175,38 @@ pub async fn take(
 
     let mut after = choose(&taking.client, API_TIMEOUT).await?;
     // A claim that was deleted or has opted out meanwhile does not make the backup partial.
-    let copyable = after.wanted.iter().filter_map(|(volume, _)| volume.metadata.name.as_deref());
-    let still_wanted: HashSet<&str> = copyable.chain(after.lacking.iter().map(|it| it.volume.as_str())).collect();
-    records.retain(|record| record.flaws().is_empty() || still_wanted.contains(record.volume_name()));
+    let copyable = after
+        .wanted
+        .iter()
+        .filter_map(|(volume, _)| volume.metadata.name.as_deref());
+    let still_wanted: HashSet<&str> = copyable
+        .chain(after.lacking.iter().map(|it| it.volume.as_str()))
+        .collect();
+    records
+        .retain(|record| record.flaws().is_empty() || still_wanted.contains(record.volume_name()));
     lacking.retain(|it| still_wanted.contains(it.volume.as_str()));
-    let known: HashSet<&str> =
-        records.iter().map(Record::volume_name).chain(lacking.iter().map(|it| it.volume.as_str())).collect();
-    after.wanted.retain(|(volume, _)| !known.contains(volume.metadata.name.as_deref().unwrap_or_default()));
-    after.lacking.retain(|it| !known.contains(it.volume.as_str()));
-    let mut claims_without_data =
-        [std::mem::take(&mut after.unbound), taking.lost_among(&after.deleted).await].concat();
+    let known: HashSet<&str> = records
+        .iter()
+        .map(Record::volume_name)
+        .chain(lacking.iter().map(|it| it.volume.as_str()))
+        .collect();
+    after
+        .wanted
+        .retain(|(volume, _)| !known.contains(volume.metadata.name.as_deref().unwrap_or_default()));
+    after
+        .lacking
+        .retain(|it| !known.contains(it.volume.as_str()));
+    let mut claims_without_data = [
+        std::mem::take(&mut after.unbound),
+        taking.lost_among(&after.deleted).await,
+    ]
+    .concat();
     claims_without_data.extend(lacking.iter().map(|it| it.claim.clone()));
     Ok(Contents {
-        lacking: lacking.into_iter().map(|it| (it.claim, it.reason)).collect(),
+        lacking: lacking
+            .into_iter()
+            .map(|it| (it.claim, it.reason))
+            .collect(),
         claims_without_data,
         records,
         images,
@@ -143,9 +219,13 @@ impl Taking<'_> {
     async fn of_all_nodes(&self, records: Vec<Record>) -> Vec<Record> {
         let mut by_node: BTreeMap<String, Vec<Record>> = BTreeMap::new();
         for record in records {
-            by_node.entry(record.node().to_owned()).or_default().push(record);
+            by_node
+                .entry(record.node().to_owned())
+                .or_default()
+                .push(record);
         }
-        let nodes = futures::stream::iter(by_node).map(|(node, records)| self.of_node(node, records));
+        let nodes =
+            futures::stream::iter(by_node).map(|(node, records)| self.of_node(node, records));
         nodes.buffer_unordered(PARALLEL_NODES).concat().await
     }
 
@@ -155,17 +235,20 @@ impl Taking<'_> {
         for _ in 0..ATTEMPTS_AFTER_MOVE {
             let mut present = self.failed_volumes(records).await?;
             let deadline = Instant::now() + MOVE_TIMEOUT;
-            while present.values().any(|volume| state_of(volume).moves.holds_pods()) && Instant::now() < deadline {
+            while present
+                .values()
+                .any(|volume| state_of(volume).moves.holds_pods())
+                && Instant::now() < deadline
+            {
                 tokio::time::sleep(MOVE_POLL).await;
                 present = self.failed_volumes(records).await?;
             }
             let mut again = Vec::new();
             for record in std::mem::take(records) {
                 let volume = present.remove(record.volume_name());
-                if volume
-                    .as_ref()
-                    .is_some_and(|volume| state_of(volume).generation() != state_of(&record.volume).generation())
-                {
+                if volume.as_ref().is_some_and(|volume| {
+                    state_of(volume).generation() != state_of(&record.volume).generation()
+                }) {
                     moved.insert(record.title());
                 }
                 match volume.filter(|_| moved.contains(&record.title())) {
@@ -183,15 +266,30 @@ impl Taking<'_> {
     }
 
     /// Returns the volumes of the records without a whole copy as they are now, by their names.
-    async fn failed_volumes(&self, records: &[Record]) -> Result<HashMap<String, PersistentVolume>> {
-        let failed: HashSet<_> =
-            records.iter().filter(|record| !record.flaws().is_empty()).map(Record::volume_name).collect();
-        let wanted = if failed.is_empty() { Vec::new() } else { choose(&self.client, API_TIMEOUT).await?.wanted };
-        let named = wanted.into_iter().filter_map(|(volume, _)| Some((volume.metadata.name.clone()?, volume)));
-        Ok(named.filter(|(name, _)| failed.contains(name.as_str())).collect())
+    async fn failed_volumes(
+        &self,
+        records: &[Record],
+    ) -> Result<HashMap<String, PersistentVolume>> {
+        let failed: HashSet<_> = records
+            .iter()
+            .filter(|record| !record.flaws().is_empty())
+            .map(Record::volume_name)
+            .collect();
+        let wanted = if failed.is_empty() {
+            Vec::new()
+        } else {
+            choose(&self.client, API_TIMEOUT).await?.wanted
+        };
+        let named = wanted
+            .into_iter()
+            .filter_map(|(volume, _)| Some((volume.metadata.name.clone()?, volume)));
+        Ok(named
+            .filter(|(name, _)| failed.contains(name.as_str()))
+            .collect())
     }
 
-    /// Returns the deleted claims whose nodes do not show their data. Such a claim may have been deleted because its data was lost.
+    /// Returns the deleted claims whose nodes do not show their data. Such a claim may have been
+    /// deleted because its data was lost.
     async fn lost_among(&self, deleted: &[(String, PersistentVolume)]) -> Vec<String> {
         let (mut agents, mut lost) = (HashMap::new(), Vec::new());
         for (claim, volume) in deleted {
@@ -199,11 +297,15 @@ impl Taking<'_> {
             if !agents.contains_key(node) {
                 agents.insert(node, self.connect(node).await);
             }
-            let job = Job::Has { name: volume.metadata.name.clone().unwrap_or_default(), inspect: None };
+            let job = Job::Has {
+                name: volume.metadata.name.clone().unwrap_or_default(),
+                inspect: None,
+            };
             let has_data = match (&agents[node], Record::hand_made_path(volume)) {
-                (Ok(agent), Some(path)) => {
-                    agent.inspect_path(path).await.is_ok_and(|it| it.occupancy == Occupancy::Occupied)
-                }
+                (Ok(agent), Some(path)) => agent
+                    .inspect_path(path)
+                    .await
+                    .is_ok_and(|it| it.occupancy == Occupancy::Occupied),
                 (Ok(agent), None) => agent.run(claim, &job, &mut []).await.unwrap_or(false),
                 (Err(_), _) => false,
             };
@@ -213,14 +315,28 @@ impl Taking<'_> {
     }
 
     async fn connect(&self, node: &str) -> Result<Agent> {
-        Agent::connect(self.layout, &in_time("read its node", API_TIMEOUT, self.client.all::<Node>().get(node)).await?)
-            .await
+        Agent::connect(
+            self.layout,
+            &in_time(
+                "read its node",
+                API_TIMEOUT,
+                self.client.all::<Node>().get(node),
+            )
+            .await?,
+        )
+        .await
     }
 
     async fn of_node(&self, node: String, mut records: Vec<Record>) -> Vec<Record> {
         let reached = async {
             let own = ListOptions::fields(format!("spec.nodeName={node}"));
-            let pods = in_time("list its pods", API_TIMEOUT, self.client.all::<Pod>().list(&own)).await?.items;
+            let pods = in_time(
+                "list its pods",
+                API_TIMEOUT,
+                self.client.all::<Pod>().list(&own),
+            )
+            .await?
+            .items;
             Ok((self.connect(&node).await?, pods))
         };
         let (mut agent, pods) = match reached.await {
@@ -249,7 +365,11 @@ impl Taking<'_> {
                 && std::mem::take(&mut may_wait)
             {
                 say!("Waiting for the agent of {node}, to copy again: {error}");
-                if let Ok(restarted) = retry(RESTART_TIMEOUT, RESTART_POLL, async || self.connect(&node).await).await {
+                if let Ok(restarted) = retry(RESTART_TIMEOUT, RESTART_POLL, async || {
+                    self.connect(&node).await
+                })
+                .await
+                {
                     (agent, may_wait) = (restarted, true);
                     outcome = self.copy(&agent, group).await;
                 }
@@ -265,7 +385,10 @@ impl Taking<'_> {
         let (mut repositories, mut volumes) = (Vec::new(), Vec::new());
         for record in group {
             let mut repository = Repository::new(self.objects, &record.repository, Rights::All);
-            let prepare = Job::Prepare { key: record.key.clone(), password: self.series.password.clone() };
+            let prepare = Job::Prepare {
+                key: record.key.clone(),
+                password: self.series.password.clone(),
+            };
             let _alone = self.preparing.lock().await;
             if !run_here::<bool>(&title, &prepare, &mut repository, None).await? {
                 repository.retire().await?;
@@ -284,7 +407,10 @@ impl Taking<'_> {
                 tag: self.tag.to_owned(),
             });
         }
-        let job = Job::BackUp { volumes, max_pause: choice::max_pause(group, self.max_pause) };
+        let job = Job::BackUp {
+            volumes,
+            max_pause: choice::max_pause(group, self.max_pause),
+        };
         let copies = agent.attempt(&title, &job, &mut repositories).await?;
         for repository in &repositories {
             repository.require_known_packs().await?;
@@ -295,7 +421,9 @@ impl Taking<'_> {
 
 /// Fails if the volume is hand-made, and its node has no directory at its path that can be copied.
 async fn require_directory(agent: &Agent, record: &Record) -> Result<()> {
-    let Some(path) = Record::hand_made_path(&record.volume) else { return Ok(()) };
+    let Some(path) = Record::hand_made_path(&record.volume) else {
+        return Ok(());
+    };
     let PathInspection { occupancy, .. } = agent.inspect_path(path).await?;
     match occupancy {
         Occupancy::Missing => Err(Error::new(format!("the path {path} does not exist"))),
@@ -307,8 +435,11 @@ async fn require_directory(agent: &Agent, record: &Record) -> Result<()> {
 fn note(records: &mut [Record], outcome: Result<Vec<Copied>>) {
     for (position, record) in records.iter_mut().enumerate() {
         let copies = outcome.as_ref().map_err(Error::to_string);
-        record.copied =
-            copies.and_then(|all| all.get(position).cloned().ok_or_else(|| "the node has left it out".to_owned()));
+        record.copied = copies.and_then(|all| {
+            all.get(position)
+                .cloned()
+                .ok_or_else(|| "the node has left it out".to_owned())
+        });
         say!("{}", record.summary());
     }
 }

@@ -1,4 +1,5 @@
-//! `keelson why`, `keelson plan` and `keelson network flows`. The API server finds things out; these ask it and print its reports.
+//! `keelson why`, `keelson plan` and `keelson network flows`. The API server finds things out;
+//! these ask it and print its reports.
 
 pub mod network;
 pub mod plan;

@@ -14,9 +14,11 @@ const GAP: &str = "Some pods are older than the counts, which a reboot or a relo
 /// Show who has talked to whom, and write NetworkPolicies from that
 #[derive(Subcommand)]
 pub enum Action {
-    /// List the connections of the last hour by workload, and what NetworkPolicies have dropped, in all namespaces that -n does not narrow
+    /// List the connections of the last hour by workload, and what NetworkPolicies have dropped, in
+    /// all namespaces that -n does not narrow
     Flows {
-        /// Print NetworkPolicies for the namespace's workloads that allow these connections and DNS, and nothing else
+        /// Print NetworkPolicies for the namespace's workloads that allow these connections and
+        /// DNS, and nothing else
         #[arg(long)]
         policies: bool,
     },
@@ -34,24 +36,48 @@ struct Report {
     warnings: Vec<String>,
 }
 
-pub async fn network(options: &keelson_remote::Options, Action::Flows { policies }: Action) -> Result<()> {
+pub async fn network(
+    options: &keelson_remote::Options,
+    Action::Flows { policies }: Action,
+) -> Result<()> {
     let remote = Remote::connect(options).await?;
-    let namespace = if policies { &remote.namespace } else { options.namespace.as_deref().unwrap_or_default() };
-    let received: Value = remote.get(&keelson_path("flows", &[("namespace", namespace)])).await?;
-    let Report { counted_seconds, has_gap, flows, notes, warnings: of_server } = super::read(&received)?;
+    let namespace = if policies {
+        &remote.namespace
+    } else {
+        options.namespace.as_deref().unwrap_or_default()
+    };
+    let received: Value = remote
+        .get(&keelson_path("flows", &[("namespace", namespace)]))
+        .await?;
+    let Report {
+        counted_seconds,
+        has_gap,
+        flows,
+        notes,
+        warnings: of_server,
+    } = super::read(&received)?;
     if !policies {
         return match options.output {
             Format::Json => output::json(&received),
             Format::Text => {
-                let notes = notes.iter().map(String::as_str).chain(has_gap.then_some(GAP));
-                output::lines(table(&flows, counted_seconds).into_iter().chain(notes.map(|it| format!("Note: {it}"))))
+                let notes = notes
+                    .iter()
+                    .map(String::as_str)
+                    .chain(has_gap.then_some(GAP));
+                output::lines(
+                    table(&flows, counted_seconds)
+                        .into_iter()
+                        .chain(notes.map(|it| format!("Note: {it}"))),
+                )
             }
         };
     }
     // A policy that lacks a connection cuts it off.
     if !notes.is_empty() {
-        let error =
-            Error::new(format!("no policies were written, as some connections may be missing. {}", notes.join(" ")));
+        let error = Error::new(format!(
+            "no policies were written, as some connections may be missing. {}",
+            notes.join(" ")
+        ));
         return Err(error.hint("try again when `keelson network flows` no longer says that"));
     }
     let (items, warnings) = policies::allowing(&flows, namespace).map_err(Error::new)?;
@@ -66,7 +92,9 @@ fn table(flows: &[Flow], counted_seconds: Option<u32>) -> Vec<String> {
         _ => "hour".to_owned(),
     };
     if flows.is_empty() {
-        return vec![format!("No connections were observed in the last {period}.")];
+        return vec![format!(
+            "No connections were observed in the last {period}."
+        )];
     }
     let name = |End { object, .. }: &End| match (object.kind.as_str(), object.namespace.as_str()) {
         ("Address" | "PodAddress", _) => object.name.clone(),
@@ -93,7 +121,10 @@ fn table(flows: &[Flow], counted_seconds: Option<u32>) -> Vec<String> {
             verdict,
         ]
     };
-    let mut lines = output::table(["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"], flows.iter().map(row));
+    let mut lines = output::table(
+        ["FROM", "TO", "PORT", "COUNT", "LAST", "VERDICT"],
+        flows.iter().map(row),
+    );
     lines.push(format!("Counted without a gap for the last {period}."));
     lines
 }

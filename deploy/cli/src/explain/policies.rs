@@ -43,8 +43,14 @@ pub fn allowing(flows: &[Flow], namespace: &str) -> Result<(Vec<Value>, BTreeSet
                 continue;
             }
             // An empty selector would mean all pods.
-            if let Some(end) = [own, peer].into_iter().find(|end| end.labels.is_empty() && end.address.is_empty()) {
-                return Err(format!("{} has no label by which a policy could select it: give it one", end.object));
+            if let Some(end) = [own, peer]
+                .into_iter()
+                .find(|end| end.labels.is_empty() && end.address.is_empty())
+            {
+                return Err(format!(
+                    "{} has no label by which a policy could select it: give it one",
+                    end.object
+                ));
             }
             let peers = &mut workloads.entry(own).or_default()[direction];
             // Anybody's pod may get that address next.
@@ -61,20 +67,32 @@ pub fn allowing(flows: &[Flow], namespace: &str) -> Result<(Vec<Value>, BTreeSet
                     own.object
                 ));
             }
-            peers.entry(peer).or_default().insert((flow.port, &flow.protocol));
+            peers
+                .entry(peer)
+                .or_default()
+                .insert((flow.port, &flow.protocol));
         }
     }
     if workloads.is_empty() {
-        return Err(format!("no connections of namespace {namespace} were observed in the last hour"));
+        return Err(format!(
+            "no connections of namespace {namespace} were observed in the last hour"
+        ));
     }
     let name_server = End {
-        object: Ref { namespace: "kube-system".to_owned(), ..Ref::default() },
+        object: Ref {
+            namespace: "kube-system".to_owned(),
+            ..Ref::default()
+        },
         labels: [("k8s-app".to_owned(), "kube-dns".to_owned())].into(),
         ..End::default()
     };
     let policies = workloads.into_iter().map(|(own, [ingress, egress])| {
         let dns = Peers::from([(&name_server, [(53, "TCP"), (53, "UDP")].into())]);
-        let name = format!("observed-{}-{}", own.object.kind.to_ascii_lowercase(), own.object.name);
+        let name = format!(
+            "observed-{}-{}",
+            own.object.kind.to_ascii_lowercase(),
+            own.object.name
+        );
         json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "NetworkPolicy",
@@ -117,11 +135,17 @@ mod tests {
 
     #[test]
     fn only_what_has_passed_is_allowed_and_no_selector_is_empty() {
-        let pod =
-            |namespace, name| json!({ "kind": "Pod", "namespace": namespace, "name": name, "labels": { "app": name } });
-        let (web, db, outside) =
-            (pod("shop", "web"), pod("data", "db"), json!({ "kind": "Address", "name": "::2", "address": "::2" }));
-        let flows = [flow(&web, &db, 5432, false), flow(&outside, &web, 80, false), flow(&db, &web, 22, true)];
+        let pod = |namespace, name| json!({ "kind": "Pod", "namespace": namespace, "name": name, "labels": { "app": name } });
+        let (web, db, outside) = (
+            pod("shop", "web"),
+            pod("data", "db"),
+            json!({ "kind": "Address", "name": "::2", "address": "::2" }),
+        );
+        let flows = [
+            flow(&web, &db, 5432, false),
+            flow(&outside, &web, 80, false),
+            flow(&db, &web, 22, true),
+        ];
         let (policies, warnings) = allowing(&flows, "shop").expect("policies");
         assert_eq!((policies.len(), warnings.len()), (1, 1));
         let spec = &policies[0]["spec"];
@@ -133,11 +157,21 @@ mod tests {
             spec["egress"][0]["to"][0]["namespaceSelector"]["matchLabels"]["kubernetes.io/metadata.name"],
             "data"
         );
-        assert_eq!(spec["egress"][1]["ports"][1], json!({ "protocol": "UDP", "port": 53 }));
+        assert_eq!(
+            spec["egress"][1]["ports"][1],
+            json!({ "protocol": "UDP", "port": 53 })
+        );
         let hidden = json!({ "kind": "PodAddress", "name": "10.244.0.9", "address": "10.244.0.9" });
-        let (policies, warnings) = allowing(&[flow(&hidden, &web, 80, false)], "shop").expect("policies");
-        assert_eq!((&policies[0]["spec"]["ingress"], warnings.len()), (&json!([]), 1));
+        let (policies, warnings) =
+            allowing(&[flow(&hidden, &web, 80, false)], "shop").expect("policies");
+        assert_eq!(
+            (&policies[0]["spec"]["ingress"], warnings.len()),
+            (&json!([]), 1)
+        );
         let bare = json!({ "kind": "Pod", "namespace": "shop", "name": "bare" });
-        assert!(allowing(&[flow(&bare, &web, 80, false)], "shop").is_err_and(|error| error.contains("pod/bare")));
+        assert!(
+            allowing(&[flow(&bare, &web, 80, false)], "shop")
+                .is_err_and(|error| error.contains("pod/bare"))
+        );
     }
 }

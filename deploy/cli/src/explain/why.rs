@@ -14,11 +14,13 @@ use super::Ref;
 /// Causes that are shown in full. Further ones get a line each.
 const IN_FULL: usize = 3;
 
-/// Follow an object's trouble to its cause and say what to do; without an object, list all that is wrong
+/// Follow an object's trouble to its cause and say what to do; without an object, list all that is
+/// wrong
 #[derive(Args)]
 #[group(id = "why")]
 pub struct Options {
-    /// KIND/NAME, such as deployment/web [default: everything, in all namespaces that -n does not narrow]
+    /// KIND/NAME, such as deployment/web [default: everything, in all namespaces that -n does not
+    /// narrow]
     #[arg(conflicts_with = "from")]
     pub object: Option<String>,
 
@@ -30,11 +32,13 @@ pub struct Options {
     #[arg(long, value_name = "POD", requires = "to")]
     from: Option<String>,
 
-    /// The Service and its port, by number or name. One in another namespace is SERVICE.NAMESPACE:PORT. An IP address with a port works too
+    /// The Service and its port, by number or name. One in another namespace is
+    /// SERVICE.NAMESPACE:PORT. An IP address with a port works too
     #[arg(long, value_name = "SERVICE:PORT", requires = "from")]
     to: Option<String>,
 
-    /// Also open the connection from the pod's network, and close it again. It needs the right to exec in the pod
+    /// Also open the connection from the pod's network, and close it again. It needs the right to
+    /// exec in the pod
     #[arg(long = "try", requires = "from")]
     tries: bool,
 
@@ -92,25 +96,63 @@ pub fn show(report: &Value, format: Format) -> Result<()> {
 
 pub async fn fetch(common: &keelson_remote::Options, options: &Options) -> Result<Value> {
     let remote = Remote::connect(common).await?;
-    let path = match (&options.object, options.from.as_ref().zip(options.to.as_ref())) {
+    let path = match (
+        &options.object,
+        options.from.as_ref().zip(options.to.as_ref()),
+    ) {
         (Some(object), _) => {
-            let object = options.name.as_ref().map_or_else(|| object.clone(), |name| format!("{object}/{name}"));
+            let object = options
+                .name
+                .as_ref()
+                .map_or_else(|| object.clone(), |name| format!("{object}/{name}"));
             keelson_path("why", &remote.resolve(&object).await?.query())
         }
         (None, Some((from, to))) => {
             let (namespace, pod) = named(from, ["pod", "pods", "po"], &remote.namespace)?;
             let (to_namespace, service, port) = destination(to, &remote.namespace)?;
-            let pod = [("resource", "pods"), ("namespace", namespace), ("name", pod)];
-            let to = [("to", service), ("toNamespace", to_namespace), ("port", port)];
-            keelson_path("why", &[&pod[..], &to, if options.tries { &[("try", "true")] } else { &[] }].concat())
+            let pod = [
+                ("resource", "pods"),
+                ("namespace", namespace),
+                ("name", pod),
+            ];
+            let to = [
+                ("to", service),
+                ("toNamespace", to_namespace),
+                ("port", port),
+            ];
+            keelson_path(
+                "why",
+                &[
+                    &pod[..],
+                    &to,
+                    if options.tries {
+                        &[("try", "true")]
+                    } else {
+                        &[]
+                    },
+                ]
+                .concat(),
+            )
         }
-        (None, None) => overview_path(&remote, common.namespace.as_deref().filter(|_| !options.all_namespaces)),
+        (None, None) => overview_path(
+            &remote,
+            common
+                .namespace
+                .as_deref()
+                .filter(|_| !options.all_namespaces),
+        ),
     };
     remote.get(&path).await
 }
 
 fn overview_path(remote: &Remote, namespace: Option<&str>) -> String {
-    keelson_path("why", &[("namespace", namespace.unwrap_or_default()), ("fallbackNamespace", &remote.namespace)])
+    keelson_path(
+        "why",
+        &[
+            ("namespace", namespace.unwrap_or_default()),
+            ("fallbackNamespace", &remote.namespace),
+        ],
+    )
 }
 
 /// What the command prints without an object.
@@ -128,7 +170,11 @@ fn destination<'a>(text: &'a str, namespace: &'a str) -> Result<(&'a str, &'a st
     }
     let mut labels = host.split('.');
     let (service, domain) = (labels.next().unwrap_or_default(), labels.next());
-    let (namespace, service) = named(service, ["service", "services", "svc"], domain.unwrap_or(namespace))?;
+    let (namespace, service) = named(
+        service,
+        ["service", "services", "svc"],
+        domain.unwrap_or(namespace),
+    )?;
     Ok((namespace, service, port))
 }
 
@@ -140,7 +186,8 @@ fn named<'a>(text: &'a str, kinds: [&str; 3], namespace: &'a str) -> Result<(&'a
         None => (namespace, text),
     };
     if found.0.is_empty() || found.1.is_empty() {
-        return Err(Error::new(format!("{text:?} names no {}", kinds[0])).hint("write --from POD --to SERVICE:PORT"));
+        return Err(Error::new(format!("{text:?} names no {}", kinds[0]))
+            .hint("write --from POD --to SERVICE:PORT"));
     }
     Ok(found)
 }
@@ -154,12 +201,28 @@ fn lines(report: &Report) -> Vec<String> {
         }
         None if report.causes.is_empty() => vec![format!("Data is at risk in {}.", report.state)],
         None => {
-            let width = report.causes.iter().map(|cause| namespace(cause).len()).max().unwrap_or(0);
-            report.causes.iter().map(|cause| in_one_line(cause, width)).collect()
+            let width = report
+                .causes
+                .iter()
+                .map(|cause| namespace(cause).len())
+                .max()
+                .unwrap_or(0);
+            report
+                .causes
+                .iter()
+                .map(|cause| in_one_line(cause, width))
+                .collect()
         }
     };
-    for alike in report.warnings.chunk_by(|one, other| one.next == other.next) {
-        lines.extend(alike.iter().map(|it| format!("Warning: in {}, {}", it.object.namespace, it.message)));
+    for alike in report
+        .warnings
+        .chunk_by(|one, other| one.next == other.next)
+    {
+        lines.extend(
+            alike
+                .iter()
+                .map(|it| format!("Warning: in {}, {}", it.object.namespace, it.message)),
+        );
         lines.push(format!("  what to do: {}", alike[0].next));
     }
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
@@ -168,32 +231,56 @@ fn lines(report: &Report) -> Vec<String> {
 
 /// Names the affected objects that the message does not name.
 fn affected(cause: &Cause) -> Option<String> {
-    let others: Vec<String> =
-        cause.affected.iter().map(Ref::to_string).filter(|other| !cause.message.contains(other)).collect();
+    let others: Vec<String> = cause
+        .affected
+        .iter()
+        .map(Ref::to_string)
+        .filter(|other| !cause.message.contains(other))
+        .collect();
     match others.as_slice() {
         [] => None,
-        [first, second, third, _, ..] => Some(format!("{first}, {second}, {third} and {} more", others.len() - 3)),
+        [first, second, third, _, ..] => Some(format!(
+            "{first}, {second}, {third} and {} more",
+            others.len() - 3
+        )),
         few => Some(few.join(", ")),
     }
 }
 
 fn in_one_line(cause: &Cause, width: usize) -> String {
-    let affects = affected(cause).map(|others| format!(" (affects {others})")).unwrap_or_default();
+    let affects = affected(cause)
+        .map(|others| format!(" (affects {others})"))
+        .unwrap_or_default();
     let symptom = if cause.symptom { "Symptom: " } else { "" };
-    let changed = cause.changes.first().map(|change| format!(". Changed: {change}")).unwrap_or_default();
-    format!("{:<width$}  {symptom}{}{affects}{changed}", namespace(cause), cause.message)
+    let changed = cause
+        .changes
+        .first()
+        .map(|change| format!(". Changed: {change}"))
+        .unwrap_or_default();
+    format!(
+        "{:<width$}  {symptom}{}{affects}{changed}",
+        namespace(cause),
+        cause.message
+    )
 }
 
 /// Returns the one namespace that a cause and the objects it affects are in, or `-`. A
 /// cluster-scoped cause thus gets the namespace that it affects, if there is only one.
 fn namespace(cause: &Cause) -> &str {
-    let mut all =
-        [&cause.object].into_iter().chain(&cause.affected).map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
-    all.next().filter(|first| all.all(|other| other == *first)).unwrap_or("-")
+    let mut all = [&cause.object]
+        .into_iter()
+        .chain(&cause.affected)
+        .map(|it| it.namespace.as_str())
+        .filter(|it| !it.is_empty());
+    all.next()
+        .filter(|first| all.all(|other| other == *first))
+        .unwrap_or("-")
 }
 
 fn in_full(object: &Ref, report: &Report) -> Vec<String> {
-    let mut lines = Vec::from_iter((report.allowed == Some(true)).then(|| format!("{object} {}.", report.state)));
+    let mut lines = Vec::from_iter(
+        (report.allowed == Some(true)).then(|| format!("{object} {}.", report.state)),
+    );
     let causes = &report.causes;
     for cause in causes.iter().take(IN_FULL) {
         let heading = match (lines.is_empty(), cause.symptom) {
@@ -207,17 +294,36 @@ fn in_full(object: &Ref, report: &Report) -> Vec<String> {
         lines.extend(cause.details.iter().map(|detail| format!("  {detail}")));
         lines.extend(cause.log.iter().map(|line| format!("  | {line}")));
         lines.extend(affected(cause).map(|others| format!("  it affects {others}")));
-        lines.extend(cause.ruled_out.iter().map(|other| format!("Ruled out: {other}")));
-        lines.extend(cause.changes.iter().map(|change| format!("Changed: {change}")));
+        lines.extend(
+            cause
+                .ruled_out
+                .iter()
+                .map(|other| format!("Ruled out: {other}")),
+        );
+        lines.extend(
+            cause
+                .changes
+                .iter()
+                .map(|change| format!("Changed: {change}")),
+        );
         for (depth, link) in cause.chain.iter().enumerate() {
-            let branch = if depth == 0 { String::new() } else { format!("{}└ ", "  ".repeat(depth - 1)) };
+            let branch = if depth == 0 {
+                String::new()
+            } else {
+                format!("{}└ ", "  ".repeat(depth - 1))
+            };
             let heading = if depth == 0 { "Chain:" } else { "      " };
             lines.push(format!("{heading} {branch}{} {}", link.object, link.state));
         }
         lines.push(format!("Next:  {}", cause.next));
     }
     lines.extend((causes.len() > IN_FULL).then(String::new));
-    lines.extend(causes.iter().skip(IN_FULL).map(|cause| format!("Also: {}", cause.message)));
+    lines.extend(
+        causes
+            .iter()
+            .skip(IN_FULL)
+            .map(|cause| format!("Also: {}", cause.message)),
+    );
     lines
 }
 
@@ -244,8 +350,13 @@ mod tests {
     #[test]
     fn a_symptom_is_not_called_a_cause() -> serde_json::Result<()> {
         let cause = json!({ "message": "m", "symptom": true, "ruledOut": ["r"], "changes": ["c"], "next": "n" });
-        let report = serde_json::from_value(json!({ "object": { "kind": "Pod", "name": "p" }, "causes": [cause] }))?;
-        assert_eq!(lines(&report), ["Symptom: m", "Ruled out: r", "Changed: c", "Next:  n"]);
+        let report = serde_json::from_value(
+            json!({ "object": { "kind": "Pod", "name": "p" }, "causes": [cause] }),
+        )?;
+        assert_eq!(
+            lines(&report),
+            ["Symptom: m", "Ruled out: r", "Changed: c", "Next:  n"]
+        );
         Ok(())
     }
 }

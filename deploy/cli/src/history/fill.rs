@@ -1,4 +1,5 @@
-//! Creates the objects that a backup has of a namespace, as `undelete` creates those of the history.
+//! Creates the objects that a backup has of a namespace, as `undelete` creates those of the
+//! history.
 
 use keelson_objects::meta;
 use keelson_remote::Remote;
@@ -17,7 +18,8 @@ use super::stopped;
 const HELM_RELEASE: &str = "helm.sh/release.v1";
 const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 
-/// The objects were in `original`, and go into `namespace`, which exists. Claims keep the volumes that they name.
+/// The objects were in `original`, and go into `namespace`, which exists. Claims keep the volumes
+/// that they name.
 ///
 /// A copy is [stopped], and the fields that still name the original are listed.
 pub async fn fill_namespace(
@@ -28,11 +30,19 @@ pub async fn fill_namespace(
 ) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let resources = remote.resources().await?;
-    let (mut wanted, mut others, words) = (Vec::new(), Vec::new(), Original::new(original, &objects));
+    let (mut wanted, mut others, words) =
+        (Vec::new(), Vec::new(), Original::new(original, &objects));
     for mut object in objects {
-        let (group, kind) =
-            (meta::split_api_version(meta::api_version(&object)).0.to_owned(), meta::kind(&object).to_owned());
-        let resource = resources.iter().find(|it| it.group == group && it.kind == kind).map(|it| it.resource.clone());
+        let (group, kind) = (
+            meta::split_api_version(meta::api_version(&object))
+                .0
+                .to_owned(),
+            meta::kind(&object).to_owned(),
+        );
+        let resource = resources
+            .iter()
+            .find(|it| it.group == group && it.kind == kind)
+            .map(|it| it.resource.clone());
         let named = Named {
             group,
             resource: resource.unwrap_or_default(),
@@ -43,13 +53,16 @@ pub async fn fill_namespace(
             Fate::Derived | Fate::LeftToOperator => continue,
             Fate::Finished => ("skipped", "it had finished, and would run again"),
             Fate::Snapshot => ("skipped", "a backup has no data of snapshots"),
-            Fate::Restored if named.resource.is_empty() => ("failed", "the cluster has no such kind"),
+            Fate::Restored if named.resource.is_empty() => {
+                ("failed", "the cluster has no such kind")
+            }
             Fate::Restored if original != namespace && routes_traffic(&named) => {
                 ("skipped", "a copy must not get the original's requests")
             }
-            Fate::Restored if original != namespace && object["type"] == HELM_RELEASE => {
-                ("skipped", "by it, Helm would change the original; `helm upgrade --install` adopts the copy")
-            }
+            Fate::Restored if original != namespace && object["type"] == HELM_RELEASE => (
+                "skipped",
+                "by it, Helm would change the original; `helm upgrade --install` adopts the copy",
+            ),
             Fate::Restored => {
                 meta::remove_annotation(&mut object, UNDELETED_FROM);
                 if original != namespace {
@@ -59,14 +72,22 @@ pub async fn fill_namespace(
                 continue;
             }
         };
-        others.push(Outcome { named, kind, result, notes: vec![note.to_owned()] });
+        others.push(Outcome {
+            named,
+            kind,
+            result,
+            notes: vec![note.to_owned()],
+        });
     }
     let mut mentions = Vec::new();
     if original != namespace {
         stopped::stop(namespace, &mut wanted);
         mentions = describe_mentions(&words, original, &wanted);
     }
-    let outcomes = Restorer::new(&remote, false).with_volumes_as_named().restore_all(wanted, None, others).await?;
+    let outcomes = Restorer::new(&remote, false)
+        .with_volumes_as_named()
+        .restore_all(wanted, None, others)
+        .await?;
     let reported = report(&outcomes, common.output);
     output::lines(mentions).and(reported)
 }
@@ -76,7 +97,12 @@ fn describe_mentions(words: &Original, original: &str, objects: &[(Named, Value)
     let (mut mentions, mut custom) = (Vec::new(), Vec::new());
     for (named, object) in objects {
         let shown = named.shown(meta::kind(object));
-        mentions.extend(words.mentions_in(object).iter().map(|field| format!("  {shown}: {field}")));
+        mentions.extend(
+            words
+                .mentions_in(object)
+                .iter()
+                .map(|field| format!("  {shown}: {field}")),
+        );
         if named.group.contains('.') && !named.group.ends_with(".k8s.io") {
             custom.push(format!("  {shown}"));
         }
@@ -84,7 +110,9 @@ fn describe_mentions(words: &Original, original: &str, objects: &[(Named, Value)
     let heading = match mentions.is_empty() {
         true => format!("No field of the copy names the namespace {original}."),
         false => {
-            format!("These fields of the copy name the namespace {original} or its Services, or mount what it mounts:")
+            format!(
+                "These fields of the copy name the namespace {original} or its Services, or mount what it mounts:"
+            )
         }
     };
     let mut lines = [vec![String::new(), heading], mentions].concat();
@@ -94,7 +122,10 @@ fn describe_mentions(words: &Original, original: &str, objects: &[(Named, Value)
         );
         lines.extend(custom);
     }
-    lines.push("Addresses and credentials of anything outside the cluster are still the original's.".to_owned());
+    lines.push(
+        "Addresses and credentials of anything outside the cluster are still the original's."
+            .to_owned(),
+    );
     lines.push(String::new());
     lines
 }
@@ -114,7 +145,11 @@ fn as_copy(named: &Named, original: &str, object: &mut Value) {
         revive::remove(object, "/spec", &["externalIPs", "loadBalancerIP"]);
     }
     if named.is("rbac.authorization.k8s.io", "rolebindings") {
-        let subjects = object.get_mut("subjects").and_then(Value::as_array_mut).into_iter().flatten();
+        let subjects = object
+            .get_mut("subjects")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten();
         for subject in subjects.filter(|subject| subject["namespace"] == original) {
             subject["namespace"] = named.namespace.as_str().into();
         }

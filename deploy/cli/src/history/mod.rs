@@ -1,4 +1,5 @@
-//! `keelson history`, `at`, `undelete` and `revert`: the API servers' history, from any machine with a kubeconfig.
+//! `keelson history`, `at`, `undelete` and `revert`: the API servers' history, from any machine
+//! with a kubeconfig.
 
 mod at;
 mod changes;

@@ -12,7 +12,8 @@ pub struct Outcome {
     #[serde(flatten)]
     pub named: Named,
     pub kind: String,
-    /// created, exists, skipped, failed, reverted or unchanged; for a dry run also "would be created" or "would be reverted".
+    /// created, exists, skipped, failed, reverted or unchanged; for a dry run also "would be
+    /// created" or "would be reverted".
     pub result: &'static str,
     /// What does not come back, or why it failed.
     pub notes: Vec<String>,
@@ -21,7 +22,10 @@ pub struct Outcome {
 impl Outcome {
     pub fn unless_failed(self) -> Result<Outcome> {
         match self.result {
-            "failed" => Err(Error::new(format!("cannot create {}", self.named.shown(&self.kind))).listing(self.notes)),
+            "failed" => Err(
+                Error::new(format!("cannot create {}", self.named.shown(&self.kind)))
+                    .listing(self.notes),
+            ),
             _ => Ok(self),
         }
     }
@@ -30,14 +34,27 @@ impl Outcome {
 pub fn report(outcomes: &[Outcome], format: Format) -> Result<()> {
     match format {
         Format::Json => output::json(&json!({ "objects": outcomes }))?,
-        Format::Text => output::lines(outcomes.iter().flat_map(|Outcome { named, kind, result, notes }| {
-            std::iter::once(format!("{} {result}", named.shown(kind)))
-                .chain(notes.iter().map(|note| format!("  {note}")))
-        }))?,
+        Format::Text => output::lines(outcomes.iter().flat_map(
+            |Outcome {
+                 named,
+                 kind,
+                 result,
+                 notes,
+             }| {
+                std::iter::once(format!("{} {result}", named.shown(kind)))
+                    .chain(notes.iter().map(|note| format!("  {note}")))
+            },
+        ))?,
     }
-    match outcomes.iter().filter(|outcome| outcome.result == "failed").count() {
+    match outcomes
+        .iter()
+        .filter(|outcome| outcome.result == "failed")
+        .count()
+    {
         0 => Ok(()),
-        failed => Err(Error::new(format!("{failed} object(s) could not be created"))
-            .hint("remove the cause, and run the command again")),
+        failed => Err(
+            Error::new(format!("{failed} object(s) could not be created"))
+                .hint("remove the cause, and run the command again"),
+        ),
     }
 }

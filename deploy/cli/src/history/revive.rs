@@ -21,7 +21,8 @@ const SERVERS_OWN: [&str; 7] = [
     "generation",
     "managedFields",
 ];
-/// What binds a claim to its volume, what Deployments count their rollouts by, and the configuration that a workload last saw.
+/// What binds a claim to its volume, what Deployments count their rollouts by, and the
+/// configuration that a workload last saw.
 const CONTROLLERS_ANNOTATIONS: [&str; 5] = [
     "pv.kubernetes.io/bind-completed",
     "pv.kubernetes.io/bound-by-controller",
@@ -29,11 +30,21 @@ const CONTROLLERS_ANNOTATIONS: [&str; 5] = [
     "deployment.kubernetes.io/revision",
     keys::CONFIG_SEEN,
 ];
-/// These belong to one moment of a sized claim. A request for a rollback that came back would discard data a second time.
-const SIZED_CLAIM_ANNOTATIONS: [&str; 3] = [sized::ROLL_BACK_TO, sized::OPERATION_FAILURE, sized::SOURCE_NODE];
+/// These belong to one moment of a sized claim. A request for a rollback that came back would
+/// discard data a second time.
+const SIZED_CLAIM_ANNOTATIONS: [&str; 3] = [
+    sized::ROLL_BACK_TO,
+    sized::OPERATION_FAILURE,
+    sized::SOURCE_NODE,
+];
 /// The annotations that never come back from the history.
-const NOT_REVIVED: [&[&str]; 3] = [&CONTROLLERS_ANNOTATIONS, &SIZED_CLAIM_ANNOTATIONS, &image::ANNOTATIONS];
-/// What others need to be there comes first. A new ResourceQuota admits nothing until it is counted, so it comes after all.
+const NOT_REVIVED: [&[&str]; 3] = [
+    &CONTROLLERS_ANNOTATIONS,
+    &SIZED_CLAIM_ANNOTATIONS,
+    &image::ANNOTATIONS,
+];
+/// What others need to be there comes first. A new ResourceQuota admits nothing until it is
+/// counted, so it comes after all.
 const FIRST: [&str; 9] = [
     "limitranges",
     "serviceaccounts",
@@ -73,7 +84,11 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
         ("", "serviceaccounts") if named.name != "default" => "its earlier tokens stay invalid",
         ("", "secrets") if object["type"] == "kubernetes.io/service-account-token" => {
             remove(object, "", &["data"]);
-            remove(object, "/metadata/annotations", &["kubernetes.io/service-account.uid"]);
+            remove(
+                object,
+                "/metadata/annotations",
+                &["kubernetes.io/service-account.uid"],
+            );
             "it gets a new token"
         }
         (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) => {
@@ -94,7 +109,8 @@ pub fn as_new(named: &Named, object: &mut Value) -> Vec<String> {
     vec![note.to_owned()]
 }
 
-/// Returns true if creating this VolumeSnapshot takes a snapshot, and does not name one that exists.
+/// Returns true if creating this VolumeSnapshot takes a snapshot, and does not name one that
+/// exists.
 fn is_of_claim(snapshot: &Value) -> bool {
     snapshot["spec"]["source"]["persistentVolumeClaimName"].is_string()
 }
@@ -105,7 +121,12 @@ pub fn without_allocations(service: &mut Value) {
         remove(service, "/spec", &["clusterIP", "clusterIPs"]);
     }
     remove(service, "/spec", &["healthCheckNodePort"]);
-    for port in service.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
+    for port in service
+        .pointer_mut("/spec/ports")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
         remove(port, "", &["nodePort"]);
     }
 }
@@ -115,8 +136,14 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
     let is_same_object = meta::uid(&earlier) == meta::uid(present);
     let mut keep = |parent: &str, fields: &[&str]| {
         remove(&mut earlier, parent, fields);
-        for (name, value) in fields.iter().filter_map(|name| Some((name, present.pointer(parent)?.get(name)?))) {
-            let map = parent.split('/').skip(1).fold(&mut earlier, |within, step| &mut within[step]);
+        for (name, value) in fields
+            .iter()
+            .filter_map(|name| Some((name, present.pointer(parent)?.get(name)?)))
+        {
+            let map = parent
+                .split('/')
+                .skip(1)
+                .fold(&mut earlier, |within, step| &mut within[step]);
             map[name] = value.clone();
         }
     };
@@ -133,12 +160,15 @@ pub fn as_update(named: &Named, mut earlier: Value, present: &Value) -> Value {
             keep("/spec", &["volumeName", "storageClassName"]);
             keep("/metadata/annotations", &[PROVISIONER, BETA_PROVISIONER]);
         }
-        ("", "persistentvolumes") if sized::is_image(present) => {
-            keep("/spec", &["claimRef", "local", "capacity", "storageClassName"])
-        }
+        ("", "persistentvolumes") if sized::is_image(present) => keep(
+            "/spec",
+            &["claimRef", "local", "capacity", "storageClassName"],
+        ),
         ("", "persistentvolumeclaims") => keep("/spec", &["volumeName"]),
         ("", "persistentvolumes") => keep("/spec", &["claimRef"]),
-        ("", "services") if present["spec"]["type"] != "ExternalName" => keep("/spec", &["clusterIP", "clusterIPs"]),
+        ("", "services") if present["spec"]["type"] != "ExternalName" => {
+            keep("/spec", &["clusterIP", "clusterIPs"])
+        }
         _ => {}
     }
     earlier
@@ -154,19 +184,31 @@ pub enum Fate {
     LeftToOperator,
     /// It would run a second time.
     Finished,
-    /// It is a snapshot, whose data went with it. A new one would have the present data under the name of the earlier, or none.
+    /// It is a snapshot, whose data went with it. A new one would have the present data under the
+    /// name of the earlier, or none.
     Snapshot,
 }
 
 pub fn fate(named: &Named, object: &Value) -> Fate {
     let controller = meta::controller(object);
-    let is_custom = |owner: &Value| meta::split_api_version(meta::api_version(owner)).0.contains('.');
-    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let is_custom = |owner: &Value| {
+        meta::split_api_version(meta::api_version(owner))
+            .0
+            .contains('.')
+    };
+    let mut conditions = object["status"]["conditions"]
+        .as_array()
+        .into_iter()
+        .flatten();
     match (named.group.as_str(), named.resource.as_str()) {
         _ if meta::deletion_timestamp(object).is_some() => Fate::Derived,
         ("coordination.k8s.io", "leases") | ("storage.k8s.io", "csinodes") => Fate::Derived,
         ("", "configmaps") if named.name == "kube-root-ca.crt" => Fate::Derived,
-        ("", "endpoints") if meta::label(object, "endpoints.kubernetes.io/managed-by").is_some() => Fate::Derived,
+        ("", "endpoints")
+            if meta::label(object, "endpoints.kubernetes.io/managed-by").is_some() =>
+        {
+            Fate::Derived
+        }
         ("", "pods")
         | ("batch", "jobs")
         | ("apps", "replicasets" | "controllerrevisions")
@@ -179,14 +221,29 @@ pub fn fate(named: &Named, object: &Value) -> Fate {
                 Fate::Derived
             }
         }
-        ("", "persistentvolumeclaims") if controller.is_some_and(|owner| owner["kind"] == "Pod") => Fate::Derived,
-        ("", "pods") if matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) => Fate::Finished,
-        ("batch", "jobs")
-            if conditions.any(|it| (it["type"] == "Complete" || it["type"] == "Failed") && it["status"] == "True") =>
+        ("", "persistentvolumeclaims")
+            if controller.is_some_and(|owner| owner["kind"] == "Pod") =>
+        {
+            Fate::Derived
+        }
+        ("", "pods")
+            if matches!(
+                object["status"]["phase"].as_str(),
+                Some("Succeeded" | "Failed")
+            ) =>
         {
             Fate::Finished
         }
-        (snapshots::GROUP, "volumesnapshots") if is_of_claim(object) || meta::label(object, SET_ASIDE).is_some() => {
+        ("batch", "jobs")
+            if conditions.any(|it| {
+                (it["type"] == "Complete" || it["type"] == "Failed") && it["status"] == "True"
+            }) =>
+        {
+            Fate::Finished
+        }
+        (snapshots::GROUP, "volumesnapshots")
+            if is_of_claim(object) || meta::label(object, SET_ASIDE).is_some() =>
+        {
             Fate::Snapshot
         }
         _ => Fate::Restored,
@@ -194,26 +251,41 @@ pub fn fate(named: &Named, object: &Value) -> Fate {
 }
 
 pub fn has_owner_among(object: &Value, uids: &HashSet<String>) -> bool {
-    meta::owner_references(object).iter().any(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)))
+    meta::owner_references(object)
+        .iter()
+        .any(|owner| owner["uid"].as_str().is_some_and(|uid| uids.contains(uid)))
 }
 
-/// Data has to be there before its owner is, whose controller would at once make up a new password or ask for an empty volume.
+/// Data has to be there before its owner is, whose controller would at once make up a new password
+/// or ask for an empty volume.
 pub fn precedes_owner(named: &Named, object: &Value, awaited: &HashSet<String>) -> bool {
-    let holds_data = ["secrets", "configmaps", "persistentvolumeclaims"].iter().any(|resource| named.is("", resource));
-    holds_data && object["type"] != "kubernetes.io/service-account-token" && has_owner_among(object, awaited)
+    let holds_data = ["secrets", "configmaps", "persistentvolumeclaims"]
+        .iter()
+        .any(|resource| named.is("", resource));
+    holds_data
+        && object["type"] != "kubernetes.io/service-account-token"
+        && has_owner_among(object, awaited)
 }
 
 /// Puts owners before what they own, and else what is needed before what needs it.
 pub fn in_order(mut objects: Vec<(Named, Value)>) -> Vec<(Named, Value)> {
-    let rank = |named: &Named| match FIRST.iter().position(|resource| *resource == named.resource) {
+    let rank = |named: &Named| match FIRST
+        .iter()
+        .position(|resource| *resource == named.resource)
+    {
         Some(rank) => rank,
         None => FIRST.len() + usize::from(named.is("", "resourcequotas")),
     };
     objects.sort_by_key(|(named, _)| rank(named));
     let mut ordered = Vec::new();
     while !objects.is_empty() {
-        let waiting: HashSet<String> = objects.iter().map(|(_, it)| meta::uid(it).to_owned()).collect();
-        let (later, ready): (Vec<_>, Vec<_>) = objects.into_iter().partition(|(_, it)| has_owner_among(it, &waiting));
+        let waiting: HashSet<String> = objects
+            .iter()
+            .map(|(_, it)| meta::uid(it).to_owned())
+            .collect();
+        let (later, ready): (Vec<_>, Vec<_>) = objects
+            .into_iter()
+            .partition(|(_, it)| has_owner_among(it, &waiting));
         // Objects can own each other.
         if ready.is_empty() {
             ordered.extend(later);
@@ -233,13 +305,21 @@ mod tests {
     use super::*;
 
     fn named(group: &str, resource: &str, name: &str) -> Named {
-        Named { group: group.into(), resource: resource.into(), namespace: "a".into(), name: name.into() }
+        Named {
+            group: group.into(),
+            resource: resource.into(),
+            namespace: "a".into(),
+            name: name.into(),
+        }
     }
 
     #[test]
     fn owners_come_first_and_a_quota_last() {
         let object = |resource: &str, name: &str, owner: &str| {
-            (named("", resource, name), json!({ "metadata": { "uid": name, "ownerReferences": [{ "uid": owner }] } }))
+            (
+                named("", resource, name),
+                json!({ "metadata": { "uid": name, "ownerReferences": [{ "uid": owner }] } }),
+            )
         };
         let objects = vec![
             object("resourcequotas", "quota", ""),
@@ -248,8 +328,14 @@ mod tests {
             object("things", "circle", "circle"),
             object("configmaps", "settings", ""),
         ];
-        let names: Vec<String> = in_order(objects).into_iter().map(|(named, _)| named.name).collect();
-        assert_eq!(names, ["settings", "database", "password", "circle", "quota"]);
+        let names: Vec<String> = in_order(objects)
+            .into_iter()
+            .map(|(named, _)| named.name)
+            .collect();
+        assert_eq!(
+            names,
+            ["settings", "database", "password", "circle", "quota"]
+        );
     }
 
     #[test]
@@ -271,16 +357,27 @@ mod tests {
     #[test]
     fn a_snapshot_is_not_offered_like_a_finished_job() {
         let of_claim = json!({ "spec": { "source": { "persistentVolumeClaimName": "data" } } });
-        for snapshot in [of_claim, json!({ "metadata": { "labels": { SET_ASIDE: "true" } } })] {
-            assert_eq!(fate(&named(snapshots::GROUP, "volumesnapshots", "before"), &snapshot), Fate::Snapshot);
+        for snapshot in [
+            of_claim,
+            json!({ "metadata": { "labels": { SET_ASIDE: "true" } } }),
+        ] {
+            assert_eq!(
+                fate(
+                    &named(snapshots::GROUP, "volumesnapshots", "before"),
+                    &snapshot
+                ),
+                Fate::Snapshot
+            );
         }
     }
 
     #[test]
     fn a_rollback_is_not_repeated_and_a_conversion_not_undone() {
         let claim = |class: &str, annotations: Value| json!({ "metadata": { "uid": "1", "annotations": annotations }, "spec": { "storageClassName": class } });
-        let (mut earlier, present) =
-            (claim("standard", json!({ sized::ROLL_BACK_TO: "s" })), claim("sized", json!({})));
+        let (mut earlier, present) = (
+            claim("standard", json!({ sized::ROLL_BACK_TO: "s" })),
+            claim("sized", json!({})),
+        );
         let named = named("", "persistentvolumeclaims", "c");
         assert_eq!(as_update(&named, earlier.clone(), &present), present);
         as_new(&named, &mut earlier);
@@ -290,12 +387,13 @@ mod tests {
     #[test]
     fn a_revert_keeps_what_the_cluster_has_assigned() {
         let earlier = json!({ "metadata": { "uid": "1", "finalizers": ["old"] }, "spec": { "size": 1 }, "status": { "phase": "Pending" } });
-        let metadata =
-            json!({ "uid": "2", "resourceVersion": "9", "annotations": { "pv.kubernetes.io/bind-completed": "yes" } });
-        let present =
-            json!({ "metadata": metadata, "spec": { "size": 2, "volumeName": "v" }, "status": { "phase": "Bound" } });
+        let metadata = json!({ "uid": "2", "resourceVersion": "9", "annotations": { "pv.kubernetes.io/bind-completed": "yes" } });
+        let present = json!({ "metadata": metadata, "spec": { "size": 2, "volumeName": "v" }, "status": { "phase": "Bound" } });
         let mut expected = present.clone();
         expected["spec"]["size"] = 1.into();
-        assert_eq!(as_update(&named("", "persistentvolumeclaims", "c"), earlier, &present), expected);
+        assert_eq!(
+            as_update(&named("", "persistentvolumeclaims", "c"), earlier, &present),
+            expected
+        );
     }
 }

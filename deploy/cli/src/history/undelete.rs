@@ -1,4 +1,5 @@
-//! `keelson undelete`: ordinary creates by the caller, of what the history has. What exists is left alone, so it can be run again.
+//! `keelson undelete`: ordinary creates by the caller, of what the history has. What exists is left
+//! alone, so it can be run again.
 
 use std::collections::HashSet;
 
@@ -15,10 +16,10 @@ use super::restore::Restorer;
 use super::revive::{self, Fate};
 use super::tenancy::{self, Tenancy};
 
-const PARTIAL: &str =
-    "of what went with it, objects that you may not list, or that the history has given up, are not restored";
+const PARTIAL: &str = "of what went with it, objects that you may not list, or that the history has given up, are not restored";
 
-/// Create a deleted object again from the history, with what the garbage collector took along; a namespace with what was in it
+/// Create a deleted object again from the history, with what the garbage collector took along; a
+/// namespace with what was in it
 #[derive(Args)]
 #[group(id = "undelete")]
 pub struct UndeleteOptions {
@@ -62,14 +63,21 @@ pub async fn undelete(common: &keelson_remote::Options, options: &UndeleteOption
             "`keelson history` shows what is known of it; what is still terminating can be undeleted once it is gone",
         )
     })?;
-    let moment = deleted.revision.map_or(deleted.time.clone(), |revision| revision.to_string());
+    let moment = deleted
+        .revision
+        .map_or(deleted.time.clone(), |revision| revision.to_string());
     let mut tenancy = Tenancy::new(&remote, &options.tenancy, &deleted.object, moment);
     tenancy.require(&named.namespace).await?;
     let has_contents = !deleted.contents.is_empty();
     let outcomes = bring_back(&remote, &mut tenancy, &named, deleted, options.dry_run).await?;
-    if !has_contents && outcomes.iter().all(|outcome| matches!(outcome.result, "exists" | "skipped")) {
-        return Err(Error::new(format!("{} exists", options.object))
-            .hint("`keelson history` lists its revisions, and `keelson revert --to` returns to one"));
+    if !has_contents
+        && outcomes
+            .iter()
+            .all(|outcome| matches!(outcome.result, "exists" | "skipped"))
+    {
+        return Err(Error::new(format!("{} exists", options.object)).hint(
+            "`keelson history` lists its revisions, and `keelson revert --to` returns to one",
+        ));
     }
     report(&outcomes, common.output)
 }
@@ -79,7 +87,13 @@ pub async fn bring_back(
     remote: &Remote,
     tenancy: &mut Tenancy<'_>,
     named: &Named,
-    Deleted { object, contents, dependents, is_partial, .. }: Deleted,
+    Deleted {
+        object,
+        contents,
+        dependents,
+        is_partial,
+        ..
+    }: Deleted,
     is_dry_run: bool,
 ) -> Result<Vec<Outcome>> {
     let mut restorer = Restorer::new(remote, is_dry_run);
@@ -96,8 +110,14 @@ pub async fn bring_back(
     }
     let (wanted, skipped) = choose(tenancy, named, &object, contents, dependents).await?;
     let mut outcomes = Vec::from_iter(comes_first.then_some(first));
-    outcomes.extend(restorer.restore_all(wanted, (!comes_first).then_some((named, &object)), skipped).await?);
-    outcomes[0].notes.extend(is_partial.then(|| PARTIAL.to_owned()));
+    outcomes.extend(
+        restorer
+            .restore_all(wanted, (!comes_first).then_some((named, &object)), skipped)
+            .await?,
+    );
+    outcomes[0]
+        .notes
+        .extend(is_partial.then(|| PARTIAL.to_owned()));
     Ok(outcomes)
 }
 
@@ -111,12 +131,24 @@ async fn choose(
 ) -> Result<(Vec<(Named, Value)>, Vec<Outcome>)> {
     let (mut wanted, mut taken_along, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
     let mut skip = |named: Named, kind: &str, note: String| {
-        skipped.push(Outcome { named, kind: kind.to_owned(), result: "skipped", notes: vec![note] })
+        skipped.push(Outcome {
+            named,
+            kind: kind.to_owned(),
+            result: "skipped",
+            notes: vec![note],
+        })
     };
-    let all = contents.into_iter().map(|it| (it, false)).chain(dependents.into_iter().map(|it| (it, true)));
+    let all = contents
+        .into_iter()
+        .map(|it| (it, false))
+        .chain(dependents.into_iter().map(|it| (it, true)));
     for (Content { named, object }, is_dependent) in all {
         let Some(object) = object else {
-            let or_hidden = if named.is("", "secrets") { ", or only a cluster administrator may read it" } else { "" };
+            let or_hidden = if named.is("", "secrets") {
+                ", or only a cluster administrator may read it"
+            } else {
+                ""
+            };
             skip(named, "", format!("its value was forgotten{or_hidden}"));
             continue;
         };
@@ -138,8 +170,12 @@ async fn choose(
         };
         skip(named, meta::kind(&object), note);
     }
-    let mut restored: HashSet<String> =
-        wanted.iter().map(|(_, it)| it).chain([owner]).map(|it| meta::uid(it).to_owned()).collect();
+    let mut restored: HashSet<String> = wanted
+        .iter()
+        .map(|(_, it)| it)
+        .chain([owner])
+        .map(|it| meta::uid(it).to_owned())
+        .collect();
     for (named, object) in revive::in_order(taken_along) {
         if revive::has_owner_among(&object, &restored) {
             restored.insert(meta::uid(&object).to_owned());

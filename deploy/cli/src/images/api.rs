@@ -19,7 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often one blob may start over.
 const MAX_RESTARTS: usize = 3;
-/// The requests of a push are sized to take this long, which is far below the API server's timeout on any line.
+/// The requests of a push are sized to take this long, which is far below the API server's timeout
+/// on any line.
 const REQUEST_TIME: Duration = Duration::from_secs(5);
 const FIRST_REQUEST_BYTES: usize = 32 << 10;
 const MIN_REQUEST_BYTES: usize = 4 << 10;
@@ -40,15 +41,21 @@ pub struct Api<'a> {
 
 impl Api<'_> {
     pub async fn list(&self) -> Result<Vec<Image>> {
-        self.remote.get(&keelson_path("images", &[("namespace", self.namespace)])).await
+        self.remote
+            .get(&keelson_path("images", &[("namespace", self.namespace)]))
+            .await
     }
 
     pub(super) async fn remove(&self, name: &str) -> Result<bool> {
-        let path = keelson_path("images/remove", &[("namespace", self.namespace), ("name", name)]);
+        let path = keelson_path(
+            "images/remove",
+            &[("namespace", self.namespace), ("name", name)],
+        );
         self.remote.call(Method::POST, &path, None).await
     }
 
-    /// `read` returns the chunk of a blob that begins at an offset. Also returns the size of the blobs that had to be sent.
+    /// `read` returns the chunk of a blob that begins at an offset. Also returns the size of the
+    /// blobs that had to be sent.
     pub async fn push(
         &self,
         name: &str,
@@ -60,7 +67,13 @@ impl Api<'_> {
             walk.read(&read(&document, 0).await?).map_err(Error::new)?;
         }
         let begin = keelson_path("images/begin", &[("namespace", self.namespace)]);
-        let Destination { node, missing, outdated } = self.post(&begin, json!(walk.blobs).to_string().into()).await?;
+        let Destination {
+            node,
+            missing,
+            outdated,
+        } = self
+            .post(&begin, json!(walk.blobs).to_string().into())
+            .await?;
         if !outdated.is_empty() {
             let nodes = outdated.join(", ");
             output::warn(format_args!(
@@ -69,22 +82,43 @@ impl Api<'_> {
         }
         walk.blobs.retain(|blob| missing.contains(blob));
         let sending = stream::iter(&walk.blobs).map(|blob| self.send(&node, blob, &read));
-        sending.buffer_unordered(PARALLEL_BLOBS).try_collect::<()>().await?;
-        Ok((self.post(&self.path("images/commit", &node, top, ("name", name)), Vec::new()).await?, walk.bytes()))
+        sending
+            .buffer_unordered(PARALLEL_BLOBS)
+            .try_collect::<()>()
+            .await?;
+        Ok((
+            self.post(
+                &self.path("images/commit", &node, top, ("name", name)),
+                Vec::new(),
+            )
+            .await?,
+            walk.bytes(),
+        ))
     }
 
     /// Returns the chunk of a blob that begins at an offset. The caller verifies the blob.
     pub async fn read(&self, node: &str, blob: &Blob, offset: u64) -> Result<Vec<u8>> {
         let path = self.path("images/chunk", node, blob, ("offset", &offset.to_string()));
-        let response = self.remote.send(Method::GET, &path, HeaderMap::new(), Vec::new()).await?;
+        let response = self
+            .remote
+            .send(Method::GET, &path, HeaderMap::new(), Vec::new())
+            .await?;
         if !response.status().is_success() {
             return decode(&path, response).await;
         }
-        in_time("read a blob", READ_TIMEOUT, response.bytes()).await.map(Vec::from)
+        in_time("read a blob", READ_TIMEOUT, response.bytes())
+            .await
+            .map(Vec::from)
     }
 
-    async fn send(&self, node: &str, blob: &Blob, read: &impl AsyncFn(&Blob, u64) -> Result<Vec<u8>>) -> Result<()> {
-        let (mut offset, mut restarts, mut size, mut unsent) = (0, 0, FIRST_REQUEST_BYTES, Vec::new());
+    async fn send(
+        &self,
+        node: &str,
+        blob: &Blob,
+        read: &impl AsyncFn(&Blob, u64) -> Result<Vec<u8>>,
+    ) -> Result<()> {
+        let (mut offset, mut restarts, mut size, mut unsent) =
+            (0, 0, FIRST_REQUEST_BYTES, Vec::new());
         while restarts <= MAX_RESTARTS {
             if unsent.is_empty() {
                 unsent = read(blob, offset).await?;
@@ -102,22 +136,34 @@ impl Api<'_> {
             restarts += usize::from(next <= offset);
             (offset, size) = (next, next_request_bytes(size, began.elapsed()));
         }
-        Err(Error::new(format!("node {node} keeps losing the upload of {}", blob.digest))
-            .hint("push fewer images at once"))
+        Err(Error::new(format!(
+            "node {node} keeps losing the upload of {}",
+            blob.digest
+        ))
+        .hint("push fewer images at once"))
     }
 
     fn path(&self, route: &str, node: &str, blob: &Blob, further: (&str, &str)) -> String {
         let (digest, size) = (blob.digest.as_str(), &blob.size.to_string());
         keelson_path(
             route,
-            &[("namespace", self.namespace), ("node", node), ("digest", digest), ("size", size), further],
+            &[
+                ("namespace", self.namespace),
+                ("node", node),
+                ("digest", digest),
+                ("size", size),
+                further,
+            ],
         )
     }
 
     async fn post<Reply: DeserializeOwned>(&self, path: &str, body: Vec<u8>) -> Result<Reply> {
         let began = Instant::now();
         loop {
-            let outcome = self.remote.send(Method::POST, path, HeaderMap::new(), body.clone()).await;
+            let outcome = self
+                .remote
+                .send(Method::POST, path, HeaderMap::new(), body.clone())
+                .await;
             match outcome.as_ref().map(reqwest::Response::status) {
                 Err(_) | Ok(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
                     if began.elapsed() < RETRY_TIME =>
@@ -126,11 +172,15 @@ impl Api<'_> {
                 }
                 Ok(StatusCode::FORBIDDEN) if self.namespace.is_empty() => {
                     let hint = "to push for one namespace only, give --namespace";
-                    return decode(path, outcome?).await.map_err(|error| error.hint(hint));
+                    return decode(path, outcome?)
+                        .await
+                        .map_err(|error| error.hint(hint));
                 }
                 Ok(StatusCode::SERVICE_UNAVAILABLE) => {
                     let hint = "type the command again, which sends only what is missing";
-                    return decode(path, outcome?).await.map_err(|error| error.hint(hint));
+                    return decode(path, outcome?)
+                        .await
+                        .map_err(|error| error.hint(hint));
                 }
                 _ => return decode(path, outcome?).await,
             }

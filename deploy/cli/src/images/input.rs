@@ -18,7 +18,8 @@ pub fn open(source: &OsStr) -> Result<File> {
     let path = Path::new(source);
     let opened = match path.metadata() {
         _ if source == "-" && io::stdin().is_terminal() => {
-            return Err(Error::new("standard input is a terminal").hint("pipe `docker save IMAGE` into this command"));
+            return Err(Error::new("standard input is a terminal")
+                .hint("pipe `docker save IMAGE` into this command"));
         }
         _ if source == "-" => spool(io::stdin()).and_then(plain),
         Ok(found) if found.is_dir() => temporary(|file| write_tar(path, file)),
@@ -28,9 +29,8 @@ pub fn open(source: &OsStr) -> Result<File> {
         Err(_) => return save(source),
     };
     opened.map_err(|error| match error.kind() {
-        io::ErrorKind::StorageFull => {
-            Error::file("write to", &std::env::temp_dir(), error).hint("set TMPDIR to a larger disk")
-        }
+        io::ErrorKind::StorageFull => Error::file("write to", &std::env::temp_dir(), error)
+            .hint("set TMPDIR to a larger disk"),
         _ => Error::file("read", path, error),
     })
 }
@@ -41,12 +41,18 @@ fn save(image: &OsStr) -> Result<File> {
     for engine in ENGINES {
         let saved = temporary(|file| {
             let mut command = Command::new(engine);
-            let output =
-                command.args(["save", "--"]).arg(image).stdin(Stdio::null()).stdout(file.try_clone()?).output()?;
+            let output = command
+                .args(["save", "--"])
+                .arg(image)
+                .stdin(Stdio::null())
+                .stdout(file.try_clone()?)
+                .output()?;
             if output.status.success() {
                 Ok(())
             } else {
-                Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))
+                Err(io::Error::other(
+                    String::from_utf8_lossy(&output.stderr).trim(),
+                ))
             }
         });
         match saved {
@@ -57,13 +63,19 @@ fn save(image: &OsStr) -> Result<File> {
             Err(error) => failures.push(format!("{engine}: {error}")),
         }
     }
-    Err(Error::new(format!("{} is neither a file nor a local image", image.display())).listing(failures))
+    Err(Error::new(format!(
+        "{} is neither a file nor a local image",
+        image.display()
+    ))
+    .listing(failures))
 }
 
 /// The file has no name, so nothing stays behind if the command is killed.
 fn temporary(fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
     let mut file = tempfile::tempfile()?;
-    fill(&mut file).and_then(|()| io::Seek::rewind(&mut file)).map(|()| file)
+    fill(&mut file)
+        .and_then(|()| io::Seek::rewind(&mut file))
+        .map(|()| file)
 }
 
 fn spool(pipe: impl Read) -> io::Result<File> {
@@ -73,5 +85,9 @@ fn spool(pipe: impl Read) -> io::Result<File> {
 fn plain(mut file: File) -> io::Result<File> {
     let is_tar = BufReader::new(&file).fill_buf()?.get(MAGIC) == Some(b"ustar");
     io::Seek::rewind(&mut file)?;
-    if is_tar { Ok(file) } else { temporary(|output| decompress(file, output)) }
+    if is_tar {
+        Ok(file)
+    } else {
+        temporary(|output| decompress(file, output))
+    }
 }

@@ -19,9 +19,11 @@ use keelson_terminal::{Error, Result, output, say};
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Store images in the cluster, so that every node runs them without a registry. They are for all namespaces unless you give --namespace
+    /// Store images in the cluster, so that every node runs them without a registry. They are for
+    /// all namespaces unless you give --namespace
     Push {
-        /// An archive of `docker save` or an OCI layout, - for one on standard input, or an image of Docker or Podman
+        /// An archive of `docker save` or an OCI layout, - for one on standard input, or an image
+        /// of Docker or Podman
         #[arg(value_name = "SOURCE")]
         source: OsString,
         /// The name by which pods ask for the image [default: its names in the archive]
@@ -30,7 +32,8 @@ pub enum Action {
     },
     /// List all pushed images, or with --namespace those that its pods can run
     List,
-    /// Remove a pushed image from the cluster, or else a loaded one from every node of this machine. Containers keep running
+    /// Remove a pushed image from the cluster, or else a loaded one from every node of this
+    /// machine. Containers keep running
     Remove { name: String },
 }
 
@@ -41,11 +44,19 @@ pub fn describe_namespace(argument: clap::Arg) -> clap::Arg {
 
 pub async fn images(cluster: &keelson_remote::Options, action: &Action) -> Result<()> {
     let remote = Remote::connect(cluster).await?;
-    let api = Api { remote: &remote, namespace: cluster.namespace.as_deref().unwrap_or_default() };
+    let api = Api {
+        remote: &remote,
+        namespace: cluster.namespace.as_deref().unwrap_or_default(),
+    };
     match action {
         Action::Push { source, name } => {
-            let name = name.as_deref().map(pushed_name).transpose().map_err(Error::new)?;
-            let is_named_in_full = name.is_some() || source.to_string_lossy().starts_with("localhost/");
+            let name = name
+                .as_deref()
+                .map(pushed_name)
+                .transpose()
+                .map_err(Error::new)?;
+            let is_named_in_full =
+                name.is_some() || source.to_string_lossy().starts_with("localhost/");
             let mut archive = Archive::read(input::open(source)?, name)?;
             if !is_named_in_full {
                 archive.add_typed_names();
@@ -54,8 +65,11 @@ pub async fn images(cluster: &keelson_remote::Options, action: &Action) -> Resul
         }
         Action::List => list(&api.list().await?, cluster.output),
         Action::Remove { name } if remove(&api, name).await? => Ok(()),
-        Action::Remove { name } => Err(Error::new(format!("{name} was not pushed for {}", audience(api.namespace)))
-            .hint("`keelson images list` shows the names, and their namespaces for --namespace")),
+        Action::Remove { name } => Err(Error::new(format!(
+            "{name} was not pushed for {}",
+            audience(api.namespace)
+        ))
+        .hint("`keelson images list` shows the names, and their namespaces for --namespace")),
     }
 }
 
@@ -75,11 +89,19 @@ async fn push(api: &Api<'_>, archive: Archive, format: Format) -> Result<()> {
         let (image, sent) = api.push(name, top, read).await?;
         if !matches!(format, Format::Json) {
             let (audience, holders) = (audience(api.namespace), image.holders.join(" and "));
-            say!("Pushed {name} for {audience}: sent {} of {}, kept on {holders}.", size(sent), size(image.bytes));
+            say!(
+                "Pushed {name} for {audience}: sent {} of {}, kept on {holders}.",
+                size(sent),
+                size(image.bytes)
+            );
         }
         pushed.push(image);
     }
-    if matches!(format, Format::Json) { output::json(&pushed) } else { Ok(()) }
+    if matches!(format, Format::Json) {
+        output::json(&pushed)
+    } else {
+        Ok(())
+    }
 }
 
 fn list(images: &[Image], format: Format) -> Result<()> {
@@ -88,7 +110,11 @@ fn list(images: &[Image], format: Format) -> Result<()> {
     }
     let row = |image: &Image| {
         [
-            if image.namespace.is_empty() { "(all)".to_owned() } else { image.namespace.clone() },
+            if image.namespace.is_empty() {
+                "(all)".to_owned()
+            } else {
+                image.namespace.clone()
+            },
             image.name.clone(),
             format!("{:.12}", image.content.top.digest.hex()),
             size(image.bytes),
@@ -98,11 +124,23 @@ fn list(images: &[Image], format: Format) -> Result<()> {
         ]
     };
     output::lines(output::table(
-        ["NAMESPACE", "NAME", "DIGEST", "SIZE", "PUSHED", "COPIES", "NODES"],
+        [
+            "NAMESPACE",
+            "NAME",
+            "DIGEST",
+            "SIZE",
+            "PUSHED",
+            "COPIES",
+            "NODES",
+        ],
         images.iter().map(row),
     ))
 }
 
 fn audience(namespace: &str) -> String {
-    if namespace.is_empty() { "all namespaces".to_owned() } else { format!("the namespace {namespace}") }
+    if namespace.is_empty() {
+        "all namespaces".to_owned()
+    } else {
+        format!("the namespace {namespace}")
+    }
 }

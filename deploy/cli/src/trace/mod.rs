@@ -1,7 +1,8 @@
 //! `keelson trace KIND/NAME`: the timeline of what made an object.
 //!
-//! The object carries the context of the request that made it (annotation `keelson.dev/traceparent`), and every process
-//! keeps its newest spans in files. The API server joins the two, from all machines that took part.
+//! The object carries the context of the request that made it (annotation
+//! `keelson.dev/traceparent`), and every process keeps its newest spans in files. The API server
+//! joins the two, from all machines that took part.
 
 mod timeline;
 
@@ -11,7 +12,8 @@ use keelson_terminal::output::Format;
 use keelson_terminal::{Error, Result, output};
 use serde::{Deserialize, Serialize};
 
-/// The API server's response to a trace request: the spans of one trace, collected from all machines.
+/// The API server's response to a trace request: the spans of one trace, collected from all
+/// machines.
 #[derive(Serialize, Deserialize)]
 pub struct Trace {
     /// The trace ID.
@@ -22,8 +24,8 @@ pub struct Trace {
     pub notes: Vec<String>,
 }
 
-/// Show the trace of an object as a timeline: from the request through the store, the controllers and the scheduler
-/// to running containers
+/// Show the trace of an object as a timeline: from the request through the store, the controllers
+/// and the scheduler to running containers
 #[derive(clap::Args)]
 pub struct Options {
     /// KIND/NAME, such as deployment/test-nginx
@@ -34,15 +36,26 @@ pub struct Options {
 pub async fn trace(common: &keelson_remote::Options, object: &str) -> Result<()> {
     let remote = Remote::connect(common).await?;
     let target = remote.resolve(object).await?;
-    show(remote.get(&keelson_remote::keelson_path("trace", &target.query())).await?, object, common.output)
+    show(
+        remote
+            .get(&keelson_remote::keelson_path("trace", &target.query()))
+            .await?,
+        object,
+        common.output,
+    )
 }
 
 /// Prints a trace as a timeline or as JSON. Fails if it has no spans.
 pub fn show(trace: Trace, object: &str, format: Format) -> Result<()> {
     if trace.spans.is_empty() {
-        return Err(Error::new(format!("no process remembers the trace {} of {object}", trace.trace))
-            .listing(trace.notes)
-            .hint("processes keep their newest spans only; change the object and run the command again"));
+        return Err(Error::new(format!(
+            "no process remembers the trace {} of {object}",
+            trace.trace
+        ))
+        .listing(trace.notes)
+        .hint(
+            "processes keep their newest spans only; change the object and run the command again",
+        ));
     }
     match format {
         Format::Json => output::json(&trace),

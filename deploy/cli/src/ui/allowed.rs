@@ -1,11 +1,13 @@
-//! Which requests the page's server passes on as they are. Even with the token there is no way to a Secret, a proxy or a shell.
+//! Which requests the page's server passes on as they are. Even with the token there is no way to a
+//! Secret, a proxy or a shell.
 
 use hyper::HeaderMap;
 use hyper::header::{HOST, ORIGIN};
 
 use crate::loopback;
 
-/// What the page lists and watches: the path of the group version, the resource, and whether it has namespaces.
+/// What the page lists and watches: the path of the group version, the resource, and whether it has
+/// namespaces.
 pub const SHOWN: [(&str, &str, bool); 7] = [
     ("/api/v1", "nodes", false),
     ("/api/v1", "pods", true),
@@ -16,44 +18,69 @@ pub const SHOWN: [(&str, &str, bool); 7] = [
     ("/apis/batch/v1", "cronjobs", true),
 ];
 /// What it only lists.
-const LISTED: [(&str, &str); 4] =
-    [("/api/v1", "events"), ("/apis/discovery.k8s.io/v1", "endpointslices"), (METRICS, "nodes"), (METRICS, "pods")];
+const LISTED: [(&str, &str); 4] = [
+    ("/api/v1", "events"),
+    ("/apis/discovery.k8s.io/v1", "endpointslices"),
+    (METRICS, "nodes"),
+    (METRICS, "pods"),
+];
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 const ROUTES: [&str; 5] = ["why", "trace", "history", "servers", "flows"];
 
-/// A site can point its own name at 127.0.0.1, but it cannot hide that name. The port is any, for `ssh -L`.
+/// A site can point its own name at 127.0.0.1, but it cannot hide that name. The port is any, for
+/// `ssh -L`.
 pub fn is_from_the_page(headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let host = headers
+        .get(HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default();
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
     matches!(name, "127.0.0.1" | "localhost")
-        && headers.get(ORIGIN).is_none_or(|origin| *origin == format!("http://{host}"))
+        && headers
+            .get(ORIGIN)
+            .is_none_or(|origin| *origin == format!("http://{host}"))
 }
 
-/// Returns true if the text can stand in a path as a namespace's name. An empty one means all namespaces.
+/// Returns true if the text can stand in a path as a namespace's name. An empty one means all
+/// namespaces.
 pub fn is_namespace(name: &str) -> bool {
-    name.chars().all(|character| character.is_ascii_alphanumeric() || character == '-')
+    name.chars()
+        .all(|character| character.is_ascii_alphanumeric() || character == '-')
 }
 
 pub fn is_read(path: &str, query: &str) -> bool {
     let url = reqwest::Url::parse(&format!("http://server/?{query}"));
-    if !loopback::is_plain(path) || url.is_ok_and(|url| url.query_pairs().any(|(name, _)| name == "secrets")) {
+    if !loopback::is_plain(path)
+        || url.is_ok_and(|url| url.query_pairs().any(|(name, _)| name == "secrets"))
+    {
         return false;
     }
     let path = match path.strip_prefix("/keelson/v1/") {
-        Some(route) => match route.strip_prefix("at/").and_then(|rest| Some(&rest[rest.find('/')?..])) {
+        Some(route) => match route
+            .strip_prefix("at/")
+            .and_then(|rest| Some(&rest[rest.find('/')?..]))
+        {
             Some(path) => path,
             None => return ROUTES.contains(&route),
         },
         None => path,
     };
-    SHOWN.iter().map(|(root, resource, _)| (*root, *resource)).chain(LISTED).any(|(root, resource)| {
-        let segments: Vec<&str> = path.strip_prefix(root).unwrap_or_default().split('/').collect();
-        match segments[..] {
-            ["", own] | ["", "namespaces", _, own] => own == resource,
-            ["", "namespaces", _, "pods", _, "log"] => root == "/api/v1",
-            _ => false,
-        }
-    })
+    SHOWN
+        .iter()
+        .map(|(root, resource, _)| (*root, *resource))
+        .chain(LISTED)
+        .any(|(root, resource)| {
+            let segments: Vec<&str> = path
+                .strip_prefix(root)
+                .unwrap_or_default()
+                .split('/')
+                .collect();
+            match segments[..] {
+                ["", own] | ["", "namespaces", _, own] => own == resource,
+                ["", "namespaces", _, "pods", _, "log"] => root == "/api/v1",
+                _ => false,
+            }
+        })
 }
 
 #[cfg(test)]
@@ -96,10 +123,19 @@ mod tests {
     fn other_sites_are_turned_away() {
         let from = |host: &'static str, origin: Option<&'static str>| {
             let headers = [(HOST, Some(host)), (ORIGIN, origin)].into_iter();
-            is_from_the_page(&headers.filter_map(|(name, value)| Some((name, value?.parse().ok()?))).collect())
+            is_from_the_page(
+                &headers
+                    .filter_map(|(name, value)| Some((name, value?.parse().ok()?)))
+                    .collect(),
+            )
         };
         assert!(from("127.0.0.1:80", None) && from("localhost:9", Some("http://localhost:9")));
-        assert!(!from("site.example:80", None) && !from("localhost.example", None) && !from("", None));
-        assert!(!from("127.0.0.1:80", Some("http://127.0.0.1:81")) && !from("127.0.0.1:80", Some("null")));
+        assert!(
+            !from("site.example:80", None) && !from("localhost.example", None) && !from("", None)
+        );
+        assert!(
+            !from("127.0.0.1:80", Some("http://127.0.0.1:81"))
+                && !from("127.0.0.1:80", Some("null"))
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! `keelson ui`: a read-only page on localhost, with the caller's own rights. Its files are in `page`, as the browser gets them.
+//! `keelson ui`: a read-only page on localhost, with the caller's own rights. Its files are in
+//! `page`, as the browser gets them.
 //!
-//! The token is in the URL's fragment, which no server sees, and the page sends it in a header. A cookie would also go to every
-//! other port of localhost, and with the requests of other sites.
+//! The token is in the URL's fragment, which no server sees, and the page sends it in a header. A
+//! cookie would also go to every other port of localhost, and with the requests of other sites.
 
 mod allowed;
 mod data;
@@ -23,9 +24,17 @@ use crate::loopback::{self, Listener, Response};
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const FILES: [(&str, &str, &str); 27] = [
-    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    (
+        "/",
+        "text/html; charset=utf-8",
+        include_str!("page/index.html"),
+    ),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
-    ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    (
+        "/style.css",
+        "text/css; charset=utf-8",
+        include_str!("page/style.css"),
+    ),
     ("/api.js", SCRIPT, include_str!("page/api.js")),
     ("/cluster.js", SCRIPT, include_str!("page/cluster.js")),
     ("/data.js", SCRIPT, include_str!("page/data.js")),
@@ -84,16 +93,24 @@ pub async fn ui(common: &keelson_remote::Options, options: &Options) -> Result<(
     match common.output {
         Format::Json => output::json(&json!({ "url": url }))?,
         Format::Text => {
-            say!("Open {url}\nWhoever has this address reads the cluster with your rights, until you press Ctrl-C.")
+            say!(
+                "Open {url}\nWhoever has this address reads the cluster with your rights, until you press Ctrl-C."
+            )
         }
     }
-    let _launcher = if options.no_browser { None } else { platform::open_browser(&url) };
+    let _launcher = if options.no_browser {
+        None
+    } else {
+        platform::open_browser(&url)
+    };
     let context = json!({ "version": version["gitVersion"], "chosen": common.namespace, "fallback": remote.namespace });
     let objects = Objects::new(&remote);
     let respond = async |request: Request<Incoming>| {
         let mut response = respond(&listener, &remote, &objects, &context, request).await;
         for (name, value) in HEADERS {
-            response.headers_mut().insert(name, HeaderValue::from_static(value));
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value));
         }
         response
     };
@@ -110,7 +127,10 @@ async fn respond(
     context: &Value,
     request: Request<Incoming>,
 ) -> Response {
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let (path, query) = (
+        request.uri().path(),
+        request.uri().query().unwrap_or_default(),
+    );
     if !allowed::is_from_the_page(request.headers()) {
         return loopback::failure(
             StatusCode::FORBIDDEN,
@@ -124,11 +144,16 @@ async fn respond(
         return loopback::whole(StatusCode::OK, media_type, *content);
     }
     if !listener.has_token(request.headers()) {
-        return loopback::failure(StatusCode::UNAUTHORIZED, "open the whole address that `keelson ui` has printed");
+        return loopback::failure(
+            StatusCode::UNAUTHORIZED,
+            "open the whole address that `keelson ui` has printed",
+        );
     }
     let namespace = query.strip_prefix("namespace=").unwrap_or_default();
     let mut response = match path {
-        "/context" => return loopback::whole(StatusCode::OK, "application/json", context.to_string()),
+        "/context" => {
+            return loopback::whole(StatusCode::OK, "application/json", context.to_string());
+        }
         "/live" | "/data" if !allowed::is_namespace(namespace) => {
             return loopback::failure(StatusCode::BAD_REQUEST, "that is no namespace's name");
         }
@@ -138,7 +163,13 @@ async fn respond(
             Err(error) => loopback::failure(StatusCode::BAD_GATEWAY, error.to_string()),
         },
         // The other queries of this route return the machines' logs and configuration.
-        "/machines" => pass_on(remote, &keelson_path("machines", &[("query", r#""overview""#)])).await,
+        "/machines" => {
+            pass_on(
+                remote,
+                &keelson_path("machines", &[("query", r#""overview""#)]),
+            )
+            .await
+        }
         "/disks" => disks::usage(remote, query.strip_prefix("nodes=").unwrap_or_default()).await,
         "/kinds" => objects.kinds().await,
         "/table" => objects.table(query).await,
@@ -147,10 +178,18 @@ async fn respond(
         _ => return loopback::failure(StatusCode::NOT_FOUND, "the page does not read that"),
     };
     // Whatever a pod has logged, it is not a document.
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    response.headers_mut().insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/octet-stream"),
+    );
     response
 }
 
 async fn pass_on(remote: &Remote, path: &str) -> Response {
-    loopback::passed_on(remote.send(Method::GET, path, HeaderMap::new(), Vec::new()).await, &[])
+    loopback::passed_on(
+        remote
+            .send(Method::GET, path, HeaderMap::new(), Vec::new())
+            .await,
+        &[],
+    )
 }

@@ -1,8 +1,8 @@
 //! Decides the next step of a rollout from what the machines report. Nothing here does I/O.
 //!
-//! Machines change in turns: a server or a witness alone, workers alone until one has run pods with the change, and the other
-//! workers in batches. A failure turns the rollout back. A worker that is off is left behind, and has its turn when it returns, even
-//! after the rollout's end.
+//! Machines change in turns: a server or a witness alone, workers alone until one has run pods with
+//! the change, and the other workers in batches. A failure turns the rollout back. A worker that is
+//! off is left behind, and has its turn when it returns, even after the rollout's end.
 
 mod succession;
 #[cfg(test)]
@@ -19,14 +19,16 @@ use crate::machines::{GRACE, Machine};
 use crate::package::{self, Package};
 use crate::protocol::Report;
 
-/// A machine that has been changed may be unhealthy for this long, or silent for as long as a slow server takes to boot.
+/// A machine that has been changed may be unhealthy for this long, or silent for as long as a slow
+/// server takes to boot.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const TURN_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// The maximum length of a reason from a machine that is written to the store.
 const MAX_REASON_CHARS: usize = 1000;
 
-/// Why a machine holds up a rollout, or is passed over. The text continues a sentence that begins with the machine's name.
+/// Why a machine holds up a rollout, or is passed over. The text continues a sentence that begins
+/// with the machine's name.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 enum Delay {
     #[error("has not been asked yet")]
@@ -92,7 +94,8 @@ pub struct Rollout {
     pub change: Change,
     pub batch: usize,
     pub entries: Vec<Entry>,
-    /// The number of the last turn. It is a revision of the store, so it grows across rollouts and restores.
+    /// The number of the last turn. It is a revision of the store, so it grows across rollouts and
+    /// restores.
     pub turn: i64,
     /// Why the rollout goes back, which it does as soon as the present turn has ended.
     pub failure: Option<String>,
@@ -106,10 +109,12 @@ pub struct Rollout {
     /// True if the rollout has at some time reached its end without a failure.
     #[serde(default)]
     pub was_complete: bool,
-    /// The last change that had worked before this one. It is in force again when this one has gone back.
+    /// The last change that had worked before this one. It is in force again when this one has gone
+    /// back.
     #[serde(default)]
     pub earlier: Option<Box<Rollout>>,
-    /// The IDs of upgrades that went back while a machine was away, which may still have one of them.
+    /// The IDs of upgrades that went back while a machine was away, which may still have one of
+    /// them.
     #[serde(default)]
     pub abandoned: Vec<String>,
 }
@@ -123,10 +128,25 @@ fn shortened(reason: &str) -> String {
 
 impl Rollout {
     pub fn new(change: Change, batch: usize, machines: Vec<Machine>) -> Rollout {
-        let entries =
-            machines.into_iter().map(|machine| Entry { machine, state: State::Waiting, turn: None }).collect();
-        let (turn, failure, is_back, is_finished, waits_for, is_proven, was_complete, earlier, abandoned) =
-            Default::default();
+        let entries = machines
+            .into_iter()
+            .map(|machine| Entry {
+                machine,
+                state: State::Waiting,
+                turn: None,
+            })
+            .collect();
+        let (
+            turn,
+            failure,
+            is_back,
+            is_finished,
+            waits_for,
+            is_proven,
+            was_complete,
+            earlier,
+            abandoned,
+        ) = Default::default();
         Rollout {
             change,
             batch,
@@ -148,7 +168,10 @@ impl Rollout {
     }
 
     pub fn changing(&self) -> impl Iterator<Item = &Machine> {
-        self.entries.iter().filter(|entry| entry.state == State::Changing).map(|entry| &entry.machine)
+        self.entries
+            .iter()
+            .filter(|entry| entry.state == State::Changing)
+            .map(|entry| &entry.machine)
     }
 
     pub fn has_turn(&self) -> bool {
@@ -160,12 +183,21 @@ impl Rollout {
     }
 
     pub fn has_work(&self) -> bool {
-        self.is_active() || self.entries.iter().any(|entry| matches!(entry.state, State::Behind(_)))
+        self.is_active()
+            || self
+                .entries
+                .iter()
+                .any(|entry| matches!(entry.state, State::Behind(_)))
     }
 
     /// Returns true if the rollout has gone back, and no machine has failed to go back.
     pub fn is_undone(&self) -> bool {
-        self.is_back && !self.is_active() && !self.entries.iter().any(|entry| matches!(entry.state, State::Failed(_)))
+        self.is_back
+            && !self.is_active()
+            && !self
+                .entries
+                .iter()
+                .any(|entry| matches!(entry.state, State::Failed(_)))
     }
 
     /// Returns the revision of the shared settings that machines are to have.
@@ -177,39 +209,64 @@ impl Rollout {
         }
     }
 
-    /// Makes the rollout go back, also after its end. If it has gone back already, machines that failed are tried again.
+    /// Makes the rollout go back, also after its end. If it has gone back already, machines that
+    /// failed are tried again.
     pub fn cancel(&mut self) {
-        self.failure.get_or_insert_with(|| "an administrator has asked for that".to_owned());
+        self.failure
+            .get_or_insert_with(|| "an administrator has asked for that".to_owned());
         self.is_finished = false;
-        for entry in self.entries.iter_mut().filter(|entry| matches!(entry.state, State::Failed(_))) {
+        for entry in self
+            .entries
+            .iter_mut()
+            .filter(|entry| matches!(entry.state, State::Failed(_)))
+        {
             entry.state = State::Waiting;
         }
     }
 
-    /// Marks all machines as pending, so that each is asked again. A restored store does not know what has become of them.
+    /// Marks all machines as pending, so that each is asked again. A restored store does not know
+    /// what has become of them.
     pub fn forget_progress(&mut self) {
         let state = self.pending_state();
-        self.entries.iter_mut().for_each(|entry| entry.state = state.clone());
+        self.entries
+            .iter_mut()
+            .for_each(|entry| entry.state = state.clone());
     }
 
     fn pending_state(&self) -> State {
-        if self.is_finished { State::behind(Delay::NotAsked) } else { State::Waiting }
+        if self.is_finished {
+            State::behind(Delay::NotAsked)
+        } else {
+            State::Waiting
+        }
     }
 
-    /// Updates the entries to the cluster's present machines. A machine that joins after an upgrade keeps the version that it was
-    /// given.
+    /// Updates the entries to the cluster's present machines. A machine that joins after an upgrade
+    /// keeps the version that it was given.
     pub fn update_machines(&mut self, machines: &[Machine]) {
-        self.earlier.iter_mut().for_each(|earlier| earlier.update_machines(machines));
-        let mut known: BTreeMap<_, _> = self.entries.drain(..).map(|it| (it.machine.name.clone(), it)).collect();
+        self.earlier
+            .iter_mut()
+            .for_each(|earlier| earlier.update_machines(machines));
+        let mut known: BTreeMap<_, _> = self
+            .entries
+            .drain(..)
+            .map(|it| (it.machine.name.clone(), it))
+            .collect();
         for machine in machines.iter().cloned() {
             let may_differ = |old: &Entry| !self.is_upgrade() && old.machine.epoch != machine.epoch;
             let entry = match known.remove(&machine.name) {
-                Some(old) if old.state == State::Done && may_differ(&old) => {
-                    Entry { machine, state: State::behind(Delay::NotAsked), ..old }
-                }
+                Some(old) if old.state == State::Done && may_differ(&old) => Entry {
+                    machine,
+                    state: State::behind(Delay::NotAsked),
+                    ..old
+                },
                 Some(old) => Entry { machine, ..old },
                 None if self.is_upgrade() && self.is_finished => continue,
-                None => Entry { machine, state: self.pending_state(), turn: None },
+                None => Entry {
+                    machine,
+                    state: self.pending_state(),
+                    turn: None,
+                },
             };
             self.entries.push(entry);
         }
@@ -223,7 +280,8 @@ impl Rollout {
             _ => false,
         };
         let mut indices: Vec<usize> = (0..self.entries.len()).filter(is_pending).collect();
-        // No node may be newer than its servers. Settings go back on the servers first, which may be what brings the API back.
+        // No node may be newer than its servers. Settings go back on the servers first, which may
+        // be what brings the API back.
         if self.is_back && self.is_upgrade() {
             indices.reverse();
         }
@@ -244,12 +302,19 @@ impl Rollout {
             return self.changing().cloned().collect();
         }
         let watched = self.entries.iter().filter(|entry| self.is_watched(entry));
-        let pending = self.pending().into_iter().map(|index| &self.entries[index]).filter(|it| !self.is_watched(it));
-        watched.chain(pending).map(|entry| entry.machine.clone()).collect()
+        let pending = self
+            .pending()
+            .into_iter()
+            .map(|index| &self.entries[index])
+            .filter(|it| !self.is_watched(it));
+        watched
+            .chain(pending)
+            .map(|entry| entry.machine.clone())
+            .collect()
     }
 
-    /// Advances the rollout by one step. `stalled` is the time since it last made progress, and `revision` is the store's revision
-    /// at which it was read.
+    /// Advances the rollout by one step. `stalled` is the time since it last made progress, and
+    /// `revision` is the store's revision at which it was read.
     pub fn step(&mut self, reports: &Reports, stalled: Duration, revision: i64) {
         self.waits_for = None;
         if self.has_turn() {
@@ -262,8 +327,8 @@ impl Rollout {
         }
     }
 
-    /// Records the failure that turns the rollout back. After the rollout's end it does nothing: a machine that fails while it
-    /// catches up does not take the others back with it.
+    /// Records the failure that turns the rollout back. After the rollout's end it does nothing: a
+    /// machine that fails while it catches up does not take the others back with it.
     fn fail(&mut self, reason: String) {
         if !self.is_finished {
             self.failure.get_or_insert(shortened(&reason));
@@ -272,15 +337,28 @@ impl Rollout {
 
     fn follow_turn(&mut self, reports: &Reports, stalled: Duration) {
         for index in 0..self.entries.len() {
-            let Entry { machine, state: State::Changing, .. } = &self.entries[index] else { continue };
+            let Entry {
+                machine,
+                state: State::Changing,
+                ..
+            } = &self.entries[index]
+            else {
+                continue;
+            };
             let (name, is_worker) = (machine.name.clone(), !machine.is_voter());
             let state = match reports.get(&name) {
-                Some(report @ Report { is_busy: false, last_outcome: outcome, .. }) if outcome.turn == self.turn => {
+                Some(
+                    report @ Report {
+                        is_busy: false,
+                        last_outcome: outcome,
+                        ..
+                    },
+                ) if outcome.turn == self.turn => {
                     self.is_proven |= is_worker && outcome.error.is_none() && !outcome.had_no_pods;
                     match &outcome.error {
                         Some(error) => State::Failed(shortened(error)),
-                        // The machine has removed an abandoned upgrade that was installed on top of this one, and so needs another
-                        // turn.
+                        // The machine has removed an abandoned upgrade that was installed on top of
+                        // this one, and so needs another turn.
                         None if self.is_back && self.is_upgrade() && !self.is_reached(report) => {
                             self.entries[index].state = self.pending_state();
                             continue;
@@ -314,13 +392,18 @@ impl Rollout {
         }
         let is_voter = |index: &usize| self.entries[*index].machine.is_voter();
         let workers = next.iter().take_while(|index| !is_voter(index)).count();
-        next.truncate(if self.is_proven { workers.clamp(1, self.batch) } else { 1 });
+        next.truncate(if self.is_proven {
+            workers.clamp(1, self.batch)
+        } else {
+            1
+        });
         let needs_servers = next.iter().any(is_voter) || !self.is_finished && !self.is_back;
         if needs_servers && !self.check_health(reports, stalled) {
             return;
         }
         for index in &next {
-            (self.entries[*index].state, self.entries[*index].turn) = (State::Changing, Some(revision));
+            (self.entries[*index].state, self.entries[*index].turn) =
+                (State::Changing, Some(revision));
             self.turn = revision;
         }
         self.is_finished |= next.is_empty() && self.pending().is_empty();
@@ -328,12 +411,27 @@ impl Rollout {
     }
 
     /// Returns the new state of a pending machine that needs no turn, or cannot have one now.
-    fn state_without_a_turn(&self, machine: &Machine, report: Option<&Report>, stalled: Duration) -> Option<State> {
+    fn state_without_a_turn(
+        &self,
+        machine: &Machine,
+        report: Option<&Report>,
+        stalled: Duration,
+    ) -> Option<State> {
         // Going forward, the rollout waits for a server, so that no worker gets ahead of it.
         let can_skip = !machine.is_voter() || self.is_back || self.is_finished;
         let has_time = !self.is_finished && stalled < GRACE;
-        let skip = |delay| can_skip.then(|| if has_time { State::Waiting } else { State::behind(delay) });
-        let Some(report) = report else { return skip(Delay::Silent) };
+        let skip = |delay| {
+            can_skip.then(|| {
+                if has_time {
+                    State::Waiting
+                } else {
+                    State::behind(delay)
+                }
+            })
+        };
+        let Some(report) = report else {
+            return skip(Delay::Silent);
+        };
         if report.is_busy {
             return skip(Delay::Busy);
         }
@@ -343,11 +441,17 @@ impl Rollout {
         if let Some(obstacle) = self.obstacle(report) {
             return Some(State::Behind(shortened(&obstacle)));
         }
-        report.fault.as_ref().filter(|_| !self.is_back).and_then(|_| skip(Delay::Unhealthy))
+        report
+            .fault
+            .as_ref()
+            .filter(|_| !self.is_back)
+            .and_then(|_| skip(Delay::Unhealthy))
     }
 
     pub fn is_reached(&self, report: &Report) -> bool {
-        let Change::Upgrade { id, packages } = &self.change else { return report.settings.as_ref() == self.settings() };
+        let Change::Upgrade { id, packages } = &self.change else {
+            return report.settings.as_ref() == self.settings();
+        };
         if self.is_back {
             return report
                 .upgrade
@@ -359,11 +463,13 @@ impl Rollout {
             Some(commit) => package.version.ends_with(commit),
             None => package.version == report.version,
         };
-        let was_upgraded_by_hand = self.obstacle(report).is_some() && packages.iter().any(is_this_version);
+        let was_upgraded_by_hand =
+            self.obstacle(report).is_some() && packages.iter().any(is_this_version);
         was_upgraded_by_hand || installed.is_some_and(|(_, is_complete)| *is_complete)
     }
 
-    /// Returns why the change is not for this machine, as the rest of a sentence that begins with its name.
+    /// Returns why the change is not for this machine, as the rest of a sentence that begins with
+    /// its name.
     pub fn obstacle(&self, report: &Report) -> Option<String> {
         let Change::Upgrade { packages, .. } = &self.change else {
             return report.declined.get(&OptOut::Settings).cloned();
@@ -374,18 +480,30 @@ impl Rollout {
                 Some(format!("has the later version {}", report.version))
             }
             Ok(package) => {
-                let releases = Release::parse(&report.version).zip(Release::parse(&package.version));
+                let releases =
+                    Release::parse(&report.version).zip(Release::parse(&package.version));
                 let step = releases.and_then(|(present, wanted)| present.step_between(wanted));
-                step.map(|step| format!("has version {}, and must be upgraded to {step} first", report.version))
+                step.map(|step| {
+                    format!(
+                        "has version {}, and must be upgraded to {step} first",
+                        report.version
+                    )
+                })
             }
             Err(why) => Some(why),
         };
-        report.declined.get(&OptOut::Upgrades).cloned().or(of_package)
+        report
+            .declined
+            .get(&OptOut::Upgrades)
+            .cloned()
+            .or(of_package)
     }
 
-    /// Returns whether the next turn can begin. A machine that stays unhealthy after its change fails the rollout.
+    /// Returns whether the next turn can begin. A machine that stays unhealthy after its change
+    /// fails the rollout.
     fn check_health(&mut self, reports: &Reports, stalled: Duration) -> bool {
-        // Nothing may keep settings from being undone. An upgrade goes back if that does not cost the store its quorum.
+        // Nothing may keep settings from being undone. An upgrade goes back if that does not cost
+        // the store its quorum.
         let counts = |entry: &&Entry| match self.is_back {
             true => self.is_upgrade() && entry.machine.is_voter(),
             false => self.is_watched(entry),
@@ -394,10 +512,14 @@ impl Rollout {
         let report = |entry: &Entry| reports.get(&entry.machine.name);
         // A silent server comes first, because it may be why others are unhealthy.
         let silent = watched().find(|entry| report(entry).is_none_or(|report| report.is_busy));
-        let faulty = watched().filter(|_| !self.is_back).find_map(|it| Some((it, report(it)?.fault.as_ref()?)));
+        let faulty = watched()
+            .filter(|_| !self.is_back)
+            .find_map(|it| Some((it, report(it)?.fault.as_ref()?)));
         let (entry, problem, details, timeout) = match (silent, faulty) {
             (Some(entry), _) => (entry, Delay::Silent, String::new(), SILENCE_TIMEOUT),
-            (None, Some((entry, fault))) => (entry, Delay::Unhealthy, format!(": {fault}"), FAULT_TIMEOUT),
+            (None, Some((entry, fault))) => {
+                (entry, Delay::Unhealthy, format!(": {fault}"), FAULT_TIMEOUT)
+            }
             (None, None) => return true,
         };
         let (name, was_changed) = (entry.machine.name.clone(), entry.turn.is_some());

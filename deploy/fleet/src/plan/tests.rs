@@ -21,8 +21,20 @@ struct Simulation {
 }
 
 fn machine(name: char) -> Machine {
-    let role = if name.is_uppercase() { Role::Server } else { Role::Worker };
-    Machine { name: name.into(), role, location: Server { address: [192, 0, 2, 1].into(), slot: 0 }, epoch: 0 }
+    let role = if name.is_uppercase() {
+        Role::Server
+    } else {
+        Role::Worker
+    };
+    Machine {
+        name: name.into(),
+        role,
+        location: Server {
+            address: [192, 0, 2, 1].into(),
+            slot: 0,
+        },
+        epoch: 0,
+    }
 }
 
 fn upgrade() -> Change {
@@ -30,18 +42,30 @@ fn upgrade() -> Change {
 }
 
 fn upgrade_to(id: &str) -> Change {
-    Change::Upgrade { id: id.into(), packages: vec![Package { version: "1.0.0".into(), ..Package::default() }] }
+    Change::Upgrade {
+        id: id.into(),
+        packages: vec![Package {
+            version: "1.0.0".into(),
+            ..Package::default()
+        }],
+    }
 }
 
 fn settings() -> Change {
-    Change::Settings { from: None, to: "new".into() }
+    Change::Settings {
+        from: None,
+        to: "new".into(),
+    }
 }
 
 impl Simulation {
     fn new(change: Change) -> Self {
         let machines: Vec<Machine> = "ABCdefgh".chars().map(machine).collect();
         Self {
-            reports: machines.iter().map(|machine| (machine.name.clone(), Report::default())).collect(),
+            reports: machines
+                .iter()
+                .map(|machine| (machine.name.clone(), Report::default()))
+                .collect(),
             rollout: Rollout::new(change, 2, machines),
             off: Vec::new(),
             broken: String::new(),
@@ -58,33 +82,55 @@ impl Simulation {
     }
 
     fn begin(&mut self, change: Change) {
-        let machines = self.rollout.entries.iter().map(|entry| entry.machine.clone()).collect();
+        let machines = self
+            .rollout
+            .entries
+            .iter()
+            .map(|entry| entry.machine.clone())
+            .collect();
         self.rollout = Rollout::new(change, 2, machines).after(Some(&self.rollout));
     }
 
     /// Returns what the machines have, in their order.
     fn versions(&self) -> String {
-        Vec::from_iter(self.reports.values().map(|report| report.upgrade.as_ref().map_or("0", |(id, _)| id))).concat()
+        Vec::from_iter(
+            self.reports
+                .values()
+                .map(|report| report.upgrade.as_ref().map_or("0", |(id, _)| id)),
+        )
+        .concat()
     }
 
     /// Each step takes a minute.
     fn step(&mut self) {
         let mut rollout = self.rollout.clone();
-        let catches_up = rollout.is_upgrade() && rollout.reinstated().is_some_and(Rollout::has_turn);
+        let catches_up =
+            rollout.is_upgrade() && rollout.reinstated().is_some_and(Rollout::has_turn);
         if !catches_up {
             self.step_in(&mut rollout);
         }
         if rollout.is_upgrade() && rollout.reinstated().is_some() && !rollout.is_active() {
-            rollout.earlier.iter_mut().for_each(|earlier| self.step_in(earlier));
+            rollout
+                .earlier
+                .iter_mut()
+                .for_each(|earlier| self.step_in(earlier));
         }
-        self.stalled = if self.rollout == rollout { self.stalled + Duration::from_secs(60) } else { Duration::ZERO };
+        self.stalled = if self.rollout == rollout {
+            self.stalled + Duration::from_secs(60)
+        } else {
+            Duration::ZERO
+        };
         self.rollout = rollout;
     }
 
     fn step_in(&mut self, rollout: &mut Rollout) {
         let before = rollout.clone();
-        for Machine { name, .. } in before.changing().filter(|machine| !self.off.contains(&machine.name)) {
-            let error = (*name == self.broken && !before.is_back).then(|| "it is broken".to_owned());
+        for Machine { name, .. } in before
+            .changing()
+            .filter(|machine| !self.off.contains(&machine.name))
+        {
+            let error =
+                (*name == self.broken && !before.is_back).then(|| "it is broken".to_owned());
             let report = self.reports.entry(name.clone()).or_default();
             let installed = self.installed.entry(name.clone()).or_default();
             match &before.change {
@@ -94,14 +140,29 @@ impl Simulation {
                 Change::Upgrade { id, .. } => installed.push(id.clone()),
             }
             report.upgrade = installed.last().map(|id| (id.clone(), true));
-            report.last_outcome = Outcome { turn: before.turn, error, had_no_pods: self.without_pods.contains(name) };
+            report.last_outcome = Outcome {
+                turn: before.turn,
+                error,
+                had_no_pods: self.without_pods.contains(name),
+            };
         }
-        let asked = before.to_ask().into_iter().map(|machine| machine.name).filter(|name| !self.off.contains(name));
-        let reports = asked.map(|name| (name.clone(), self.reports[&name].clone())).collect();
+        let asked = before
+            .to_ask()
+            .into_iter()
+            .map(|machine| machine.name)
+            .filter(|name| !self.off.contains(name));
+        let reports = asked
+            .map(|name| (name.clone(), self.reports[&name].clone()))
+            .collect();
         self.revision += 1;
         rollout.step(&reports, self.stalled, self.revision);
         if rollout.turn != before.turn {
-            self.turns.push(rollout.changing().map(|machine| machine.name.as_str()).collect());
+            self.turns.push(
+                rollout
+                    .changing()
+                    .map(|machine| machine.name.as_str())
+                    .collect(),
+            );
         }
     }
 
@@ -123,12 +184,20 @@ fn servers_go_alone_and_workers_in_batches_after_the_first() {
 
 #[test]
 fn a_failure_takes_back_the_machines_before_it_and_reaches_none_after_it() {
-    for (change, broken, turns) in
-        [(upgrade(), "A", "A"), (upgrade(), "C", "A B C B A"), (settings(), "d", "A B C d A B C")]
-    {
-        let mut simulation = Simulation { broken: broken.into(), ..Simulation::new(change) };
+    for (change, broken, turns) in [
+        (upgrade(), "A", "A"),
+        (upgrade(), "C", "A B C B A"),
+        (settings(), "d", "A B C d A B C"),
+    ] {
+        let mut simulation = Simulation {
+            broken: broken.into(),
+            ..Simulation::new(change)
+        };
         assert_eq!(simulation.run(50), turns);
-        assert_eq!(simulation.rollout.failure, Some(format!("{broken} has failed: it is broken")));
+        assert_eq!(
+            simulation.rollout.failure,
+            Some(format!("{broken} has failed: it is broken"))
+        );
     }
 }
 
@@ -148,15 +217,24 @@ fn a_machine_skips_no_release() {
     report.version = "0.6.0".into();
     let report = report.clone();
     let obstacle = simulation.rollout.obstacle(&report);
-    assert_eq!(obstacle.as_deref(), Some("has version 0.6.0, and must be upgraded to 0.7.0 first"));
+    assert_eq!(
+        obstacle.as_deref(),
+        Some("has version 0.6.0, and must be upgraded to 0.7.0 first")
+    );
     assert_eq!(simulation.run(50), "A B C e fg h");
 }
 
 #[test]
 fn a_worker_catches_up_and_its_late_failure_is_its_own() {
-    let mut simulation =
-        Simulation { off: vec!["d".into(), "e".into()], broken: "e".into(), ..Simulation::new(upgrade()) };
-    simulation.report("g").declined.insert(OptOut::Upgrades, "has opted out".into());
+    let mut simulation = Simulation {
+        off: vec!["d".into(), "e".into()],
+        broken: "e".into(),
+        ..Simulation::new(upgrade())
+    };
+    simulation
+        .report("g")
+        .declined
+        .insert(OptOut::Upgrades, "has opted out".into());
     simulation.report("h").version = "1.1.0".into();
     assert_eq!(simulation.run(50), "A B C f");
     simulation.off.clear();
@@ -180,7 +258,9 @@ fn a_new_machine_gets_the_settings_and_keeps_its_version() {
         let mut simulation = Simulation::new(change);
         simulation.run(50);
         simulation.report("i");
-        simulation.rollout.update_machines(&Vec::from_iter("ABCdi".chars().map(machine)));
+        simulation
+            .rollout
+            .update_machines(&Vec::from_iter("ABCdi".chars().map(machine)));
         assert_eq!(simulation.run(50), turns);
     }
 }
@@ -190,7 +270,10 @@ fn settings_are_undone_whatever_state_the_servers_are_in() {
     let mut simulation = Simulation::new(settings());
     simulation.run(50);
     simulation.off.push("A".into());
-    simulation.reports.values_mut().for_each(|report| report.fault = Some("the API rejects everybody".into()));
+    simulation
+        .reports
+        .values_mut()
+        .for_each(|report| report.fault = Some("the API rejects everybody".into()));
     simulation.rollout.cancel();
     assert_eq!(simulation.run(50), "B C d ef gh");
 }
@@ -201,35 +284,58 @@ fn any_outages_end_in_one_version_and_never_risk_the_quorum() {
         let mut random = rand::rngs::StdRng::seed_from_u64(seed);
         let mut simulation = Simulation::new(if seed % 2 == 0 { upgrade() } else { settings() });
         for _ in 0..10 {
-            simulation.off = "ABCdefgh".chars().filter(|_| random.random_bool(0.15)).map(String::from).collect();
+            simulation.off = "ABCdefgh"
+                .chars()
+                .filter(|_| random.random_bool(0.15))
+                .map(String::from)
+                .collect();
             if random.random_bool(0.03) {
                 simulation.rollout.cancel();
             }
             let turns = simulation.run(random.random_range(1..15));
             let is_undo = simulation.rollout.is_back && !simulation.rollout.is_upgrade();
-            for turn in turns.split(' ').filter(|turn| turn.contains(char::is_uppercase)) {
+            for turn in turns
+                .split(' ')
+                .filter(|turn| turn.contains(char::is_uppercase))
+            {
                 assert_eq!(turn.len(), 1, "seed {seed}");
-                assert!(is_undo || !simulation.off.concat().contains(char::is_uppercase), "seed {seed}");
+                assert!(
+                    is_undo || !simulation.off.concat().contains(char::is_uppercase),
+                    "seed {seed}"
+                );
             }
         }
         simulation.off.clear();
         simulation.run(100);
-        let Simulation { rollout, reports, .. } = simulation;
+        let Simulation {
+            rollout, reports, ..
+        } = simulation;
         assert!(!rollout.has_work(), "seed {seed}");
         let is_as_before = |report: &Report| report.settings.is_none() && report.upgrade.is_none();
-        assert!(reports.values().all(|report| is_as_before(report) == rollout.is_back), "seed {seed}");
+        assert!(
+            reports
+                .values()
+                .all(|report| is_as_before(report) == rollout.is_back),
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn batches_begin_only_after_a_worker_with_pods() {
-    let mut simulation = Simulation { without_pods: vec!["d".into(), "e".into()], ..Simulation::new(settings()) };
+    let mut simulation = Simulation {
+        without_pods: vec!["d".into(), "e".into()],
+        ..Simulation::new(settings())
+    };
     assert_eq!(simulation.run(50), "A B C d e f gh");
 }
 
 #[test]
 fn failed_attempts_cost_neither_the_way_back_nor_a_workers_turn() {
-    let mut simulation = Simulation { off: vec!["h".into()], ..Simulation::new(upgrade_to("1")) };
+    let mut simulation = Simulation {
+        off: vec!["h".into()],
+        ..Simulation::new(upgrade_to("1"))
+    };
     simulation.run(50);
     simulation.broken = "d".into();
     for id in ["2", "3"] {
@@ -272,7 +378,10 @@ fn a_worker_that_is_away_with_a_failed_upgrade_goes_back_however_far_the_others_
 
 #[test]
 fn settings_go_back_one_step_that_has_worked() {
-    let change = |from: &str, to: &str| Change::Settings { from: Some(from.into()), to: to.into() };
+    let change = |from: &str, to: &str| Change::Settings {
+        from: Some(from.into()),
+        to: to.into(),
+    };
     let mut simulation = Simulation::new(change("0", "1"));
     simulation.run(50);
     simulation.broken = "B".into();
@@ -295,5 +404,9 @@ fn settings_go_back_one_step_that_has_worked() {
     simulation.run(50);
     simulation.rollout = simulation.rollout.undoing().expect("a way back");
     simulation.run(50);
-    assert_eq!(simulation.rollout.undoing(), None, "a repeated undo goes no further");
+    assert_eq!(
+        simulation.rollout.undoing(),
+        None,
+        "a repeated undo goes no further"
+    );
 }

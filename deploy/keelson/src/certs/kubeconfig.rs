@@ -20,8 +20,9 @@ use crate::certs::holders;
 
 #[derive(Args)]
 pub struct Options {
-    /// Address or name by which that machine reaches an API server; a name may stand for all servers [default: the
-    /// virtual IP or this machine's address, and a further context for each server]
+    /// Address or name by which that machine reaches an API server; a name may stand for all
+    /// servers [default: the virtual IP or this machine's address, and a further context for each
+    /// server]
     #[arg(long, value_name = "HOST[:PORT]")]
     server: Option<String>,
 
@@ -39,8 +40,14 @@ pub struct Options {
 
 #[derive(Args)]
 struct Oidc {
-    /// Print one without a certificate, whose user logs in at this OpenID Connect issuer; it needs the kubelogin plugin
-    #[arg(long, value_name = "URL", requires = "oidc_client_id", conflicts_with = "user")]
+    /// Print one without a certificate, whose user logs in at this OpenID Connect issuer; it needs
+    /// the kubelogin plugin
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "oidc_client_id",
+        conflicts_with = "user"
+    )]
     oidc_issuer_url: Option<String>,
 
     /// Client ID at that issuer
@@ -63,18 +70,40 @@ struct Oidc {
 impl Oidc {
     /// A kubeconfig's user that gets its tokens from kubelogin. None without an issuer.
     fn user(&self) -> Result<Option<Value>> {
-        let Some(issuer) = &self.oidc_issuer_url else { return Ok(None) };
+        let Some(issuer) = &self.oidc_issuer_url else {
+            return Ok(None);
+        };
         if !issuer.starts_with("https://") {
-            return Err(Error::new(format!("the issuer {issuer:?} does not begin with https://"))
-                .hint("give the URL that the API server has as --oidc-issuer-url"));
+            return Err(Error::new(format!(
+                "the issuer {issuer:?} does not begin with https://"
+            ))
+            .hint("give the URL that the API server has as --oidc-issuer-url"));
         }
-        let mut arguments =
-            vec!["oidc-login".to_owned(), "get-token".to_owned(), format!("--oidc-issuer-url={issuer}")];
-        arguments.extend(self.oidc_client_id.iter().map(|id| format!("--oidc-client-id={id}")));
-        arguments.extend(self.oidc_client_secret.iter().map(|secret| format!("--oidc-client-secret={secret}")));
-        arguments.extend(self.oidc_extra_scope.iter().map(|scope| format!("--oidc-extra-scope={scope}")));
+        let mut arguments = vec![
+            "oidc-login".to_owned(),
+            "get-token".to_owned(),
+            format!("--oidc-issuer-url={issuer}"),
+        ];
+        arguments.extend(
+            self.oidc_client_id
+                .iter()
+                .map(|id| format!("--oidc-client-id={id}")),
+        );
+        arguments.extend(
+            self.oidc_client_secret
+                .iter()
+                .map(|secret| format!("--oidc-client-secret={secret}")),
+        );
+        arguments.extend(
+            self.oidc_extra_scope
+                .iter()
+                .map(|scope| format!("--oidc-extra-scope={scope}")),
+        );
         if let Some(file) = &self.oidc_ca_file {
-            arguments.push(format!("--certificate-authority-data={}", STANDARD.encode(files::read(file)?)));
+            arguments.push(format!(
+                "--certificate-authority-data={}",
+                STANDARD.encode(files::read(file)?)
+            ));
         }
         Ok(Some(json!({ "exec": {
             "apiVersion": "client.authentication.k8s.io/v1",
@@ -88,27 +117,49 @@ impl Oidc {
 /// Prints a kubeconfig for another machine, or for somebody else.
 pub fn print(layout: &Layout, options: &Options) -> Result<()> {
     host::need_root()?;
-    let cluster = Cluster::load(layout)?.filter(Cluster::is_server).ok_or_else(|| {
-        Error::new(format!("there is no server of a cluster below {}", layout.root().display()))
-            .hint("run this on the machine where `keelson up` made the cluster, or on another server")
-    })?;
+    let cluster = Cluster::load(layout)?
+        .filter(Cluster::is_server)
+        .ok_or_else(|| {
+            Error::new(format!(
+                "there is no server of a cluster below {}",
+                layout.root().display()
+            ))
+            .hint(
+                "run this on the machine where `keelson up` made the cluster, or on another server",
+            )
+        })?;
     let port = cluster.ports().api;
     let clusters = match &options.server {
         Some(host) => {
             let server = match host.parse::<IpAddr>() {
                 Ok(address) => url(address, port),
-                Err(_) if host.contains(':') => format!("https://{}", host.trim_start_matches("https://")),
+                Err(_) if host.contains(':') => {
+                    format!("https://{}", host.trim_start_matches("https://"))
+                }
                 Err(_) => format!("https://{host}:{port}"),
             };
             // Every server's certificate has this name, whatever it is reached by.
             vec![json!({ "server": server, "tls-server-name": "kubernetes" })]
         }
-        None if cluster.is_trial => vec![json!({ "server": url(Ipv4Addr::LOCALHOST.into(), port) })],
+        None if cluster.is_trial => {
+            vec![json!({ "server": url(Ipv4Addr::LOCALHOST.into(), port) })]
+        }
         None => {
-            let own = cluster.advertise_address.unwrap_or_else(|| plan::host_address(&cluster, &host::facts()));
-            let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().api));
-            let first = cluster.virtual_ip.into_iter().chain([own]).map(|address| url(address, port));
-            first.chain(others).map(|server| json!({ "server": server })).collect()
+            let own = cluster
+                .advertise_address
+                .unwrap_or_else(|| plan::host_address(&cluster, &host::facts()));
+            let others = servers::known(layout)
+                .into_iter()
+                .map(|server| url(server.address, server.ports().api));
+            let first = cluster
+                .virtual_ip
+                .into_iter()
+                .chain([own])
+                .map(|address| url(address, port));
+            first
+                .chain(others)
+                .map(|server| json!({ "server": server }))
+                .collect()
         }
     };
     let ca = files::read(&layout.pki_file("ca", "crt"))?;
@@ -117,25 +168,37 @@ pub fn print(layout: &Layout, options: &Options) -> Result<()> {
     }
     let text = match &options.user {
         None => {
-            let [certificate, key] = ["crt", "key"].map(|extension| files::read(&layout.pki_file("admin", extension)));
+            let [certificate, key] =
+                ["crt", "key"].map(|extension| files::read(&layout.pki_file("admin", extension)));
             with_keys("admin", clusters, &ca, &certificate?, &key?)
         }
         Some(user) => {
-            let subject =
-                Subject { common_name: user.clone(), organizations: options.groups.clone(), ..Subject::default() };
+            let subject = Subject {
+                common_name: user.clone(),
+                organizations: options.groups.clone(),
+                ..Subject::default()
+            };
             let request = SigningRequest::new(user)?;
             let certificate = Authority::ensure(layout)?.sign(&request.pem, &subject)?;
             holders::note_issue(layout, user)?;
-            with_keys(user, clusters, &ca, certificate.as_bytes(), request.key.as_bytes())
+            with_keys(
+                user,
+                clusters,
+                &ca,
+                certificate.as_bytes(),
+                request.key.as_bytes(),
+            )
         }
     };
     make_stdout_private().map_err(|error| {
-        Error::tried("keep other users from reading the kubeconfig", error).hint("redirect it to another file system")
+        Error::tried("keep other users from reading the kubeconfig", error)
+            .hint("redirect it to another file system")
     })?;
     output::show(&text)
 }
 
-/// A shell creates the file of a redirection with the user's umask, which usually lets everybody read it.
+/// A shell creates the file of a redirection with the user's umask, which usually lets everybody
+/// read it.
 fn make_stdout_private() -> std::io::Result<()> {
     let stdout = File::from(std::io::stdout().as_fd().try_clone_to_owned()?);
     let metadata = stdout.metadata()?;

@@ -46,7 +46,11 @@ pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
         }
         Some(Action::Ca { step, force }) => change(layout, &cluster, step, force).await?,
     }
-    if cluster.is_server() { person::give(layout, &cluster).map(drop) } else { Ok(()) }
+    if cluster.is_server() {
+        person::give(layout, &cluster).map(drop)
+    } else {
+        Ok(())
+    }
 }
 
 async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> Result<()> {
@@ -56,7 +60,10 @@ async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> 
     let mut progress = Progress::new(if force { 1 } else { 4 });
     if !force {
         progress
-            .step("Checking that every machine is ready for it", report::until_all_have(layout, &before.bundle()))
+            .step(
+                "Checking that every machine is ready for it",
+                report::until_all_have(layout, &before.bundle()),
+            )
             .await?;
     }
     let taken = async {
@@ -66,10 +73,23 @@ async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> 
     };
     progress.step("Taking the step", taken).await?;
     if !force {
-        progress.step("Waiting for every machine", report::until_all_have(layout, &after.bundle())).await?;
-        let behind =
-            progress.step("Waiting for the copies in objects", copies::behind(layout, &after.bundle())).await?;
-        output::lines(behind.iter().map(|copy| format!("Warning: the {copy} still has the CAs of before.")))?;
+        progress
+            .step(
+                "Waiting for every machine",
+                report::until_all_have(layout, &after.bundle()),
+            )
+            .await?;
+        let behind = progress
+            .step(
+                "Waiting for the copies in objects",
+                copies::behind(layout, &after.bundle()),
+            )
+            .await?;
+        output::lines(
+            behind
+                .iter()
+                .map(|copy| format!("Warning: the {copy} still has the CAs of before.")),
+        )?;
     }
     say!("\n{}", after.advice());
     Ok(())
@@ -78,18 +98,42 @@ async fn change(layout: &Layout, cluster: &Cluster, step: Step, force: bool) -> 
 async fn list(layout: &Layout) -> Result<()> {
     let now = Timestamp::now();
     let day = |time: Timestamp| time.strftime("%F").to_string();
-    let mut lines = vec![format!("{:<24} {:<11} {:<11} SIGNED BY", "CERTIFICATE", "ENDS", "RENEWAL")];
-    for name in files::names(&layout.pki()).iter().filter_map(|file| file.strip_suffix(".crt")) {
+    let mut lines = vec![format!(
+        "{:<24} {:<11} {:<11} SIGNED BY",
+        "CERTIFICATE", "ENDS", "RENEWAL"
+    )];
+    for name in files::names(&layout.pki())
+        .iter()
+        .filter_map(|file| file.strip_suffix(".crt"))
+    {
         for certificate in Certificate::all(&files::text(&layout.pki_file(name, "crt"))?) {
-            let renewal = if name == "ca" { "by command".to_owned() } else { day(certificate.renewal()) };
-            let mark = if certificate.ends < now { "  (has ended)" } else { "" };
-            lines.push(format!("{name:<24} {:<11} {renewal:<11} {}{mark}", day(certificate.ends), certificate.issuer));
+            let renewal = if name == "ca" {
+                "by command".to_owned()
+            } else {
+                day(certificate.renewal())
+            };
+            let mark = if certificate.ends < now {
+                "  (has ended)"
+            } else {
+                ""
+            };
+            lines.push(format!(
+                "{name:<24} {:<11} {renewal:<11} {}{mark}",
+                day(certificate.ends),
+                certificate.issuer
+            ));
         }
     }
     lines.push(String::new());
-    lines.push(format!("{:<24} {:<11} TRUSTS (THE FIRST SIGNS)", "NODE", "ENDS"));
+    lines.push(format!(
+        "{:<24} {:<11} TRUSTS (THE FIRST SIGNS)",
+        "NODE", "ENDS"
+    ));
     match report::all(layout).await {
-        Ok(all) => lines.extend(all.iter().map(|(node, its)| format!("{node:<24} {:<11} {}", its.ends, its.trusts))),
+        Ok(all) => lines.extend(
+            all.iter()
+                .map(|(node, its)| format!("{node:<24} {:<11} {}", its.ends, its.trusts)),
+        ),
         Err(error) => lines.push(error.to_string()),
     }
     output::lines(lines)

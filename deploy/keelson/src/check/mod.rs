@@ -1,7 +1,8 @@
 //! `keelson check`: evaluates this machine and its cluster against the CIS Kubernetes Benchmark.
 //!
-//! The numbers are the benchmark's, and the sentences are ours. Nothing is changed: the command reads file modes, the arguments of
-//! the running processes and API objects, and sends requests that the components should reject.
+//! The numbers are the benchmark's, and the sentences are ours. Nothing is changed: the command
+//! reads file modes, the arguments of the running processes and API objects, and sends requests
+//! that the components should reject.
 
 mod api_server;
 mod control_plane;
@@ -42,7 +43,8 @@ pub struct Options {
 pub async fn check(layout: &Layout, options: &Options) -> Result<()> {
     host::need_root()?;
     let cluster = Cluster::demand(layout)?;
-    cluster.refuse_witness("the benchmark is for servers and workers; here, see `keelson doctor`")?;
+    cluster
+        .refuse_witness("the benchmark is for servers and workers; here, see `keelson doctor`")?;
     let processes = Processes::read(layout, &cluster)?;
     let mut report = Report::default();
     if cluster.is_server() {
@@ -56,29 +58,51 @@ pub async fn check(layout: &Layout, options: &Options) -> Result<()> {
     files::node(&mut report, layout, &processes);
     node::evaluate(&mut report, layout, &processes).await;
     report.sort();
-    let named = cluster.settings.as_ref().and_then(|settings| settings.file.clone());
-    let drop_ins = named.unwrap_or_else(|| layout.config_file()).with_added_extension("d").display().to_string();
-    for remediation in report.controls.iter_mut().filter_map(|control| control.outcome.remediation.as_mut()) {
+    let named = cluster
+        .settings
+        .as_ref()
+        .and_then(|settings| settings.file.clone());
+    let drop_ins = named
+        .unwrap_or_else(|| layout.config_file())
+        .with_added_extension("d")
+        .display()
+        .to_string();
+    for remediation in report
+        .controls
+        .iter_mut()
+        .filter_map(|control| control.outcome.remediation.as_mut())
+    {
         *remediation = remediation.replace(process::DROP_INS, &drop_ins);
     }
 
-    let [passed, warned, failed, skipped] =
-        [Status::Pass, Status::Warn, Status::Fail, Status::NotApplicable].map(|status| report.count(status));
+    let [passed, warned, failed, skipped] = [
+        Status::Pass,
+        Status::Warn,
+        Status::Fail,
+        Status::NotApplicable,
+    ]
+    .map(|status| report.count(status));
     if options.output == Format::Json {
-        let summary = json!({ "pass": passed, "warn": warned, "fail": failed, "notApplicable": skipped });
-        output::json(&json!({ "benchmark": BENCHMARK, "controls": report.controls, "summary": summary }))?;
+        let summary =
+            json!({ "pass": passed, "warn": warned, "fail": failed, "notApplicable": skipped });
+        output::json(
+            &json!({ "benchmark": BENCHMARK, "controls": report.controls, "summary": summary }),
+        )?;
     } else {
         let scope = if cluster.is_server() {
             ""
         } else {
             " This is a worker: run the command on a server for the other sections."
         };
-        let summary =
-            format!("{BENCHMARK}: {passed} pass, {warned} warn, {failed} fail, {skipped} not applicable.{scope}");
+        let summary = format!(
+            "{BENCHMARK}: {passed} pass, {warned} warn, {failed} fail, {skipped} not applicable.{scope}"
+        );
         output::lines(report.lines().chain([String::new(), summary]))?;
     }
     match failed + if options.strict { warned } else { 0 } {
         0 => Ok(()),
-        unmet => Err(Error::new(format!("{unmet} control(s) of the benchmark are not met"))),
+        unmet => Err(Error::new(format!(
+            "{unmet} control(s) of the benchmark are not met"
+        ))),
     }
 }

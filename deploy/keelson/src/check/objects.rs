@@ -31,7 +31,11 @@ impl Objects {
     pub async fn read(client: &Client) -> Result<Self> {
         let all = async |group, resource| list(client, group, resource, "").await;
         let secrets = async |kind: &str| -> Result<Vec<String>> {
-            Ok(list(client, "", "secrets", &format!("type={kind}")).await?.iter().map(full_name).collect())
+            Ok(list(client, "", "secrets", &format!("type={kind}"))
+                .await?
+                .iter()
+                .map(full_name)
+                .collect())
         };
         let review = json!({
             "apiVersion": "authorization.k8s.io/v1",
@@ -42,14 +46,26 @@ impl Objects {
                 "resourceAttributes": { "verb": "list", "resource": "secrets" },
             },
         });
-        let reviews = client.dynamic(&Resource::new("authorization.k8s.io", "v1", "subjectaccessreviews"), "");
-        let review = in_time("create a SubjectAccessReview", TIMEOUT, reviews.create(&review)).await?;
+        let reviews = client.dynamic(
+            &Resource::new("authorization.k8s.io", "v1", "subjectaccessreviews"),
+            "",
+        );
+        let review = in_time(
+            "create a SubjectAccessReview",
+            TIMEOUT,
+            reviews.create(&review),
+        )
+        .await?;
         Ok(Self {
             namespaces: all("", "namespaces").await?,
             pods: list(client, "", "pods", "metadata.namespace!=kube-system").await?,
             network_policies: all("networking.k8s.io", "networkpolicies").await?,
             roles: [all(RBAC, "clusterroles").await?, all(RBAC, "roles").await?].concat(),
-            bindings: [all(RBAC, "clusterrolebindings").await?, all(RBAC, "rolebindings").await?].concat(),
+            bindings: [
+                all(RBAC, "clusterrolebindings").await?,
+                all(RBAC, "rolebindings").await?,
+            ]
+            .concat(),
             service_account_tokens: secrets("kubernetes.io/service-account-token").await?,
             bootstrap_tokens: secrets("bootstrap.kubernetes.io/token").await?,
             anybody_is_allowed: review["status"]["allowed"] == true,
@@ -60,7 +76,8 @@ impl Objects {
     /// and any other that has a pod.
     pub fn namespaces_in_use(&self) -> impl Iterator<Item = &Value> {
         self.namespaces.iter().filter(|it| {
-            let is_built_in = ["default", "kube-system", "kube-public", "kube-node-lease"].contains(&name(it));
+            let is_built_in =
+                ["default", "kube-system", "kube-public", "kube-node-lease"].contains(&name(it));
             !is_built_in || self.pods.iter().any(|pod| namespace(pod) == name(it))
         })
     }
@@ -68,15 +85,27 @@ impl Objects {
 
 async fn list(client: &Client, group: &str, resource: &str, fields: &str) -> Result<Vec<Value>> {
     let api = client.dynamic(&Resource::new(group, "v1", resource), "");
-    let (mut all, mut options) = (Vec::new(), ListOptions { limit: PAGE, ..ListOptions::fields(fields) });
+    let (mut all, mut options) = (
+        Vec::new(),
+        ListOptions {
+            limit: PAGE,
+            ..ListOptions::fields(fields)
+        },
+    );
     loop {
         let page = in_time(&format!("list {resource}"), TIMEOUT, api.list(&options)).await?;
         for mut object in page.items {
             // Most of an object's size, and no control reads it.
-            for (holder, field) in
-                [("", "status"), ("", "data"), ("/metadata", "managedFields"), ("/metadata", "annotations")]
-            {
-                object.pointer_mut(holder).and_then(Value::as_object_mut).map(|holder| holder.remove(field));
+            for (holder, field) in [
+                ("", "status"),
+                ("", "data"),
+                ("/metadata", "managedFields"),
+                ("/metadata", "annotations"),
+            ] {
+                object
+                    .pointer_mut(holder)
+                    .and_then(Value::as_object_mut)
+                    .map(|holder| holder.remove(field));
             }
             all.push(object);
         }

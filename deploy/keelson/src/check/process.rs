@@ -1,4 +1,5 @@
-//! The options that the components really run with: their command lines in /proc, over their configuration files.
+//! The options that the components really run with: their command lines in /proc, over their
+//! configuration files.
 
 use std::net::IpAddr;
 
@@ -28,18 +29,30 @@ impl Processes {
                 Error::new(format!("{} is not running", spec.name))
                     .hint("see `keelson status`, or start the cluster with `keelson up`")
             })?;
-            Ok(Process::new(spec.name, String::from_utf8_lossy(&line).split('\0')))
+            Ok(Process::new(
+                spec.name,
+                String::from_utf8_lossy(&line).split('\0'),
+            ))
         };
-        Ok(Self { all: plan::processes(cluster, layout, &host::facts()).into_iter().map(read).collect::<Result<_>>()? })
+        Ok(Self {
+            all: plan::processes(cluster, layout, &host::facts())
+                .into_iter()
+                .map(read)
+                .collect::<Result<_>>()?,
+        })
     }
 
     pub fn of(&self, kind: &'static str) -> impl Iterator<Item = &Process> {
-        self.all.iter().filter(move |process| process.kind() == kind)
+        self.all
+            .iter()
+            .filter(move |process| process.kind() == kind)
     }
 
     /// On a server only.
     pub fn one(&self, kind: &'static str) -> &Process {
-        self.of(kind).next().expect("a server's plan has every kind")
+        self.of(kind)
+            .next()
+            .expect("a server's plan has every kind")
     }
 }
 
@@ -60,23 +73,42 @@ pub trait FlagChecks {
 
 impl FlagChecks for Process {
     fn set(&self, flag: &str, value: &str) -> String {
-        format!("echo '{0}: {{{flag}: \"{value}\"}}' >{DROP_INS}/{0}-{flag}.yaml && keelson up", self.kind())
+        format!(
+            "echo '{0}: {{{flag}: \"{value}\"}}' >{DROP_INS}/{0}-{flag}.yaml && keelson up",
+            self.kind()
+        )
     }
 
     fn unset(&self, flag: &str) -> String {
-        format!("remove {flag} from the options of {} (see keelson config) and run keelson up", self.kind())
+        format!(
+            "remove {flag} from the options of {} (see keelson config) and run keelson up",
+            self.kind()
+        )
     }
 
     fn names_files(&self, flags: &[&str]) -> Outcome {
-        match flags.iter().find(|flag| !self.path(flag).is_some_and(|path| path.is_file())) {
-            Some(flag) => fail(format!("--{flag} of {} names no file", self.name), self.set(flag, "FILE")),
+        match flags
+            .iter()
+            .find(|flag| !self.path(flag).is_some_and(|path| path.is_file()))
+        {
+            Some(flag) => fail(
+                format!("--{flag} of {} names no file", self.name),
+                self.set(flag, "FILE"),
+            ),
             None => pass(format!("set by --{}", flags.join(" and --"))),
         }
     }
 
     fn is_on_loopback(&self, flag: &str) -> Outcome {
-        match self.get(flag).filter(|address| !address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())) {
-            Some(address) => fail(format!("{} listens on {address}", self.name), self.set(flag, "127.0.0.1")),
+        match self.get(flag).filter(|address| {
+            !address
+                .parse::<IpAddr>()
+                .is_ok_and(|address| address.is_loopback())
+        }) {
+            Some(address) => fail(
+                format!("{} listens on {address}", self.name),
+                self.set(flag, "127.0.0.1"),
+            ),
             None => pass("it listens on loopback"),
         }
     }

@@ -1,4 +1,5 @@
-//! The checks that can turn bad on a running machine, and that send nothing. `keelson why` gets them through `keelson status`.
+//! The checks that can turn bad on a running machine, and that send nothing. `keelson why` gets
+//! them through `keelson status`.
 
 use std::path::Path;
 
@@ -19,7 +20,13 @@ pub fn of_machine(cluster: &Cluster) -> Vec<Finding> {
     }
     all.retain(|outcome| outcome.status == Status::Fail);
     // A route that overlaps the ranges is only a warning, but takes the traffic of pods.
-    all.extend(Some(ranges(Some(cluster))).filter(|outcome| outcome.status == Status::Warn && !cluster.is_trial));
-    let typed = |it: Outcome| Finding::Machine { message: it.reason, next: it.remediation.unwrap_or_default() };
+    all.extend(
+        Some(ranges(Some(cluster)))
+            .filter(|outcome| outcome.status == Status::Warn && !cluster.is_trial),
+    );
+    let typed = |it: Outcome| Finding::Machine {
+        message: it.reason,
+        next: it.remediation.unwrap_or_default(),
+    };
     all.into_iter().map(typed).collect()
 }

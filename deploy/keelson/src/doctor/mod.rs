@@ -1,6 +1,8 @@
-//! `keelson doctor`: whether this machine can run a node. `up` and `join` run the same checks before they change anything.
+//! `keelson doctor`: whether this machine can run a node. `up` and `join` run the same checks
+//! before they change anything.
 //!
-//! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a warning.
+//! Only what certainly keeps every pod from starting is a failure. Whatever is uncertain is a
+//! warning.
 
 pub mod disks;
 pub mod findings;
@@ -29,56 +31,121 @@ use crate::check::{Outcome, Status, fail, pass, warn};
 /// No release is older than this (2025-01-01), so an earlier time is a clock that was never set.
 const EARLIEST: i64 = 1_735_689_600;
 const INOTIFY_LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
-/// This many suffice for the containers of a full node, and for what they and the machine watch themselves.
+/// This many suffice for the containers of a full node, and for what they and the machine watch
+/// themselves.
 const MIN_INOTIFY_INSTANCES: u64 = 1024;
 
 pub async fn doctor(layout: &Layout, binaries: &Path) -> Result<()> {
     host::need_root()?;
     let cluster = Cluster::load(layout)?;
     let is_witness = cluster.as_ref().is_some_and(|cluster| cluster.is_witness);
-    let check = if is_witness { host::check_witness } else { host::check };
-    let found = check(cluster.as_ref().map_or(binaries, |cluster| &cluster.binaries));
-    let mut all =
-        vec![("binaries", found.map_or_else(|error| Outcome::of(Status::Fail, &error), |_| pass("all are installed")))];
+    let check = if is_witness {
+        host::check_witness
+    } else {
+        host::check
+    };
+    let found = check(
+        cluster
+            .as_ref()
+            .map_or(binaries, |cluster| &cluster.binaries),
+    );
+    let mut all = vec![(
+        "binaries",
+        found.map_or_else(
+            |error| Outcome::of(Status::Fail, &error),
+            |_| pass("all are installed"),
+        ),
+    )];
     if is_witness {
         all.extend(checks_of_witness(layout, cluster.as_ref()));
         return show(&all);
     }
     all.extend(checks(layout, cluster.as_ref()));
     all.extend(host::find("runc").map(|binary| ("runc", runc(&binary))));
-    let will_be_raised = !supervisor::is_running(layout) && access(INOTIFY_LIMIT, AccessFlags::W_OK).is_ok();
-    all.push(("inotify", inotify(&std::fs::read_to_string(INOTIFY_LIMIT).unwrap_or_default(), will_be_raised)));
-    let nodes = cluster.as_ref().map(Cluster::node_names).unwrap_or_default();
+    let will_be_raised =
+        !supervisor::is_running(layout) && access(INOTIFY_LIMIT, AccessFlags::W_OK).is_ok();
+    all.push((
+        "inotify",
+        inotify(
+            &std::fs::read_to_string(INOTIFY_LIMIT).unwrap_or_default(),
+            will_be_raised,
+        ),
+    ));
+    let nodes = cluster
+        .as_ref()
+        .map(Cluster::node_names)
+        .unwrap_or_default();
     all.push(("sized volumes", sized::check(layout, &nodes)));
-    all.extend(volumes::check(layout, &nodes).into_iter().map(|outcome| ("volumes", outcome)));
+    all.extend(
+        volumes::check(layout, &nodes)
+            .into_iter()
+            .map(|outcome| ("volumes", outcome)),
+    );
     all.push(("address ranges", ranges(cluster.as_ref())));
-    all.extend(cluster.iter().filter(|cluster| cluster.ranges.has(Family::V6)).map(|cluster| ("IPv6", ipv6(cluster))));
-    all.extend(cluster.iter().map(|cluster| ("pod network", pod_network(cluster, Path::new(CNI_CONFIGURATIONS)))));
-    if let Some(cluster) = cluster.as_ref().filter(|cluster| !cluster.is_trial && supervisor::is_running(layout)) {
-        all.extend(firewall(layout, cluster).await.into_iter().map(|outcome| ("firewall", outcome)));
+    all.extend(
+        cluster
+            .iter()
+            .filter(|cluster| cluster.ranges.has(Family::V6))
+            .map(|cluster| ("IPv6", ipv6(cluster))),
+    );
+    all.extend(cluster.iter().map(|cluster| {
+        (
+            "pod network",
+            pod_network(cluster, Path::new(CNI_CONFIGURATIONS)),
+        )
+    }));
+    if let Some(cluster) = cluster
+        .as_ref()
+        .filter(|cluster| !cluster.is_trial && supervisor::is_running(layout))
+    {
+        all.extend(
+            firewall(layout, cluster)
+                .await
+                .into_iter()
+                .map(|outcome| ("firewall", outcome)),
+        );
         all.extend(pods::check(layout, cluster));
-        all.extend(paths::check(layout, cluster).await.into_iter().map(|outcome| ("between nodes", outcome)));
+        all.extend(
+            paths::check(layout, cluster)
+                .await
+                .into_iter()
+                .map(|outcome| ("between nodes", outcome)),
+        );
     }
     show(&all)
 }
 
 fn show(all: &[(&str, Outcome)]) -> Result<()> {
-    output::lines(all.iter().map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())))?;
-    match all.iter().filter(|(_, outcome)| outcome.status == Status::Fail).count() {
+    output::lines(
+        all.iter()
+            .map(|(name, outcome)| format!("{:<4} {name}: {outcome}", outcome.status.label())),
+    )?;
+    match all
+        .iter()
+        .filter(|(_, outcome)| outcome.status == Status::Fail)
+        .count()
+    {
         0 => Ok(()),
         failed => Err(Error::new(format!("{failed} check(s) failed"))),
     }
 }
 
-/// A failure keeps a new cluster from being created. One that exists is started in any case: nobody may be at the terminal.
+/// A failure keeps a new cluster from being created. One that exists is started in any case: nobody
+/// may be at the terminal.
 pub fn preflight(layout: &Layout, is_witness: bool) -> Result<()> {
     host::need_root()?;
     let cluster = Cluster::load(layout)?;
-    let checks = if is_witness { checks_of_witness } else { checks };
+    let checks = if is_witness {
+        checks_of_witness
+    } else {
+        checks
+    };
     for (name, outcome) in checks(layout, cluster.as_ref()) {
         match outcome.status {
             Status::Fail if cluster.is_none() => {
-                return Err(Error::new(outcome.reason).hint(outcome.remediation.unwrap_or_default()));
+                return Err(
+                    Error::new(outcome.reason).hint(outcome.remediation.unwrap_or_default())
+                );
             }
             Status::Fail | Status::Warn => say!("Warning ({name}): {outcome}"),
             Status::Pass | Status::NotApplicable => {}
@@ -88,8 +155,15 @@ pub fn preflight(layout: &Layout, is_witness: bool) -> Result<()> {
 }
 
 fn checks_of_witness(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outcome)> {
-    let mut all = vec![("ports", ports(layout, cluster)), ("clock", clock(jiff::Timestamp::now()))];
-    all.extend(disks::check(layout, &[], false).into_iter().map(|outcome| ("disk", outcome)));
+    let mut all = vec![
+        ("ports", ports(layout, cluster)),
+        ("clock", clock(jiff::Timestamp::now())),
+    ];
+    all.extend(
+        disks::check(layout, &[], false)
+            .into_iter()
+            .map(|outcome| ("disk", outcome)),
+    );
     all
 }
 
@@ -98,14 +172,24 @@ fn checks(layout: &Layout, cluster: Option<&Cluster>) -> Vec<(&'static str, Outc
     let mut all = vec![
         ("cgroups", cgroups(Path::new("/sys/fs/cgroup"))),
         ("kernel modules", modules()),
-        ("containerd", containerd(&host::printed(&host::facts().containerd, "--version"))),
+        (
+            "containerd",
+            containerd(&host::printed(&host::facts().containerd, "--version")),
+        ),
         ("ports", ports(layout, cluster)),
         ("clock", clock(jiff::Timestamp::now())),
         ("CA certificates", certificates()),
         ("SELinux", selinux()),
     ];
-    all.extend(disks::check(layout, &nodes, uses_overlayfs(layout, cluster)).into_iter().map(|it| ("disk", it)));
-    let obstacles = nodes.iter().filter(|_| cluster.is_some()).filter_map(|node| runtime::obstacle(layout, node));
+    all.extend(
+        disks::check(layout, &nodes, uses_overlayfs(layout, cluster))
+            .into_iter()
+            .map(|it| ("disk", it)),
+    );
+    let obstacles = nodes
+        .iter()
+        .filter(|_| cluster.is_some())
+        .filter_map(|node| runtime::obstacle(layout, node));
     all.extend(obstacles.map(|error| ("disk", Outcome::of(Status::Fail, &error))));
     all
 }
@@ -124,22 +208,33 @@ fn cgroups(top: &Path) -> Outcome {
              and reboot; in a container, delegate the controller to it",
         );
     }
-    match ["cpu", "pids"].into_iter().find(|controller| !has(controller)) {
+    match ["cpu", "pids"]
+        .into_iter()
+        .find(|controller| !has(controller))
+    {
         Some(missing) => warn(
             format!("the {missing} cgroup controller is not enabled"),
             "enable it, or delegate it to this container",
         ),
-        None => pass(format!("version {}, with memory, cpu and pids", if unified.is_some() { 2 } else { 1 })),
+        None => pass(format!(
+            "version {}, with memory, cpu and pids",
+            if unified.is_some() { 2 } else { 1 }
+        )),
     }
 }
 
 fn kernel_release() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned()
+    std::fs::read_to_string("/proc/sys/kernel/osrelease")
+        .unwrap_or_default()
+        .trim()
+        .to_owned()
 }
 
 /// Returns the kernel's lists of its built-in and its loadable modules. A container has none.
 fn module_lists() -> Option<String> {
-    let list = |name| std::fs::read_to_string(Path::new("/lib/modules").join(kernel_release()).join(name)).ok();
+    let list = |name| {
+        std::fs::read_to_string(Path::new("/lib/modules").join(kernel_release()).join(name)).ok()
+    };
     Some(list("modules.builtin")? + list("modules.dep")?.as_str())
 }
 
@@ -149,11 +244,16 @@ fn has_module(lists: &str, module: &str) -> bool {
 
 fn modules() -> Outcome {
     let Some(lists) = module_lists() else {
-        return Outcome { status: Status::NotApplicable, ..pass("this machine has no list of its kernel's modules") };
+        return Outcome {
+            status: Status::NotApplicable,
+            ..pass("this machine has no list of its kernel's modules")
+        };
     };
     let is_missing = |module: &&str| !has_module(&lists, module);
-    let missing: Vec<&str> =
-        ["overlay", "bridge", "veth", "nf_tables", "nf_nat", "vxlan"].into_iter().filter(is_missing).collect();
+    let missing: Vec<&str> = ["overlay", "bridge", "veth", "nf_tables", "nf_nat", "vxlan"]
+        .into_iter()
+        .filter(is_missing)
+        .collect();
     match missing.is_empty() {
         true => pass("overlay, bridge, veth, nftables, NAT and vxlan are available"),
         false => warn(
@@ -164,7 +264,10 @@ fn modules() -> Outcome {
 }
 
 fn major_and_minor(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.trim_start_matches('v').split('.').map(|number| number.parse().ok());
+    let mut numbers = version
+        .trim_start_matches('v')
+        .split('.')
+        .map(|number| number.parse().ok());
     numbers.next().flatten().zip(numbers.next().flatten())
 }
 
@@ -172,38 +275,57 @@ fn major_and_minor(version: &str) -> Option<(u32, u32)> {
 fn containerd(printed: &str) -> Outcome {
     let version = printed.split_whitespace().nth(2).unwrap_or_default();
     match major_and_minor(version) {
-        Some(numbers) if numbers < (1, 6) => {
-            warn(format!("version {version} is older than 1.6"), "install containerd 1.6 or newer")
-        }
+        Some(numbers) if numbers < (1, 6) => warn(
+            format!("version {version} is older than 1.6"),
+            "install containerd 1.6 or newer",
+        ),
         Some(_) => pass(format!("version {version}")),
-        None => Outcome { status: Status::NotApplicable, ..pass("its version is not known") },
+        None => Outcome {
+            status: Status::NotApplicable,
+            ..pass("its version is not known")
+        },
     }
 }
 
 fn runc(binary: &Path) -> Outcome {
     match host::printed(binary, "--version").lines().next() {
         Some(version) => pass(version),
-        None => {
-            fail(format!("`{} --version` fails, so no container can start", binary.display()), "install runc again")
-        }
+        None => fail(
+            format!(
+                "`{} --version` fails, so no container can start",
+                binary.display()
+            ),
+            "install runc again",
+        ),
     }
 }
 
 /// Checks the limit on inotify instances. The node agent raises it when it starts, if it may.
 fn inotify(limit: &str, will_be_raised: bool) -> Outcome {
     match limit.trim().parse::<u64>() {
-        Err(_) => Outcome { status: Status::NotApplicable, ..pass("its limit is not known") },
-        Ok(limit) if limit >= MIN_INOTIFY_INSTANCES => pass(format!("a user may have {limit} instances")),
-        Ok(limit) if will_be_raised => pass(format!("the node agent will raise the limit of {limit} instances")),
+        Err(_) => Outcome {
+            status: Status::NotApplicable,
+            ..pass("its limit is not known")
+        },
+        Ok(limit) if limit >= MIN_INOTIFY_INSTANCES => {
+            pass(format!("a user may have {limit} instances"))
+        }
+        Ok(limit) if will_be_raised => pass(format!(
+            "the node agent will raise the limit of {limit} instances"
+        )),
         Ok(limit) => warn(
-            format!("a user may have only {limit} instances, and on cgroup v2 each container takes one of root's"),
+            format!(
+                "a user may have only {limit} instances, and on cgroup v2 each container takes one of root's"
+            ),
             "run `sysctl -w fs.inotify.max_user_instances=8192`, and set it so in /etc/sysctl.d; for a container, do that on its host",
         ),
     }
 }
 
 fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
-    let Some(cluster) = cluster else { return pass("a new cluster takes a block of free ports") };
+    let Some(cluster) = cluster else {
+        return pass("a new cluster takes a block of free ports");
+    };
     let is_running = |name: &String| processes::Record::of_running(layout, name).is_some();
     let processes = plan::processes(cluster, layout, &host::facts());
     if supervisor::is_running(layout) || processes.iter().any(|process| is_running(&process.name)) {
@@ -218,7 +340,10 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     } else if cluster.network == Network::Host {
         needed.extend(ports.of_node());
     }
-    match needed.into_iter().find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err()) {
+    match needed
+        .into_iter()
+        .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_err())
+    {
         Some(port) => fail(
             format!("another process listens on port {port}"),
             format!("stop it; `ss -ltnp sport = :{port}` shows which"),
@@ -227,14 +352,23 @@ fn ports(layout: &Layout, cluster: Option<&Cluster>) -> Outcome {
     }
 }
 
-/// Whether the nodes have the default snapshotter. A new cluster's flags have not been read yet, so any mention of another counts.
+/// Whether the nodes have the default snapshotter. A new cluster's flags have not been read yet, so
+/// any mention of another counts.
 fn uses_overlayfs(layout: &Layout, cluster: Option<&Cluster>) -> bool {
     let more = files::entries(&layout.config_file().with_added_extension("d"));
-    let files = more.into_iter().chain([layout.main_config_file()]).filter_map(|file| files::text(&file).ok());
-    let stored = cluster.iter().flat_map(|cluster| cluster.extra_flags.values().flatten().cloned());
+    let files = more
+        .into_iter()
+        .chain([layout.main_config_file()])
+        .filter_map(|file| files::text(&file).ok());
+    let stored = cluster
+        .iter()
+        .flat_map(|cluster| cluster.extra_flags.values().flatten().cloned());
     let typed = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let names_another = |line: &str| line.contains("snapshotter") && !line.contains("overlayfs");
-    !files.chain(stored).chain(typed).any(|text| text.lines().any(names_another))
+    !files
+        .chain(stored)
+        .chain(typed)
+        .any(|text| text.lines().any(names_another))
 }
 
 fn clock(now: jiff::Timestamp) -> Outcome {
@@ -254,8 +388,13 @@ fn certificates() -> Outcome {
         "/etc/ssl/ca-bundle.pem",
         "/etc/ssl/cert.pem",
     ];
-    let named = ["SSL_CERT_FILE", "SSL_CERT_DIR"].into_iter().filter_map(|name| std::env::var(name).ok());
-    match named.chain(bundles.map(str::to_owned)).find(|bundle| Path::new(bundle).exists()) {
+    let named = ["SSL_CERT_FILE", "SSL_CERT_DIR"]
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok());
+    match named
+        .chain(bundles.map(str::to_owned))
+        .find(|bundle| Path::new(bundle).exists())
+    {
         Some(bundle) => pass(bundle),
         None => warn(
             "there are none, so no image can be pulled from a public registry",
@@ -277,7 +416,11 @@ fn selinux() -> Outcome {
 fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
     const OWN: &str = "10-keelson.conflist";
     let mut names = files::names(directory);
-    names.retain(|name| [".conf", ".conflist", ".json"].iter().any(|ending| name.ends_with(ending)));
+    names.retain(|name| {
+        [".conf", ".conflist", ".json"]
+            .iter()
+            .any(|ending| name.ends_with(ending))
+    });
     let (is_built_in, directory) = (cluster.networking.has(Part::Cni), directory.display());
     names.retain(|name| !(is_built_in && (name.contains("podman") || name.contains("nerdctl"))));
     match (is_built_in, names.first()) {
@@ -293,16 +436,24 @@ fn pod_network(cluster: &Cluster, directory: &Path) -> Outcome {
             "to use it in place of the built-in network: keelson down; keelson up --disable cni",
         ),
         (false, Some(name)) => pass(format!("{directory}/{name}")),
-        (false, None) => warn(format!("{directory} has no configuration"), "install a CNI plugin"),
+        (false, None) => warn(
+            format!("{directory} has no configuration"),
+            "install a CNI plugin",
+        ),
     }
 }
 
 async fn firewall(layout: &Layout, cluster: &Cluster) -> Vec<Outcome> {
     let problems = pod_traffic::problems(cluster).into_iter();
-    let mut outcomes = Vec::from_iter(problems.map(|problem| Outcome { status: Status::Warn, ..pass(problem) }));
+    let mut outcomes = Vec::from_iter(problems.map(|problem| Outcome {
+        status: Status::Warn,
+        ..pass(problem)
+    }));
     outcomes.extend(host_ports::check(layout, cluster).await);
     if outcomes.is_empty() {
-        outcomes.push(pass("the machine forwards, and no chain is known to reject the packets of pods"));
+        outcomes.push(pass(
+            "the machine forwards, and no chain is known to reject the packets of pods",
+        ));
     }
     outcomes
 }
@@ -311,7 +462,12 @@ fn ipv6(cluster: &Cluster) -> Outcome {
     if let Err(error) = host::need_ipv6() {
         return Outcome::of(Status::Fail, &error);
     }
-    match cluster.address.into_iter().chain(cluster.second_address).find(|address| address.is_ipv6()) {
+    match cluster
+        .address
+        .into_iter()
+        .chain(cluster.second_address)
+        .find(|address| address.is_ipv6())
+    {
         _ if cluster.network == Network::Namespaces => pass("it is enabled"),
         Some(address) => pass(format!("the node has {address}")),
         None => warn(
@@ -332,17 +488,24 @@ fn ranges(cluster: Option<&Cluster>) -> Outcome {
         let routes = host::routes()?;
         let ranges = match cluster {
             Some(cluster) => cluster.ranges,
-            None => Options::default().choose(&routes, host::Addresses::default().families(), 1, false)?,
+            None => Options::default().choose(
+                &routes,
+                host::Addresses::default().families(),
+                1,
+                false,
+            )?,
         };
         ranges.refuse_overlap(&routes).map(|()| ranges)
     };
     match evaluate() {
-        Ok(ranges) => {
-            pass(format!("the machine uses neither {} (pods) nor {} (Services)", ranges.pods, ranges.services))
-        }
+        Ok(ranges) => pass(format!(
+            "the machine uses neither {} (pods) nor {} (Services)",
+            ranges.pods, ranges.services
+        )),
         Err(error) if cluster.is_some() => Outcome {
             remediation: Some(
-                "remove or narrow that route, such as a VPN's: `ip route show table all` lists it".into(),
+                "remove or narrow that route, such as a VPN's: `ip route show table all` lists it"
+                    .into(),
             ),
             ..Outcome::of(Status::Warn, &error)
         },
@@ -358,31 +521,58 @@ mod tests {
     fn only_a_missing_memory_controller_is_a_failure_with_either_version_of_cgroups() {
         let status = |directories: &[&str], controllers: Option<&str>| {
             let top = tempfile::tempdir().expect("a directory");
-            directories.iter().for_each(|name| std::fs::create_dir(top.path().join(name)).expect("made"));
-            controllers
+            directories
                 .iter()
-                .for_each(|text| std::fs::write(top.path().join("cgroup.controllers"), text).expect("written"));
+                .for_each(|name| std::fs::create_dir(top.path().join(name)).expect("made"));
+            controllers.iter().for_each(|text| {
+                std::fs::write(top.path().join("cgroup.controllers"), text).expect("written")
+            });
             cgroups(top.path()).status
         };
-        assert_eq!(status(&["unified", "memory", "cpu", "pids"], None), Status::Pass);
+        assert_eq!(
+            status(&["unified", "memory", "cpu", "pids"], None),
+            Status::Pass
+        );
         assert_eq!(status(&["unified", "cpu", "pids"], None), Status::Fail);
-        assert_eq!(status(&[], Some("cpuset cpu io memory pids\n")), Status::Pass);
+        assert_eq!(
+            status(&[], Some("cpuset cpu io memory pids\n")),
+            Status::Pass
+        );
         assert_eq!(status(&[], Some("cpuset cpu io pids\n")), Status::Fail);
         assert_eq!(status(&[], Some("cpuset memory pids\n")), Status::Warn);
     }
 
     #[test]
     fn a_low_limit_on_inotify_is_a_warning_unless_the_agent_will_raise_it() {
-        let cases = [("128\n", false), ("128\n", true), ("1024\n", false), ("", false)];
+        let cases = [
+            ("128\n", false),
+            ("128\n", true),
+            ("1024\n", false),
+            ("", false),
+        ];
         let statuses = cases.map(|(limit, will_be_raised)| inotify(limit, will_be_raised).status);
-        assert_eq!(statuses, [Status::Warn, Status::Pass, Status::Pass, Status::NotApplicable]);
+        assert_eq!(
+            statuses,
+            [
+                Status::Warn,
+                Status::Pass,
+                Status::Pass,
+                Status::NotApplicable
+            ]
+        );
     }
 
     #[test]
     fn versions_and_times_are_compared() {
         for (printed, status) in [
-            ("containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1", Status::Pass),
-            ("containerd github.com/containerd/containerd/v2 v2.0.1 88aa2f5", Status::Pass),
+            (
+                "containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1",
+                Status::Pass,
+            ),
+            (
+                "containerd github.com/containerd/containerd/v2 v2.0.1 88aa2f5",
+                Status::Pass,
+            ),
             ("containerd containerd.io 1.4.13 9cc61520", Status::Warn),
             ("", Status::NotApplicable),
         ] {

@@ -1,4 +1,5 @@
-//! Hands the machine's volumes over to their standbys before it stops. That is a move, and so loses no write.
+//! Hands the machine's volumes over to their standbys before it stops. That is a move, and so loses
+//! no write.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,17 +23,21 @@ use crate::volume::claims::UNFINISHED;
 use crate::volume::moves::{Moves, bound_claim, claims_of};
 
 const POLL: Duration = Duration::from_millis(200);
-/// The other machines may have stopped already. But a slow machine is at its busiest while it shuts down, and to give up loses writes.
+/// The other machines may have stopped already. But a slow machine is at its busiest while it shuts
+/// down, and to give up loses writes.
 const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// A handover may take this long before its pods' grace period, and again after it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the nodes on which a volume stays that has a standby. The machine stops whatever fails here. `grace` limits each pod's
-/// grace period, in seconds.
+/// Returns the nodes on which a volume stays that has a standby. The machine stops whatever fails
+/// here. `grace` limits each pod's grace period, in seconds.
 pub async fn to_standbys(layout: &Layout, cluster: &Cluster, grace: u32) -> Vec<String> {
     let mut with_volumes = Vec::new();
     for node in cluster.node_names() {
-        let has_agent = !matches!(Record::find(layout, &plan::agent_process(&node)), Presence::Gone);
+        let has_agent = !matches!(
+            Record::find(layout, &plan::agent_process(&node)),
+            Presence::Gone
+        );
         if !has_agent || !Directory::of(layout, &node).0.exists() {
             continue;
         }
@@ -44,14 +49,22 @@ pub async fn to_standbys(layout: &Layout, cluster: &Cluster, grace: u32) -> Vec<
                     with_volumes.push(node);
                 }
             }
-            Err(error) => output::warn(format_args!("Warning: any volume that has a standby stays here: {error}")),
+            Err(error) => output::warn(format_args!(
+                "Warning: any volume that has a standby stays here: {error}"
+            )),
         }
     }
     with_volumes
 }
 
-/// Sends the standbys what the pods of these nodes have written up to their end, since the volumes may yet fail over.
-pub async fn send_last_writes(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, nodes: &[String]) {
+/// Sends the standbys what the pods of these nodes have written up to their end, since the volumes
+/// may yet fail over.
+pub async fn send_last_writes(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &plan::Facts,
+    nodes: &[String],
+) {
     for node in nodes {
         if daemon::update_standbys(layout, cluster, facts, node).await {
             say!("The standbys have all writes to the volumes that stay on {node}.");
@@ -64,7 +77,11 @@ pub async fn send_last_writes(layout: &Layout, cluster: &Cluster, facts: &plan::
 }
 
 /// Returns the node's volumes of which another machine has a copy that is not newer.
-async fn find_volumes(layout: &Layout, cluster: &Cluster, node: &str) -> Result<(Client, Vec<PersistentVolume>)> {
+async fn find_volumes(
+    layout: &Layout,
+    cluster: &Cluster,
+    node: &str,
+) -> Result<(Client, Vec<PersistentVolume>)> {
     let (client, own) = (api::client(layout)?, cluster.node_names());
     let mut volumes = paired_volumes(&client, node).await?;
     volumes.retain(|volume| {
@@ -91,7 +108,12 @@ async fn hand_over(
         // The move would otherwise stop the pods once more after the next start.
         for volume in paired_volumes(client, node).await? {
             if state_of(&volume).moves.request.as_deref() == Some(TO_STANDBY) {
-                in_time("cancel a move", API_TIMEOUT, annotate(client, &volume, json!({REQUEST: null}))).await?;
+                in_time(
+                    "cancel a move",
+                    API_TIMEOUT,
+                    annotate(client, &volume, json!({REQUEST: null})),
+                )
+                .await?;
             }
         }
         return Err(error);
@@ -100,7 +122,9 @@ async fn hand_over(
         let claims = volumes.iter().filter_map(bound_claim);
         await_successors(
             client,
-            claims.filter(|claim| moves.failed.iter().all(|(failed, _)| failed != claim)).collect(),
+            claims
+                .filter(|claim| moves.failed.iter().all(|(failed, _)| failed != claim))
+                .collect(),
         )
         .await;
     }
@@ -109,7 +133,9 @@ async fn hand_over(
 
 async fn paired_volumes(client: &Client, node: &str) -> Result<Vec<PersistentVolume>> {
     let own = ListOptions::labels(format!("{NODE}={node}"));
-    let mut volumes = in_time("list the volumes", API_TIMEOUT, client.all().list(&own)).await?.items;
+    let mut volumes = in_time("list the volumes", API_TIMEOUT, client.all().list(&own))
+        .await?
+        .items;
     volumes.retain(|volume| state_of(volume).pair.is_some());
     Ok(volumes)
 }
@@ -123,7 +149,8 @@ async fn follow(client: &Client, moves: &mut Moves<'_>, grace: u32) -> Result<()
             end_pods(client, moves, grace).await
         };
         let Ok(ending) = timeout_at(deadline, round).await else {
-            return Err(Error::new("the handover takes too long").listing(Vec::from_iter(moves.unfinished())));
+            return Err(Error::new("the handover takes too long")
+                .listing(Vec::from_iter(moves.unfinished())));
         };
         if let Ok(Some(longest)) = ending {
             let (began, known) = grace_ends.get_or_insert((Instant::now(), longest));
@@ -134,36 +161,59 @@ async fn follow(client: &Client, moves: &mut Moves<'_>, grace: u32) -> Result<()
     Ok(())
 }
 
-/// Deletes the pods that the moves wait for, since no PodDisruptionBudget keeps a machine running. Returns their longest grace period.
+/// Deletes the pods that the moves wait for, since no PodDisruptionBudget keeps a machine running.
+/// Returns their longest grace period.
 async fn end_pods(client: &Client, moves: &Moves<'_>, grace: u32) -> Result<Option<Duration>> {
     let mut longest = None;
     let unfinished = format!("spec.nodeName={},{UNFINISHED}", moves.node);
-    for pod in pods(client, &unfinished).await?.iter().filter(|pod| moves.await_pods(&claims_of(pod))) {
-        let own = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+    for pod in pods(client, &unfinished)
+        .await?
+        .iter()
+        .filter(|pod| moves.await_pods(&claims_of(pod)))
+    {
+        let own = pod
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.termination_grace_period_seconds);
         let (seconds, metadata) = (own.unwrap_or(i64::MAX).min(grace.into()), &pod.metadata);
-        if metadata.deletion_grace_period_seconds.is_none_or(|present| present > seconds) {
-            let [namespace, name, uid] =
-                [&metadata.namespace, &metadata.name, &metadata.uid].map(|it| it.as_deref().unwrap_or_default());
+        if metadata
+            .deletion_grace_period_seconds
+            .is_none_or(|present| present > seconds)
+        {
+            let [namespace, name, uid] = [&metadata.namespace, &metadata.name, &metadata.uid]
+                .map(|it| it.as_deref().unwrap_or_default());
             let how = DeleteOptions::of_uid(uid).grace_period_seconds(seconds);
-            in_time("delete a pod", API_TIMEOUT, client.namespaced::<Pod>(namespace).delete(name, &how)).await?;
+            in_time(
+                "delete a pod",
+                API_TIMEOUT,
+                client.namespaced::<Pod>(namespace).delete(name, &how),
+            )
+            .await?;
         }
         longest = longest.max(Some(Duration::from_secs(seconds.unsigned_abs())));
     }
     Ok(longest)
 }
 
-/// Keeps this server up for a while, since the pods with these claims may need its controllers to get Ready.
+/// Keeps this server up for a while, since the pods with these claims may need its controllers to
+/// get Ready.
 async fn await_successors(client: &Client, claims: Vec<String>) {
     let is_starting = |pod: &Pod| {
-        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let mut conditions = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
         claims_of(pod).iter().any(|claim| claims.contains(claim))
             && !conditions.any(|it| it.type_ == "Ready" && it.status == "True")
     };
     let deadline = Instant::now() + STEP_TIMEOUT;
-    for namespace in BTreeSet::from_iter(claims.iter().filter_map(|claim| claim.split('/').next())) {
+    for namespace in BTreeSet::from_iter(claims.iter().filter_map(|claim| claim.split('/').next()))
+    {
         let unfinished = format!("metadata.namespace={namespace},{UNFINISHED}");
         while Instant::now() < deadline
-            && pods(client, &unfinished).await.is_ok_and(|pods| pods.iter().any(is_starting))
+            && pods(client, &unfinished)
+                .await
+                .is_ok_and(|pods| pods.iter().any(is_starting))
         {
             sleep(POLL).await;
         }
@@ -171,5 +221,11 @@ async fn await_successors(client: &Client, claims: Vec<String>) {
 }
 
 async fn pods(client: &Client, fields: &str) -> Result<Vec<Pod>> {
-    Ok(in_time("list the pods", API_TIMEOUT, client.all().list(&ListOptions::fields(fields))).await?.items)
+    Ok(in_time(
+        "list the pods",
+        API_TIMEOUT,
+        client.all().list(&ListOptions::fields(fields)),
+    )
+    .await?
+    .items)
 }

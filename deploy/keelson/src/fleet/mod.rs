@@ -1,4 +1,5 @@
-//! The commands that change or query many machines. The servers' side of them is in `keelson_fleet`.
+//! The commands that change or query many machines. The servers' side of them is in
+//! `keelson_fleet`.
 
 pub mod commands;
 mod progress;

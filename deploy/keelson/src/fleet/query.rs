@@ -1,7 +1,7 @@
 //! `status`, `logs`, `doctor` and `support` for other machines.
 //!
-//! Root on a server calls the machines directly. Anybody else asks the API server, which authorizes the query and has its
-//! supervisor run `keelson fleet query`. No such query can change a machine.
+//! Root on a server calls the machines directly. Anybody else asks the API server, which authorizes
+//! the query and has its supervisor run `keelson fleet query`. No such query can change a machine.
 
 use std::path::PathBuf;
 
@@ -41,7 +41,8 @@ impl Selection {
 pub struct Elsewhere {
     #[command(flatten)]
     pub selection: Selection,
-    /// Kubeconfig for --machine and --cluster [default: the files in KUBECONFIG; for root, the cluster of this server; ~/.kube/config]
+    /// Kubeconfig for --machine and --cluster [default: the files in KUBECONFIG; for root, the
+    /// cluster of this server; ~/.kube/config]
     #[arg(long, value_name = "FILE", requires = "machines")]
     kubeconfig: Option<PathBuf>,
     /// Context of the kubeconfig [default: its current context]
@@ -55,10 +56,12 @@ pub enum Route {
 }
 
 impl Route {
-    /// Chooses the direct route on a server, and otherwise the API. `own` is the cluster on this machine, if that is the one which
-    /// is meant.
+    /// Chooses the direct route on a server, and otherwise the API. `own` is the cluster on this
+    /// machine, if that is the one which is meant.
     pub async fn new(own: Option<Layout>, options: &keelson_remote::Options) -> Result<Route> {
-        match own.filter(|layout| matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_server())) {
+        match own.filter(
+            |layout| matches!(Cluster::load(layout), Ok(Some(cluster)) if cluster.is_server()),
+        ) {
             Some(layout) => Ok(Route::Direct(layout)),
             None => Ok(Route::Api(Box::new(Remote::connect(options).await?))),
         }
@@ -68,7 +71,12 @@ impl Route {
         let response = match self {
             Route::Direct(layout) => execute(layout, query).await?,
             Route::Api(remote) => {
-                remote.get(&keelson_path("machines", &[("query", &json!(query).to_string())])).await?
+                remote
+                    .get(&keelson_path(
+                        "machines",
+                        &[("query", &json!(query).to_string())],
+                    ))
+                    .await?
             }
         };
         serde_json::from_value(response).map_err(|error| Error::tried("read the response", error))
@@ -95,14 +103,29 @@ impl Route {
 impl Elsewhere {
     async fn route(&self, layout: Layout) -> Result<Route> {
         let (kubeconfig, context) = (self.kubeconfig.clone(), self.context.clone());
-        let options = keelson_remote::Options { kubeconfig, context, ..keelson_remote::Options::default() };
+        let options = keelson_remote::Options {
+            kubeconfig,
+            context,
+            ..keelson_remote::Options::default()
+        };
         Route::new((!options.names_a_cluster()).then_some(layout), &options).await
     }
 
     pub async fn status(&self, layout: Layout, format: Format) -> Result<()> {
         match self.selection.cluster {
-            true => show_overview(self.route(layout).await?.ask(Query::Overview).await?, format),
-            false => self.show(layout, Inspection::Status { json: format == Format::Json }).await,
+            true => show_overview(
+                self.route(layout).await?.ask(Query::Overview).await?,
+                format,
+            ),
+            false => {
+                self.show(
+                    layout,
+                    Inspection::Status {
+                        json: format == Format::Json,
+                    },
+                )
+                .await
+            }
         }
     }
 
@@ -112,36 +135,68 @@ impl Elsewhere {
         let (mut responses, mut failed) = (route.inspect(&self.selection, what).await?, Vec::new());
         while let Some((name, response)) = responses.next().await {
             let printed = match response {
-                Err(error) if self.selection.cluster => {
-                    Printed { succeeded: false, stdout: String::new(), stderr: error.to_string() }
-                }
+                Err(error) if self.selection.cluster => Printed {
+                    succeeded: false,
+                    stdout: String::new(),
+                    stderr: error.to_string(),
+                },
                 response => response?,
             };
             // With its name before each line, no machine can speak for another.
-            let prefix = if self.selection.cluster { format!("{name} | ") } else { String::new() };
+            let prefix = if self.selection.cluster {
+                format!("{name} | ")
+            } else {
+                String::new()
+            };
             output::lines(printed.stdout.lines().map(|line| format!("{prefix}{line}")))?;
-            printed.stderr.lines().for_each(|line| output::warn(format_args!("{prefix}{line}")));
+            printed
+                .stderr
+                .lines()
+                .for_each(|line| output::warn(format_args!("{prefix}{line}")));
             failed.extend((!printed.succeeded).then_some(name));
         }
         if failed.is_empty() {
             Ok(())
         } else {
-            Err(Error::new(format!("the command has failed on {}", failed.join(", "))))
+            Err(Error::new(format!(
+                "the command has failed on {}",
+                failed.join(", ")
+            )))
         }
     }
 }
 
 fn show_overview(overview: Overview, format: Format) -> Result<()> {
     let cells = |row: &Row| {
-        let [version, settings] = [&row.version, &row.settings].map(|it| it.as_deref().unwrap_or("-").to_owned());
+        let [version, settings] =
+            [&row.version, &row.settings].map(|it| it.as_deref().unwrap_or("-").to_owned());
         let role = format!("{:?}", row.role).to_lowercase();
-        [row.name.clone(), role, row.address.clone(), version, settings, row.state.clone()]
+        [
+            row.name.clone(),
+            role,
+            row.address.clone(),
+            version,
+            settings,
+            row.state.clone(),
+        ]
     };
-    let heading = ["MACHINE", "ROLE", "ADDRESS", "VERSION", "SHARED SETTINGS", "STATE"];
+    let heading = [
+        "MACHINE",
+        "ROLE",
+        "ADDRESS",
+        "VERSION",
+        "SHARED SETTINGS",
+        "STATE",
+    ];
     let table = output::table(heading, overview.machines.iter().map(cells));
     match format {
         Format::Json => output::json(&overview)?,
-        Format::Text => output::lines(table.iter().chain(&overview.differences).chain(&overview.rollouts))?,
+        Format::Text => output::lines(
+            table
+                .iter()
+                .chain(&overview.differences)
+                .chain(&overview.rollouts),
+        )?,
     }
     match overview.problems.len() {
         0 => Ok(()),

@@ -32,17 +32,25 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
     }
     down::stop(layout, grace).await?;
     if has_stopped_old && is_server_still_keelson(&record).await {
-        say!("\nThis machine has stopped. Go back on the first server, and then type this command here once more.");
+        say!(
+            "\nThis machine has stopped. Go back on the first server, and then type this command here once more."
+        );
         return Ok(());
     }
     let mut progress = Progress::unnumbered();
     progress
-        .step("Moving the volumes back", async { record.volumes.iter().try_for_each(directories::give_back) })
+        .step("Moving the volumes back", async {
+            record.volumes.iter().try_for_each(directories::give_back)
+        })
         .await?;
     set_other_volumes_aside(layout, &record)?;
     // With the configuration goes the guard that keeps the old unit from starting.
-    progress.step("Removing Keelson's cluster", down::remove(layout)).await?;
-    let Some(old) = &record.old else { return Ok(()) };
+    progress
+        .step("Removing Keelson's cluster", down::remove(layout))
+        .await?;
+    let Some(old) = &record.old else {
+        return Ok(());
+    };
     if !record.cordoned.is_empty() {
         say!("The old cluster may need its other servers to start. Type this command on them now.");
     }
@@ -56,26 +64,44 @@ pub async fn go_back(layout: &Layout, mut record: Record, grace: u32) -> Result<
         source::set_unschedulable(&api, &record.cordoned, false).await
     };
     let remedy = |error: Error| {
-        error.hint("Keelson is gone and the volumes are back: check the old unit, and uncordon its nodes")
+        error.hint(
+            "Keelson is gone and the volumes are back: check the old unit, and uncordon its nodes",
+        )
     };
-    progress.step(&format!("Starting {}", old.name()), started).await.map_err(remedy)?;
-    say!("\nThe volumes have all that was written since the import. The objects are as they were before it,");
+    progress
+        .step(&format!("Starting {}", old.name()), started)
+        .await
+        .map_err(remedy)?;
+    say!(
+        "\nThe volumes have all that was written since the import. The objects are as they were before it,"
+    );
     say!("so Jobs that have run meanwhile may run again.");
     Ok(())
 }
 
-/// Whether this machine has followed a server that still runs Keelson. The old kubelet would connect to that, and keep its paths for
-/// the volumes even after the server has gone back.
+/// Whether this machine has followed a server that still runs Keelson. The old kubelet would
+/// connect to that, and keep its paths for the volumes even after the server has gone back.
 async fn is_server_still_keelson(record: &Record) -> bool {
-    let (Some(old), Some(server)) = (&record.old, &record.server) else { return false };
-    let version = async { source::connect_as_kubelet(old, server).await?.get::<Value>("/version").await };
-    version.await.is_ok_and(|version| text(&version, "/gitVersion").contains("keelson"))
+    let (Some(old), Some(server)) = (&record.old, &record.server) else {
+        return false;
+    };
+    let version = async {
+        source::connect_as_kubelet(old, server)
+            .await?
+            .get::<Value>("/version")
+            .await
+    };
+    version
+        .await
+        .is_ok_and(|version| text(&version, "/gitVersion").contains("keelson"))
 }
 
 fn require_a_way_back(record: &Record) -> Result<()> {
     if record.old.as_ref().is_some_and(|old| !old.is_installed()) {
-        return Err(Error::new("the old cluster has been uninstalled, so there is no way back")
-            .hint("type `keelson import --confirm`"));
+        return Err(
+            Error::new("the old cluster has been uninstalled, so there is no way back")
+                .hint("type `keelson import --confirm`"),
+        );
     }
     let lacks_its_note = |volume: &&Volume| record.phase == Phase::Running && !volume.old.is_file();
     if let Some(Volume { name, old, .. }) = record.volumes.iter().find(lacks_its_note) {
@@ -85,44 +111,85 @@ fn require_a_way_back(record: &Record) -> Result<()> {
         ))
         .hint("mount that disk; or to put the volume there all the same, create an empty file at that path"));
     }
-    directories::require_room(record.volumes.iter().map(|volume| (&*volume.new, &*volume.old)), 0)?;
-    match record.volumes.iter().find(|volume| !directories::is_here(volume)) {
-        Some(volume) => Err(Error::new(format!("the volume {} has been moved, converted or deleted", volume.name))
-            .hint(format!("move it back, or put its files into a directory at {}", quoted(volume.new.display())))),
+    directories::require_room(
+        record
+            .volumes
+            .iter()
+            .map(|volume| (&*volume.new, &*volume.old)),
+        0,
+    )?;
+    match record
+        .volumes
+        .iter()
+        .find(|volume| !directories::is_here(volume))
+    {
+        Some(volume) => Err(Error::new(format!(
+            "the volume {} has been moved, converted or deleted",
+            volume.name
+        ))
+        .hint(format!(
+            "move it back, or put its files into a directory at {}",
+            quoted(volume.new.display())
+        ))),
         None => Ok(()),
     }
 }
 
-/// Keeps the two clusters from running the same pods. If no API server responds, the user knows best.
+/// Keeps the two clusters from running the same pods. If no API server responds, the user knows
+/// best.
 async fn leave(layout: &Layout, record: &Record) -> Result<()> {
-    let all = async { api::nodes(&api::client(layout)?).await }.await.unwrap_or_default();
+    let all = async { api::nodes(&api::client(layout)?).await }
+        .await
+        .unwrap_or_default();
     if record.server.is_some() {
-        if all.iter().any(|node| annotation(&node.metadata, CONFIRMED).is_some()) {
-            return Err(Error::new("the first server has confirmed the import, so there is no cluster to go back to")
-                .hint("type `keelson import --confirm`"));
+        if all
+            .iter()
+            .any(|node| annotation(&node.metadata, CONFIRMED).is_some())
+        {
+            return Err(Error::new(
+                "the first server has confirmed the import, so there is no cluster to go back to",
+            )
+            .hint("type `keelson import --confirm`"));
         }
-        if let Err(error) = machine::patch_own_node(layout, &record.node, |node| Some(nodes::hold(node))).await {
+        if let Err(error) =
+            machine::patch_own_node(layout, &record.node, |node| Some(nodes::hold(node))).await
+        {
             output::warn(format_args!("Warning: {error}"));
         }
         return Ok(());
     }
-    let ready = all.iter().filter(|node| is_ready(node)).map(|node| json!(node));
-    match Vec::from_iter(ready.filter(|node| meta::name(node) != record.node && !nodes::is_waiting(node))).first() {
-        Some(node) => Err(Error::new(format!("the node {} still runs Keelson", meta::name(node)))
-            .hint("go back there first, or stop it with `keelson down`")),
+    let ready = all
+        .iter()
+        .filter(|node| is_ready(node))
+        .map(|node| json!(node));
+    match Vec::from_iter(
+        ready.filter(|node| meta::name(node) != record.node && !nodes::is_waiting(node)),
+    )
+    .first()
+    {
+        Some(node) => Err(
+            Error::new(format!("the node {} still runs Keelson", meta::name(node)))
+                .hint("go back there first, or stop it with `keelson down`"),
+        ),
         None => Ok(()),
     }
 }
 
-/// The old cluster does not know the claims that were made since the import, and their data must not go with Keelson's files.
+/// The old cluster does not know the claims that were made since the import, and their data must
+/// not go with Keelson's files.
 fn set_other_volumes_aside(layout: &Layout, record: &Record) -> Result<()> {
     let (folder, aside) = (
         directories::folder(layout, &record.node),
-        layout.state().with_file_name(format!("keelson-volumes-{}", record.id)),
+        layout
+            .state()
+            .with_file_name(format!("keelson-volumes-{}", record.id)),
     );
     if directories::has_data(&folder) {
         directories::move_tree(&folder, &aside)?;
-        say!("The volumes that the old cluster does not know are in {}.", aside.display());
+        say!(
+            "The volumes that the old cluster does not know are in {}.",
+            aside.display()
+        );
     }
     Ok(())
 }
@@ -130,18 +197,24 @@ fn set_other_volumes_aside(layout: &Layout, record: &Record) -> Result<()> {
 pub async fn confirm(layout: &Layout, mut record: Record) -> Result<()> {
     if record.phase != Phase::Running || !processes::supervisor::is_running(layout) {
         return Err(
-            Error::new("the import is not finished, or its cluster is stopped").hint("type `keelson import` again")
+            Error::new("the import is not finished, or its cluster is stopped")
+                .hint("type `keelson import` again"),
         );
     }
     if record.server.is_none() {
-        let mark = |_: &Value| Some(json!({ "metadata": { "annotations": { CONFIRMED: "true" } } }));
+        let mark =
+            |_: &Value| Some(json!({ "metadata": { "annotations": { CONFIRMED: "true" } } }));
         machine::patch_own_node(layout, &record.node, mark).await?;
     }
     if let Some(old) = record.old.as_ref().filter(|old| old.is_installed()) {
         old.disable()?;
         let left = machine::left_behind(old, &record.volumes);
         if left.is_empty() {
-            say!("You can now remove {} from this machine: {}", old.name(), old.uninstaller());
+            say!(
+                "You can now remove {} from this machine: {}",
+                old.name(),
+                old.uninstaller()
+            );
         } else {
             say!(
                 "{} deletes these. Before you run it, move what you need, and change the pods that use it:",

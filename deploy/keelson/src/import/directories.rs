@@ -1,7 +1,9 @@
-//! Moves a volume's directory from the old cluster to Keelson, and back. Each move may be repeated after a power cut.
+//! Moves a volume's directory from the old cluster to Keelson, and back. Each move may be repeated
+//! after a power cut.
 //!
-//! There is only ever one copy that a pod could use. A file takes the directory's old place, so that a kubelet that starts by mistake
-//! cannot create an empty one, and an uninstaller deletes only that file.
+//! There is only ever one copy that a pod could use. A file takes the directory's old place, so
+//! that a kubelet that starts by mistake cannot create an empty one, and an uninstaller deletes
+//! only that file.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -35,14 +37,20 @@ pub fn folder(layout: &Layout, node: &str) -> PathBuf {
 
 /// Returns the innermost directory of a path that exists.
 fn existing(path: &Path) -> &Path {
-    path.ancestors().find(|above| above.exists()).unwrap_or(path)
+    path.ancestors()
+        .find(|above| above.exists())
+        .unwrap_or(path)
 }
 
-/// Returns the bytes that are available, and those in all, on the file system that has or would have this path.
+/// Returns the bytes that are available, and those in all, on the file system that has or would
+/// have this path.
 pub fn room(path: &Path) -> Result<(u64, u64)> {
-    let disk =
-        nix::sys::statvfs::statvfs(existing(path)).map_err(|error| Error::file("examine", path, error.into()))?;
-    Ok((disk.blocks_available() * disk.fragment_size(), disk.blocks() * disk.fragment_size()))
+    let disk = nix::sys::statvfs::statvfs(existing(path))
+        .map_err(|error| Error::file("examine", path, error.into()))?;
+    Ok((
+        disk.blocks_available() * disk.fragment_size(),
+        disk.blocks() * disk.fragment_size(),
+    ))
 }
 
 /// Makes a directory's whole file system durable.
@@ -51,19 +59,25 @@ pub fn sync_disk(path: &Path) -> Result<()> {
     nix::unistd::syncfs(directory).map_err(|error| Error::file("sync", path, error.into()))
 }
 
-/// Checks that the directories can move, and reports what has to be copied. Drops the volumes that have no directory.
+/// Checks that the directories can move, and reports what has to be copied. Drops the volumes that
+/// have no directory.
 pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
     for Volume { name, old, .. } in volumes.extract_if(.., |volume| !volume.old.is_dir()) {
-        report
-            .problems
-            .insert(format!("The volume {name} has no directory at {}, so its pods will wait.", old.display()));
+        report.problems.insert(format!(
+            "The volume {name} has no directory at {}, so its pods will wait.",
+            old.display()
+        ));
     }
     let mounts = Table::read()?;
-    if let Some(Volume { name, old, .. }) =
-        volumes.iter().find(|it| it.old.is_symlink() || mounts.within(&it.old).next().is_some())
+    if let Some(Volume { name, old, .. }) = volumes
+        .iter()
+        .find(|it| it.old.is_symlink() || mounts.within(&it.old).next().is_some())
     {
-        return Err(Error::new(format!("the volume {name} cannot move: {} is a link or has mounts", old.display()))
-            .hint("stop its pods, and put its files into a plain directory at that path"));
+        return Err(Error::new(format!(
+            "the volume {name} cannot move: {} is a link or has mounts",
+            old.display()
+        ))
+        .hint("stop its pods, and put its files into a plain directory at that path"));
     }
     // With less than a tenth free, the node would evict its pods.
     let to_copy = require_room(volumes.iter().map(|it| (&*it.old, &*it.new)), 10)?;
@@ -76,26 +90,45 @@ pub fn check(volumes: &mut Vec<Volume>, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless each disk has room for the directories that moves would copy to it, and `spare_percent` of it stay free. Returns the
-/// bytes to copy.
-pub fn require_room<'a>(moves: impl Iterator<Item = (&'a Path, &'a Path)>, spare_percent: u64) -> Result<u64> {
+/// Fails unless each disk has room for the directories that moves would copy to it, and
+/// `spare_percent` of it stay free. Returns the bytes to copy.
+pub fn require_room<'a>(
+    moves: impl Iterator<Item = (&'a Path, &'a Path)>,
+    spare_percent: u64,
+) -> Result<u64> {
     let (mounts, mut by_disk) = (Table::read()?, HashMap::new());
     // A rename crosses neither a mount nor a subvolume.
     let disk_of = |path| {
-        (mounts.holder(existing(path)).map(|mount| &mount.point), existing(path).metadata().ok().map(|it| it.dev()))
+        (
+            mounts.holder(existing(path)).map(|mount| &mount.point),
+            existing(path).metadata().ok().map(|it| it.dev()),
+        )
     };
     for (from, to) in moves.filter(|(from, to)| from.is_dir() && disk_of(from) != disk_of(to)) {
         // It fails if a file goes while it counts, and prints the sum all the same.
-        let counted = std::process::Command::new("du").args(["-sxB1", "--"]).arg(from).output();
-        let counted = counted.map_err(|error| Error::tried("run du", error))?.stdout;
-        let size = String::from_utf8_lossy(&counted).split('\t').next().and_then(|size| size.parse::<u64>().ok());
+        let counted = std::process::Command::new("du")
+            .args(["-sxB1", "--"])
+            .arg(from)
+            .output();
+        let counted = counted
+            .map_err(|error| Error::tried("run du", error))?
+            .stdout;
+        let size = String::from_utf8_lossy(&counted)
+            .split('\t')
+            .next()
+            .and_then(|size| size.parse::<u64>().ok());
         let sum = by_disk.entry(disk_of(to)).or_insert(0);
         *sum += size.ok_or_else(|| Error::new(format!("du cannot measure {}", from.display())))?;
         let (available, whole) = room(to)?;
         if *sum + whole / 100 * spare_percent > available {
-            let (size, disk) = (output::size(*sum), existing(to.parent().unwrap_or(to)).display());
-            return Err(Error::new(format!("the disk of {disk} has no room for {size} of volumes from another disk"))
-                .hint("make room there, and type the command again"));
+            let (size, disk) = (
+                output::size(*sum),
+                existing(to.parent().unwrap_or(to)).display(),
+            );
+            return Err(Error::new(format!(
+                "the disk of {disk} has no room for {size} of volumes from another disk"
+            ))
+            .hint("make room there, and type the command again"));
         }
     }
     Ok(by_disk.values().sum())
@@ -106,26 +139,40 @@ pub fn adopt(volume: &Volume) -> Result<()> {
         refuse_users(&volume.old)?;
         move_tree(&volume.old, &volume.new)?;
     }
-    let note = format!("`keelson import` has moved this volume to {}.\n", volume.new.display());
+    let note = format!(
+        "`keelson import` has moved this volume to {}.\n",
+        volume.new.display()
+    );
     files::write(&volume.old, note.as_bytes(), 0o644)
 }
 
 /// Whether [`give_back`] will find the volume's data.
 pub fn is_here(volume: &Volume) -> bool {
-    [&volume.old, &volume.new, &sibling(&volume.old, COPIED), &sibling(&volume.new, COPIED)]
-        .iter()
-        .any(|it| it.is_dir())
+    [
+        &volume.old,
+        &volume.new,
+        &sibling(&volume.old, COPIED),
+        &sibling(&volume.new, COPIED),
+    ]
+    .iter()
+    .any(|it| it.is_dir())
 }
 
-/// Whether a node's [`folder`] has volumes, or a move of it was cut short. Its hidden entries count only if they hold a file.
+/// Whether a node's [`folder`] has volumes, or a move of it was cut short. Its hidden entries count
+/// only if they hold a file.
 pub fn has_data(folder: &Path) -> bool {
     fn has_files(path: &Path) -> bool {
         !path.is_dir()
             || path.is_symlink()
-            || files::all_names(path).map_or(true, |names| names.iter().any(|it| has_files(&path.join(it))))
+            || files::all_names(path).map_or(true, |names| {
+                names.iter().any(|it| has_files(&path.join(it)))
+            })
     }
-    let is_data = |name: &OsString| !name.as_encoded_bytes().starts_with(b".") || has_files(&folder.join(name));
-    sibling(folder, COPIED).exists() || files::all_names(folder).map_or(true, |names| names.iter().any(is_data))
+    let is_data = |name: &OsString| {
+        !name.as_encoded_bytes().starts_with(b".") || has_files(&folder.join(name))
+    };
+    sibling(folder, COPIED).exists()
+        || files::all_names(folder).map_or(true, |names| names.iter().any(is_data))
 }
 
 pub fn give_back(volume: &Volume) -> Result<()> {
@@ -144,37 +191,67 @@ const DRAFT: &str = "importing";
 const COPIED: &str = "copied";
 
 fn sibling(path: &Path, ending: &str) -> PathBuf {
-    path.with_file_name(format!(".{}.{ending}", path.file_name().unwrap_or_default().display()))
+    path.with_file_name(format!(
+        ".{}.{ending}",
+        path.file_name().unwrap_or_default().display()
+    ))
 }
 
-/// Renames a directory, or copies it with all attributes to another file system and then removes it.
+/// Renames a directory, or copies it with all attributes to another file system and then removes
+/// it.
 pub fn move_tree(from: &Path, to: &Path) -> Result<()> {
     let (draft, copied) = (sibling(to, DRAFT), sibling(from, COPIED));
-    let remove =
-        |tree: &Path| run("rm", ["-rf".as_ref(), "--one-file-system".as_ref(), tree.as_os_str()], None).map(drop);
+    let remove = |tree: &Path| {
+        run(
+            "rm",
+            [
+                "-rf".as_ref(),
+                "--one-file-system".as_ref(),
+                tree.as_os_str(),
+            ],
+            None,
+        )
+        .map(drop)
+    };
     if files::exists(from)? {
         if files::exists(to)? {
-            return Err(Error::new(format!("both {} and {} exist", from.display(), to.display()))
-                .hint("move away the one that does not have the data, and type the command again"));
+            return Err(Error::new(format!(
+                "both {} and {} exist",
+                from.display(),
+                to.display()
+            ))
+            .hint("move away the one that does not have the data, and type the command again"));
         }
         match Durable.rename(from, to) {
             Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
             renamed => return renamed.map_err(|error| Error::file("move", from, error)),
         }
         remove(&draft)?;
-        let options = ["--archive", "--preserve=xattr", "--reflink=auto", "--sparse=auto"].map(AsRef::as_ref);
-        if let Err(error) = run("cp", options.into_iter().chain([from.as_os_str(), draft.as_os_str()]), None) {
-            return remove(&draft)
-                .and(Err(error.hint("the volume is unchanged: remove the cause, and type the command again")));
+        let options = [
+            "--archive",
+            "--preserve=xattr",
+            "--reflink=auto",
+            "--sparse=auto",
+        ]
+        .map(AsRef::as_ref);
+        if let Err(error) = run(
+            "cp",
+            options
+                .into_iter()
+                .chain([from.as_os_str(), draft.as_os_str()]),
+            None,
+        ) {
+            return remove(&draft).and(Err(
+                error.hint("the volume is unchanged: remove the cause, and type the command again")
+            ));
         }
         sync_disk(&draft)?;
         files::rename(from, &copied)?;
     }
     if !files::exists(to)? {
         if !files::exists(&copied)? {
-            return Err(
-                Error::new(format!("{} is gone", from.display())).hint("mount its disk, and type the command again")
-            );
+            return Err(Error::new(format!("{} is gone", from.display()))
+                .hint("mount its disk, and type the command again"));
         }
         files::rename(&draft, to)?;
     }
@@ -183,18 +260,34 @@ pub fn move_tree(from: &Path, to: &Path) -> Result<()> {
 
 /// Fails if a container has the directory mounted, which the old cluster's stop has not reached.
 fn refuse_users(directory: &Path) -> Result<()> {
-    // The private mounts of other services may have copies of the kubelet's, through which nothing writes.
+    // The private mounts of other services may have copies of the kubelet's, through which nothing
+    // writes.
     let shows_it = |mount: &Mount| {
-        mount.root.file_name() == directory.file_name() && !mount.point.to_string_lossy().contains("/kubelet/")
+        mount.root.file_name() == directory.file_name()
+            && !mount.point.to_string_lossy().contains("/kubelet/")
     };
     let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     for process in files::entries(Path::new("/proc")) {
         let table = mounts::parse(&std::fs::read(process.join("mountinfo")).unwrap_or_default());
-        let from_outside = |mount: Mount| identity(&process.join("root").join(mount.point.strip_prefix("/").ok()?));
-        if table.into_iter().filter(shows_it).filter_map(from_outside).any(|it| Some(it) == identity(directory)) {
+        let from_outside = |mount: Mount| {
+            identity(
+                &process
+                    .join("root")
+                    .join(mount.point.strip_prefix("/").ok()?),
+            )
+        };
+        if table
+            .into_iter()
+            .filter(shows_it)
+            .filter_map(from_outside)
+            .any(|it| Some(it) == identity(directory))
+        {
             let pid = process.file_name().unwrap_or_default().display();
-            return Err(Error::new(format!("the process {pid} still has {} mounted", directory.display()))
-                .hint("end it, and type the command again"));
+            return Err(Error::new(format!(
+                "the process {pid} still has {} mounted",
+                directory.display()
+            ))
+            .hint("end it, and type the command again"));
         }
     }
     Ok(())
@@ -206,10 +299,8 @@ mod tests {
 
     use super::*;
 
-    const DATA: &str =
-        "mkdir -p $d; echo row >$d/f; ln $d/f $d/g; chown 70:71 $d $d/f; setfattr -n trusted.a -v b $d/f";
-    const IS_WHOLE: &str =
-        "[ \"$(cat $d/g) $(stat -c '%u %h' $d/f) $(getfattr --only-values -n trusted.a $d/f)\" = 'row 70 2 b' ]";
+    const DATA: &str = "mkdir -p $d; echo row >$d/f; ln $d/f $d/g; chown 70:71 $d $d/f; setfattr -n trusted.a -v b $d/f";
+    const IS_WHOLE: &str = "[ \"$(cat $d/g) $(stat -c '%u %h' $d/f) $(getfattr --only-values -n trusted.a $d/f)\" = 'row 70 2 b' ]";
 
     #[test]
     fn a_volume_moves_and_returns_whole_wherever_a_move_was_cut_short() {
@@ -225,15 +316,23 @@ mod tests {
             in_a_namespace(|layout, shell| {
                 shell(&format!("mkdir old new; mount -t tmpfs none new; {cut}"));
                 let [old, new] = ["old/v", "new/v"].map(|path| layout.root().join(path));
-                let volume = Volume { name: "v".to_owned(), old, new };
+                let volume = Volume {
+                    name: "v".to_owned(),
+                    old,
+                    new,
+                };
                 if is_resumed {
-                    adopt(&volume).and_then(|()| adopt(&volume)).expect("it moves");
+                    adopt(&volume)
+                        .and_then(|()| adopt(&volume))
+                        .expect("it moves");
                     shell(&format!(
                         "d=new/v; {IS_WHOLE}; [ -f old/v -a \"$(ls -A old new | xargs)\" = 'new: v old: v' ]"
                     ));
                 }
                 assert!(is_here(&volume));
-                give_back(&volume).and_then(|()| give_back(&volume)).expect("it returns");
+                give_back(&volume)
+                    .and_then(|()| give_back(&volume))
+                    .expect("it returns");
                 shell(&format!("d=old/v; {IS_WHOLE}; [ ! -e new/v ]"));
             });
         }
@@ -242,7 +341,9 @@ mod tests {
     #[test]
     fn a_disk_without_room_is_named_beforehand_and_is_not_left_full() {
         in_a_namespace(|layout, shell| {
-            shell("mkdir -p old new/v; mount -t tmpfs -o size=1m none old; head -c 2M /dev/urandom >new/v/f");
+            shell(
+                "mkdir -p old new/v; mount -t tmpfs -o size=1m none old; head -c 2M /dev/urandom >new/v/f",
+            );
             let [old, new] = ["old/v", "new/v"].map(|path| layout.root().join(path));
             assert!(require_room([(&*new, &*old)].into_iter(), 0).is_err());
             assert!(move_tree(&new, &old).is_err());
@@ -255,7 +356,11 @@ mod tests {
         in_a_namespace(|layout, shell| {
             shell("mkdir -p old/v new/v pod");
             let [old, new] = ["old/v", "new/v"].map(|path| layout.root().join(path));
-            let volume = Volume { name: "v".to_owned(), old, new };
+            let volume = Volume {
+                name: "v".to_owned(),
+                old,
+                new,
+            };
             assert!(adopt(&volume).is_err_and(|error| error.to_string().contains("both")));
             shell("rmdir new/v; mount -t tmpfs none old/v");
             assert!(check(&mut vec![volume], &mut Report::default()).is_err());

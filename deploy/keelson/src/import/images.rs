@@ -1,4 +1,5 @@
-//! Copies the old containerd's images into Keelson's while the old cluster still serves. An image that is left out gets pulled.
+//! Copies the old containerd's images into Keelson's while the old cluster still serves. An image
+//! that is left out gets pulled.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
@@ -18,7 +19,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// Neither the kubelet nor the agent collects an image with this label.
 const PINNED: &str = "io.cri-containerd.pinned=pinned";
 
-/// How the names begin that no pod will ask for: the IDs under which the CRI also lists each image, and the old control plane's.
+/// How the names begin that no pod will ask for: the IDs under which the CRI also lists each image,
+/// and the old control plane's.
 const NOT_COPIED: [&str; 5] = [
     "sha256:",
     "registry.k8s.io/kube-apiserver",
@@ -36,74 +38,116 @@ struct Image {
 }
 
 fn ctr_arguments(socket: &Path, words: &[&str]) -> Vec<String> {
-    let common =
-        [format!("--address={}", socket.display()), "--namespace=k8s.io".to_owned(), "--timeout=1h".to_owned()];
-    common.into_iter().chain(words.iter().map(|word| (*word).to_owned())).collect()
+    let common = [
+        format!("--address={}", socket.display()),
+        "--namespace=k8s.io".to_owned(),
+        "--timeout=1h".to_owned(),
+    ];
+    common
+        .into_iter()
+        .chain(words.iter().map(|word| (*word).to_owned()))
+        .collect()
 }
 
 fn ctr(socket: &Path, words: &[&str]) -> Result<String> {
     run("ctr", ctr_arguments(socket, words), None)
 }
 
-/// Reads the tables of `ctr images list` and `ctr containers list`. The images in use come first, in case the room runs out.
+/// Reads the tables of `ctr images list` and `ctr containers list`. The images in use come first,
+/// in case the room runs out.
 fn parse(images: &str, containers: &str) -> Vec<Image> {
-    let used: HashSet<&str> = containers.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
+    let used: HashSet<&str> = containers
+        .lines()
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .collect();
     let mut by_digest: BTreeMap<&str, Image> = BTreeMap::new();
     for line in images.lines().skip(1) {
-        let [name, _, digest, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else { continue };
+        let [name, _, digest, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            continue;
+        };
         let image = by_digest.entry(digest).or_default();
         image.is_used |= used.contains(name);
         image.is_pinned |= line.contains(PINNED);
-        image.names.extend((!NOT_COPIED.iter().any(|start| name.starts_with(start))).then(|| name.to_owned()));
+        image.names.extend(
+            (!NOT_COPIED.iter().any(|start| name.starts_with(start))).then(|| name.to_owned()),
+        );
     }
-    let mut all = Vec::from_iter(by_digest.into_values().filter(|image| !image.names.is_empty()));
+    let mut all = Vec::from_iter(
+        by_digest
+            .into_values()
+            .filter(|image| !image.names.is_empty()),
+    );
     all.sort_by_key(|image| !image.is_used);
     all
 }
 
 /// Returns a sentence for each image that could not be copied. `cluster` need not be stored yet.
 pub async fn copy_all(layout: &Layout, cluster: &Cluster, from: &Path) -> Result<Vec<String>> {
-    let listed =
-        ctr(from, &["images", "list"]).and_then(|images| Ok(parse(&images, &ctr(from, &["containers", "list"])?)));
+    let listed = ctr(from, &["images", "list"])
+        .and_then(|images| Ok(parse(&images, &ctr(from, &["containers", "list"])?)));
     let images = match listed {
         Ok(images) => images,
         Err(error) => return Ok(vec![format!("All images will be pulled again: {error}")]),
     };
     let node = cluster.machine_name();
-    let (to, root) = (layout.containerd_socket(&node), containerd::root(layout, &node));
+    let (to, root) = (
+        layout.containerd_socket(&node),
+        containerd::root(layout, &node),
+    );
     let planned = plan::processes(cluster, layout, &host::facts());
     let daemon = plan::named(&planned, "containerd")?[0];
     containerd::write_configuration(layout, &node)?;
     processes::end_process(layout, daemon).await;
     processes::Child::start(layout, daemon, 0, None)?;
-    let started = retry(START_TIMEOUT, POLL, async || tokio::net::UnixStream::connect(&to).await).await;
+    let started = retry(START_TIMEOUT, POLL, async || {
+        tokio::net::UnixStream::connect(&to).await
+    })
+    .await;
     let copy_one = |image: &Image| {
         let copied = require_room(&root).and_then(|()| copy(image, from, &to));
-        copied.err().map(|error| format!("{} will be pulled again: {error}", image.names[0]))
+        copied
+            .err()
+            .map(|error| format!("{} will be pulled again: {error}", image.names[0]))
     };
     let failures = started.map(|_| images.iter().filter_map(copy_one).collect());
     processes::end_process(layout, daemon).await;
     files::remove(&layout.process_record(&daemon.name))?;
     sync_disk(&layout.node_state(&node))?;
     failures.map_err(|error| {
-        Error::tried("start containerd", error).hint(format!("check {}", layout.log(&daemon.name).display()))
+        Error::tried("start containerd", error)
+            .hint(format!("check {}", layout.log(&daemon.name).display()))
     })
 }
 
 /// A kubelet begins to delete images when 15 % of the disk are free, and to evict pods soon after.
 fn require_room(root: &Path) -> Result<()> {
     let (available, whole) = room(root)?;
-    if available < whole / 5 { Err(Error::new("less than a fifth of the disk is free")) } else { Ok(()) }
+    if available < whole / 5 {
+        Err(Error::new("less than a fifth of the disk is free"))
+    } else {
+        Ok(())
+    }
 }
 
 fn copy(image: &Image, from: &Path, to: &Path) -> Result<()> {
     let failed = |error| Error::tried("run ctr", error);
-    // ctr 2 otherwise streams through containerd's transfer service, and can then succeed with an archive that lacks its end.
-    let local = ctr(from, &["images", "export", "--help"])?.contains("--local").then_some("--local");
+    // ctr 2 otherwise streams through containerd's transfer service, and can then succeed with an
+    // archive that lacks its end.
+    let local = ctr(from, &["images", "export", "--help"])?
+        .contains("--local")
+        .then_some("--local");
     let mut export = Command::new("ctr");
-    export.args(ctr_arguments(from, &["images", "export"])).args(local).arg("-").args(&image.names);
-    let mut export =
-        export.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
+    export
+        .args(ctr_arguments(from, &["images", "export"]))
+        .args(local)
+        .arg("-")
+        .args(&image.names);
+    let mut export = export
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(failed)?;
     let imported = Command::new("ctr")
         .args(ctr_arguments(to, &["images", "import"]))
         .args(local)
@@ -137,7 +181,13 @@ mod tests {
             is_pinned,
             is_used,
         };
-        let expected = [image("b:1 b@sha256:2", false, true), image("a:1", true, false)];
-        assert_eq!(parse(&images, "CONTAINER IMAGE RUNTIME\nc sha256:9 runc\n"), expected);
+        let expected = [
+            image("b:1 b@sha256:2", false, true),
+            image("a:1", true, false),
+        ];
+        assert_eq!(
+            parse(&images, "CONTAINER IMAGE RUNTIME\nc sha256:9 runc\n"),
+            expected
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Takes over the old cluster's CAs and its keys for tokens, so that kubeconfigs and tokens keep working.
+//! Takes over the old cluster's CAs and its keys for tokens, so that kubeconfigs and tokens keep
+//! working.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,40 +19,76 @@ use super::object::{self, Object, text};
 use super::old::Old;
 
 pub struct Keys {
-    /// The CA that clients trust comes first, and signs. k3s has a second one for its clients' certificates.
+    /// The CA that clients trust comes first, and signs. k3s has a second one for its clients'
+    /// certificates.
     authorities: Pair,
     signing: Signing,
 }
 
 fn directory(old: &Old) -> PathBuf {
-    old.k3s.as_ref().map_or(old.path("/etc/kubernetes/pki"), |data| data.join("server/tls"))
+    old.k3s
+        .as_ref()
+        .map_or(old.path("/etc/kubernetes/pki"), |data| {
+            data.join("server/tls")
+        })
 }
 
 impl Keys {
     /// Reads the keys, and checks that Keelson can use them.
     pub fn read(old: &Old) -> Result<Self> {
         let read = |name: &str| {
-            let text = files::text(&directory(old).join(name)).map(|text| format!("{}\n", text.trim_end()));
+            let text = files::text(&directory(old).join(name))
+                .map(|text| format!("{}\n", text.trim_end()));
             text.map_err(|error| {
-                error.hint("type the command on a server that has its CA's key; the other machines follow")
+                error.hint(
+                    "type the command on a server that has its CA's key; the other machines follow",
+                )
             })
         };
         let (authorities, private) = match old.k3s {
             Some(_) => {
                 let certificate = read("server-ca.crt")? + &read("client-ca.crt")?;
-                (Pair { certificate, key: read("server-ca.key")? }, read("service.key")?)
+                (
+                    Pair {
+                        certificate,
+                        key: read("server-ca.key")?,
+                    },
+                    read("service.key")?,
+                )
             }
-            None => (Pair { certificate: read("ca.crt")?, key: read("ca.key")? }, read("sa.key")?),
+            None => (
+                Pair {
+                    certificate: read("ca.crt")?,
+                    key: read("ca.key")?,
+                },
+                read("sa.key")?,
+            ),
         };
         let unusable = |error: &dyn std::fmt::Display| {
-            Error::tried(format!("use the keys in {}", directory(old).display()), error)
+            Error::tried(
+                format!("use the keys in {}", directory(old).display()),
+                error,
+            )
         };
         // After a rotation, the first key signs and the others still verify.
-        let blocks = private.split("-----BEGIN").skip(1).map(|rest| Signing::first(format!("-----BEGIN{rest}")));
-        let mut all = blocks.collect::<Result<Vec<_>>>().map_err(|error| unusable(&error))?.into_iter();
-        let first = all.next().ok_or_else(|| unusable(&"there is no key for tokens"))?;
-        let keys =
-            Self { authorities, signing: Signing { former: all.map(|it| it.current.public).collect(), ..first } };
+        let blocks = private
+            .split("-----BEGIN")
+            .skip(1)
+            .map(|rest| Signing::first(format!("-----BEGIN{rest}")));
+        let mut all = blocks
+            .collect::<Result<Vec<_>>>()
+            .map_err(|error| unusable(&error))?
+            .into_iter();
+        let first = all
+            .next()
+            .ok_or_else(|| unusable(&"there is no key for tokens"))?;
+        let keys = Self {
+            authorities,
+            signing: Signing {
+                former: all.map(|it| it.current.public).collect(),
+                ..first
+            },
+        };
         let trial = tempfile::tempdir_in(old.path("/run")).map_err(|error| unusable(&error))?;
         keys.install(&Layout::new(trial.path()))?;
         pki::verify(&Layout::new(trial.path())).map_err(|error| unusable(&error))?;
@@ -60,25 +97,46 @@ impl Keys {
 
     pub fn install(&self, layout: &Layout) -> Result<()> {
         Pairs::lock(layout)?.write("ca", &self.authorities)?;
-        let encryption = Encryption::On { current: EncryptionKey::generate() };
-        keys::install(layout, &Keyring { generation: 1, encryption, signing: Some(self.signing.clone()) })
+        let encryption = Encryption::On {
+            current: EncryptionKey::generate(),
+        };
+        keys::install(
+            layout,
+            &Keyring {
+                generation: 1,
+                encryption,
+                signing: Some(self.signing.clone()),
+            },
+        )
     }
 }
 
-/// Returns the names and addresses in the old API server's certificates, by which kubeconfigs may know it. It leaves out those that
-/// every API server has, and the names of other nodes, which could not join otherwise.
+/// Returns the names and addresses in the old API server's certificates, by which kubeconfigs may
+/// know it. It leaves out those that every API server has, and the names of other nodes, which
+/// could not join otherwise.
 pub fn api_names(old: &Old, objects: &[Object], node: &str) -> Vec<String> {
-    let file = directory(old).join(if old.k3s.is_some() { "serving-kube-apiserver.crt" } else { "apiserver.crt" });
-    let of_listener =
-        object::find(objects, "secrets", "kube-system/k3s-serving").map(|secret| text(secret, "/data/tls.crt"));
-    let certificates = files::read(&file).into_iter().chain(of_listener.and_then(|data| STANDARD.decode(data).ok()));
-    let mut found = Vec::from_iter(certificates.flat_map(|pem| alternative_names(&pem).unwrap_or_default()));
-    let others = Vec::from_iter(object::all(objects, "nodes").map(meta::name).filter(|name| *name != node));
+    let file = directory(old).join(if old.k3s.is_some() {
+        "serving-kube-apiserver.crt"
+    } else {
+        "apiserver.crt"
+    });
+    let of_listener = object::find(objects, "secrets", "kube-system/k3s-serving")
+        .map(|secret| text(secret, "/data/tls.crt"));
+    let certificates = files::read(&file)
+        .into_iter()
+        .chain(of_listener.and_then(|data| STANDARD.decode(data).ok()));
+    let mut found =
+        Vec::from_iter(certificates.flat_map(|pem| alternative_names(&pem).unwrap_or_default()));
+    let others = Vec::from_iter(
+        object::all(objects, "nodes")
+            .map(meta::name)
+            .filter(|name| *name != node),
+    );
     found.retain(|name| {
-        let is_standard =
-            ["kubernetes", "localhost", "127.0.0.1"].contains(&name.as_str()) || name.starts_with("kubernetes.default");
-        let is_valid =
-            name.parse::<IpAddr>().is_ok() || names::dns1123_subdomain(name.trim_start_matches("*.")).is_empty();
+        let is_standard = ["kubernetes", "localhost", "127.0.0.1"].contains(&name.as_str())
+            || name.starts_with("kubernetes.default");
+        let is_valid = name.parse::<IpAddr>().is_ok()
+            || names::dns1123_subdomain(name.trim_start_matches("*.")).is_empty();
         is_valid && !is_standard && !others.contains(&name.as_str())
     });
     found
@@ -87,8 +145,28 @@ pub fn api_names(old: &Old, objects: &[Object], node: &str) -> Vec<String> {
 fn alternative_names(pem: &[u8]) -> Option<Vec<String>> {
     let block = Pem::iter_from_buffer(pem).next()?.ok()?;
     let certificate = block.parse_x509().ok()?;
-    let dns_name =
-        |name: &GeneralName<'_>| if let GeneralName::DNSName(name) = name { Some(name.to_lowercase()) } else { None };
-    let names = certificate.subject_alternative_name().ok()??.value.general_names.iter().filter_map(dns_name);
-    Some(names.chain(pki::Certificate::of_der(&block.contents)?.addresses.iter().map(ToString::to_string)).collect())
+    let dns_name = |name: &GeneralName<'_>| {
+        if let GeneralName::DNSName(name) = name {
+            Some(name.to_lowercase())
+        } else {
+            None
+        }
+    };
+    let names = certificate
+        .subject_alternative_name()
+        .ok()??
+        .value
+        .general_names
+        .iter()
+        .filter_map(dns_name);
+    Some(
+        names
+            .chain(
+                pki::Certificate::of_der(&block.contents)?
+                    .addresses
+                    .iter()
+                    .map(ToString::to_string),
+            )
+            .collect(),
+    )
 }

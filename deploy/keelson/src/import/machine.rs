@@ -25,12 +25,18 @@ const API_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fails if Keelson has files here, which going back would remove.
 pub fn require_bare(layout: &Layout) -> Result<()> {
     if layout.cluster_file().exists() {
-        return Err(
-            Error::new("this machine has a cluster of Keelson already").hint("remove it first: keelson down --purge")
-        );
+        return Err(Error::new("this machine has a cluster of Keelson already")
+            .hint("remove it first: keelson down --purge"));
     }
-    let is_used = |directory: &PathBuf| files::names(directory).iter().any(|name| name != "lost+found");
-    match [layout.configuration(), layout.state()].into_iter().find(is_used) {
+    let is_used = |directory: &PathBuf| {
+        files::names(directory)
+            .iter()
+            .any(|name| name != "lost+found")
+    };
+    match [layout.configuration(), layout.state()]
+        .into_iter()
+        .find(is_used)
+    {
         Some(directory) => Err(Error::new(format!("{} is not empty", directory.display()))
             .hint("move its files away; you can add your own settings after the import")),
         None => Ok(()),
@@ -44,16 +50,27 @@ pub fn check(layout: &Layout) -> Result<PathBuf> {
     doctor::preflight(layout, false).map(|()| binaries)
 }
 
-/// Returns what `keelson WORDS` would do with the record's arguments and the machine's configuration file.
+/// Returns what `keelson WORDS` would do with the record's arguments and the machine's
+/// configuration file.
 pub fn parse(layout: &Layout, record: &Record, words: &[&str]) -> Result<Action> {
     let mut line = Vec::from_iter(["keelson"].iter().chain(words).map(OsString::from));
-    line.extend(record.arguments.iter().map(OsString::from).chain(["--root".into(), layout.root().into()]));
+    line.extend(
+        record
+            .arguments
+            .iter()
+            .map(OsString::from)
+            .chain(["--root".into(), layout.root().into()]),
+    );
     let line = config::with_configured_flags(Command::command(), line)?;
-    Command::try_parse_from(line).map(|command| command.action).map_err(|error| Error::new(error.to_string()))
+    Command::try_parse_from(line)
+        .map(|command| command.action)
+        .map_err(|error| Error::new(error.to_string()))
 }
 
 pub fn up_options(layout: &Layout, record: &Record) -> Result<up::Options> {
-    let Action::Up(command) = parse(layout, record, &["up"])? else { unreachable!("the first word is `up`") };
+    let Action::Up(command) = parse(layout, record, &["up"])? else {
+        unreachable!("the first word is `up`")
+    };
     Ok(command.options)
 }
 
@@ -61,19 +78,26 @@ pub fn up_options(layout: &Layout, record: &Record) -> Result<up::Options> {
 pub fn begin(layout: &Layout, record: &mut Record, settings: &Settings<'_>) -> Result<()> {
     record.id = jiff::Timestamp::now().as_second();
     record.arguments.clone_from(&settings.repeated);
-    // The old cluster has run here with its ranges, and a CNI plugin that stays has its routes in them.
-    record.arguments.extend(record.old.is_some().then(|| "--allow-overlap".to_owned()));
+    // The old cluster has run here with its ranges, and a CNI plugin that stays has its routes in
+    // them.
+    record
+        .arguments
+        .extend(record.old.is_some().then(|| "--allow-overlap".to_owned()));
     record.enter(layout, Phase::Preparing)?;
     Mark::Importing.set(layout)?;
     permissions::restrict(layout, &provisional(record)?)?;
-    let note = b"While this directory exists, the systemd unit of the imported cluster does not start.\n";
+    let note =
+        b"While this directory exists, the systemd unit of the imported cluster does not start.\n";
     files::write(&record::directory(layout).join("README"), note, 0o600)?;
     settings.write()
 }
 
 /// Returns the cluster as far as its directories and its containerd need it.
 fn provisional(record: &Record) -> Result<Cluster> {
-    Ok(Cluster { node_name: Some(record.node.clone()), ..Cluster::new(0, Network::Host, 1, 0, host::binaries(None)?) })
+    Ok(Cluster {
+        node_name: Some(record.node.clone()),
+        ..Cluster::new(0, Network::Host, 1, 0, host::binaries(None)?)
+    })
 }
 
 /// Reserves the usual ports, at which the old cluster's clients and nodes expect the new one.
@@ -81,60 +105,126 @@ pub fn reserve_ports(layout: &Layout) -> Result<()> {
     slot::reserve(layout.root(), Some(0)).map(drop)
 }
 
-pub async fn copy_images(layout: &Layout, record: &Record, old: &Old, progress: &mut Progress) -> Result<()> {
+pub async fn copy_images(
+    layout: &Layout,
+    record: &Record,
+    old: &Old,
+    progress: &mut Progress,
+) -> Result<()> {
     let (cluster, socket) = (provisional(record)?, old.containerd_socket());
-    let failures = progress.step("Copying the images", images::copy_all(layout, &cluster, &socket)).await?;
-    failures.iter().for_each(|failure| output::warn(format_args!("Warning: {failure}")));
+    let failures = progress
+        .step(
+            "Copying the images",
+            images::copy_all(layout, &cluster, &socket),
+        )
+        .await?;
+    failures
+        .iter()
+        .for_each(|failure| output::warn(format_args!("Warning: {failure}")));
     Ok(())
 }
 
-/// Stops the old cluster on this machine, and moves its volumes. It goes on from the record's phase.
-pub async fn switch(layout: &Layout, record: &mut Record, grace: u32, progress: &mut Progress) -> Result<()> {
-    let Some(old) = record.old.clone() else { return record.enter(layout, Phase::Stopped) };
+/// Stops the old cluster on this machine, and moves its volumes. It goes on from the record's
+/// phase.
+pub async fn switch(
+    layout: &Layout,
+    record: &mut Record,
+    grace: u32,
+    progress: &mut Progress,
+) -> Result<()> {
+    let Some(old) = record.old.clone() else {
+        return record.enter(layout, Phase::Stopped);
+    };
     if record.phase < Phase::Stopped {
         old.block(&record::directory(layout))?;
         record.enter(layout, Phase::Stopping)?;
-        progress.step(&format!("Stopping {} and its pods", old.name()), old.stop(grace)).await?;
+        progress
+            .step(
+                &format!("Stopping {} and its pods", old.name()),
+                old.stop(grace),
+            )
+            .await?;
         record.enter(layout, Phase::Stopped)?;
     }
     files::directory(&directories::folder(layout, &record.node), 0o700)?;
-    progress.step("Moving the volumes", async { record.volumes.iter().try_for_each(directories::adopt) }).await
+    progress
+        .step("Moving the volumes", async {
+            record.volumes.iter().try_for_each(directories::adopt)
+        })
+        .await
 }
 
-/// Returns the entries of k3s's directories that are the user's and have not moved. Its uninstaller deletes them.
+/// Returns the entries of k3s's directories that are the user's and have not moved. Its uninstaller
+/// deletes them.
 pub fn left_behind(old: &Old, volumes: &[directories::Volume]) -> Vec<String> {
-    const PACKAGED: [&str; 7] =
-        ["ccm", "coredns", "local-storage", "metrics-server", "rolebindings", "runtimes", "traefik"];
-    let Some(data) = &old.k3s else { return Vec::new() };
+    const PACKAGED: [&str; 7] = [
+        "ccm",
+        "coredns",
+        "local-storage",
+        "metrics-server",
+        "rolebindings",
+        "runtimes",
+        "traefik",
+    ];
+    let Some(data) = &old.k3s else {
+        return Vec::new();
+    };
     let mut left = files::entries(&data.join("storage"));
     left.retain(|path| path.is_dir() && !volumes.iter().any(|volume| volume.old == *path));
-    let is_own = |path: &PathBuf| !PACKAGED.iter().any(|name| path.with_extension("").ends_with(name));
-    left.extend(files::entries(&data.join("server/manifests")).into_iter().filter(is_own));
-    let is_standard = |path: &PathBuf| ["agent", "data", "server", "storage"].iter().any(|name| path.ends_with(name));
-    left.extend(files::entries(data).into_iter().filter(|path| !is_standard(path)));
+    let is_own = |path: &PathBuf| {
+        !PACKAGED
+            .iter()
+            .any(|name| path.with_extension("").ends_with(name))
+    };
+    left.extend(
+        files::entries(&data.join("server/manifests"))
+            .into_iter()
+            .filter(is_own),
+    );
+    let is_standard = |path: &PathBuf| {
+        ["agent", "data", "server", "storage"]
+            .iter()
+            .any(|name| path.ends_with(name))
+    };
+    left.extend(
+        files::entries(data)
+            .into_iter()
+            .filter(|path| !is_standard(path)),
+    );
     left.extend(files::entries(&data.join("server/logs")));
     left.iter().map(|path| path.display().to_string()).collect()
 }
 
-/// Adds what only this machine can know to the report, and drops the volumes that have no directory.
-pub fn inspect(old: &Old, volumes: &mut Vec<directories::Volume>, report: &mut Report) -> Result<()> {
+/// Adds what only this machine can know to the report, and drops the volumes that have no
+/// directory.
+pub fn inspect(
+    old: &Old,
+    volumes: &mut Vec<directories::Volume>,
+    report: &mut Report,
+) -> Result<()> {
     if host::find("systemctl").is_none() {
-        return Err(Error::new("the old cluster can be stopped only through systemd")
-            .hint("bring it to a new machine with `keelson import --kubeconfig FILE`"));
+        return Err(
+            Error::new("the old cluster can be stopped only through systemd")
+                .hint("bring it to a new machine with `keelson import --kubeconfig FILE`"),
+        );
     }
     directories::check(volumes, report)?;
     report.kept.push("This machine's images".to_owned());
     let left = some_of(&left_behind(old, volumes));
     if !left.is_empty() {
-        report
-            .problems
-            .insert(format!("These files are neither moved nor applied, and k3s's uninstaller deletes them: {left}."));
+        report.problems.insert(format!(
+            "These files are neither moved nor applied, and k3s's uninstaller deletes them: {left}."
+        ));
     }
     Ok(())
 }
 
 /// Applies to this machine's Node the merge patch that `patch_of` returns for it, if any.
-pub async fn patch_own_node(layout: &Layout, name: &str, patch_of: impl Fn(&Value) -> Option<Value>) -> Result<()> {
+pub async fn patch_own_node(
+    layout: &Layout,
+    name: &str,
+    patch_of: impl Fn(&Value) -> Option<Value>,
+) -> Result<()> {
     let nodes = api::client(layout)?.dynamic(&Resource::new("", "v1", "nodes"), "");
     let patched = async {
         match patch_of(&nodes.get(name).await?) {
@@ -147,13 +237,17 @@ pub async fn patch_own_node(layout: &Layout, name: &str, patch_of: impl Fn(&Valu
 
 /// Says where a failure has left the machine.
 pub fn explain_failure(layout: &Layout) {
-    let Ok(Some(record)) = Record::load(layout) else { return };
+    let Ok(Some(record)) = Record::load(layout) else {
+        return;
+    };
     let state = if record.phase == Phase::Preparing || record.old.is_none() {
         "still runs"
     } else {
         "is stopped on this machine"
     };
-    say!("\nThe old cluster {state}. Type the command again to go on, or `keelson import --back` to give up.\n");
+    say!(
+        "\nThe old cluster {state}. Type the command again to go on, or `keelson import --back` to give up.\n"
+    );
 }
 
 pub fn say_next_steps() {

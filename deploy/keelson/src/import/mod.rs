@@ -1,8 +1,10 @@
 //! `keelson import`: takes over a cluster of k3s or kubeadm, and goes back to it.
 //!
-//! The [`source`] is the old API. A pure [`plan`] decides what becomes of each object, and [`settings`] of each flag. The first
-//! [`server`] stops the [`old`] cluster on its machine, moves the volumes' [`directories`], and fills the [`store`] before any API
-//! server runs. Each other machine is a [`follower`]. A [`record`] of the phase lets the command resume, and [`back`] undoes it.
+//! The [`source`] is the old API. A pure [`plan`] decides what becomes of each object, and
+//! [`settings`] of each flag. The first [`server`] stops the [`old`] cluster on its machine, moves
+//! the volumes' [`directories`], and fills the [`store`] before any API server runs. Each other
+//! machine is a [`follower`]. A [`record`] of the phase lets the command resume, and [`back`]
+//! undoes it.
 
 mod back;
 mod directories;
@@ -34,7 +36,8 @@ use report::Report;
 #[derive(Args)]
 #[group(id = "import")]
 pub struct Options {
-    /// On each further machine: the first server, as `keelson import` or `keelson token create` has printed it there
+    /// On each further machine: the first server, as `keelson import` or `keelson token create` has
+    /// printed it there
     #[arg(value_name = "HOST:PORT", requires = "token")]
     server: Option<String>,
 
@@ -62,11 +65,13 @@ pub struct Options {
     #[arg(long, value_name = "DIR", conflicts_with = "kubeconfig")]
     k3s_data_dir: Option<PathBuf>,
 
-    /// Remove Keelson from this machine, put the volumes back as they are now, and start the old cluster
+    /// Remove Keelson from this machine, put the volumes back as they are now, and start the old
+    /// cluster
     #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run"])]
     back: bool,
 
-    /// Give up the way back, so that the old cluster can be uninstalled; on a new machine, start the cluster
+    /// Give up the way back, so that the old cluster can be uninstalled; on a new machine, start
+    /// the cluster
     #[arg(long, conflicts_with_all = ["server", "kubeconfig", "dry_run", "back"])]
     confirm: bool,
 }
@@ -85,28 +90,41 @@ impl Options {
 
 pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
     keelson_machine::host::need_root()?;
-    let _alone = if options.dry_run { None } else { Some(lock(layout)?) };
+    let _alone = if options.dry_run {
+        None
+    } else {
+        Some(lock(layout)?)
+    };
     // The connection to the terminal may go through a pod that is about to stop.
     let _hangups = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
     let record = Record::load(layout)?;
     match record {
-        Some(record) if record.phase == Phase::Confirmed => {
-            Err(Error::new("this machine has been imported, and that is confirmed").hint("see `keelson status`"))
-        }
+        Some(record) if record.phase == Phase::Confirmed => Err(Error::new(
+            "this machine has been imported, and that is confirmed",
+        )
+        .hint("see `keelson status`")),
         Some(record) if options.back => back::go_back(layout, record, options.grace_period).await,
         // A machine that waits for its server to go back may follow again instead.
         Some(record)
-            if record.phase == Phase::Returning && record.server.as_ref().and(options.server.as_ref()).is_none() =>
+            if record.phase == Phase::Returning
+                && record
+                    .server
+                    .as_ref()
+                    .and(options.server.as_ref())
+                    .is_none() =>
         {
-            Err(Error::new("this machine is on its way back").hint("finish that: keelson import --back"))
+            Err(Error::new("this machine is on its way back")
+                .hint("finish that: keelson import --back"))
         }
-        Some(record) if options.confirm && record.old.is_none() => new_machine::start(layout, record).await,
+        Some(record) if options.confirm && record.old.is_none() => {
+            new_machine::start(layout, record).await
+        }
         Some(record) if options.confirm => back::confirm(layout, record).await,
-        Some(_) if options.dry_run => {
-            Err(Error::new("the import has begun")
-                .hint("leave --dry-run out to go on, or type `keelson import --back`"))
+        Some(_) if options.dry_run => Err(Error::new("the import has begun")
+            .hint("leave --dry-run out to go on, or type `keelson import --back`")),
+        None if options.back || options.confirm => {
+            Err(Error::new("nothing has been imported on this machine"))
         }
-        None if options.back || options.confirm => Err(Error::new("nothing has been imported on this machine")),
         Some(record) if record.server.is_some() != options.server.is_some() => {
             Err(Error::new("the import has begun with other arguments")
                 .hint("type that command, or `keelson import --back`"))
@@ -116,7 +134,9 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
                 machine::require_bare(layout)?;
             }
             let outcome = match options.server.as_ref().zip(options.token.as_ref()) {
-                Some((server, token)) => follower::follow(layout, options, server, token, record).await,
+                Some((server, token)) => {
+                    follower::follow(layout, options, server, token, record).await
+                }
                 None => server::take_over(layout, options, record).await,
             };
             outcome.inspect_err(|_| machine::explain_failure(layout))
@@ -124,7 +144,8 @@ pub async fn import(layout: &Layout, options: &Options) -> Result<()> {
     }
 }
 
-/// Fails until the import is confirmed or undone: the cluster has the only copy of the old cluster's volumes.
+/// Fails until the import is confirmed or undone: the cluster has the only copy of the old
+/// cluster's volumes.
 pub fn refuse_purge(layout: &Layout) -> Result<()> {
     match Record::load(layout)? {
         Some(record) if record.phase != Phase::Confirmed => Err(Error::new(

@@ -32,27 +32,39 @@ impl Object {
 
 /// Returns the values of all objects of one resource.
 pub fn all<'a>(objects: &'a [Object], qualified: &'a str) -> impl Iterator<Item = &'a Value> {
-    objects.iter().filter(move |object| object.is(qualified)).map(|object| &object.value)
+    objects
+        .iter()
+        .filter(move |object| object.is(qualified))
+        .map(|object| &object.value)
 }
 
-/// Returns the object of a resource with this `NAMESPACE/NAME`, or this name if it has no namespace.
+/// Returns the object of a resource with this `NAMESPACE/NAME`, or this name if it has no
+/// namespace.
 pub fn find<'a>(objects: &'a [Object], qualified: &'a str, key: &str) -> Option<&'a Value> {
     all(objects, qualified).find(|object| meta::key(object) == key)
 }
 
 /// Returns the string at a JSON pointer, or an empty one.
 pub fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+    value
+        .pointer(pointer)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
 }
 
 /// Returns the items of the list at a JSON pointer, or none.
 pub fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    value
+        .pointer(pointer)
+        .and_then(Value::as_array)
+        .map_or(&[], Vec::as_slice)
 }
 
 /// Returns a Node's internal addresses.
 pub fn addresses(node: &Value) -> Vec<&str> {
-    let internal = items(node, "/status/addresses").iter().filter(|address| address["type"] == "InternalIP");
+    let internal = items(node, "/status/addresses")
+        .iter()
+        .filter(|address| address["type"] == "InternalIP");
     internal.map(|address| text(address, "/address")).collect()
 }
 

@@ -43,11 +43,13 @@ pub struct Record {
     pub arguments: Vec<String>,
     /// The nodes that the import has cordoned in the old cluster.
     pub cordoned: Vec<String>,
-    /// On a new machine: the volumes that the user copies, each with the address of its old machine.
+    /// On a new machine: the volumes that the user copies, each with the address of its old
+    /// machine.
     pub transfers: Vec<(String, Volume)>,
 }
 
-/// Returns the directory of the files that old flags name. While it exists, the old unit does not start.
+/// Returns the directory of the files that old flags name. While it exists, the old unit does not
+/// start.
 pub fn directory(layout: &Layout) -> PathBuf {
     layout.configuration().join("imported")
 }
@@ -70,7 +72,8 @@ impl Record {
     /// Enters a phase durably.
     pub fn enter(&mut self, layout: &Layout, phase: Phase) -> Result<()> {
         self.phase = phase;
-        let text = serde_json::to_vec_pretty(self).map_err(|error| Error::tried("write the import's record", error))?;
+        let text = serde_json::to_vec_pretty(self)
+            .map_err(|error| Error::tried("write the import's record", error))?;
         files::write(&file(layout), &text, 0o600)
     }
 }

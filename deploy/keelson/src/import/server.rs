@@ -27,12 +27,17 @@ pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Recor
         Some(record) if !must_read_again(&record).await? => Some(record),
         _ => prepare(layout, options, &mut progress).await?,
     };
-    let Some(mut record) = record else { return Ok(()) };
+    let Some(mut record) = record else {
+        return Ok(());
+    };
     if record.phase < Phase::Running {
         machine::switch(layout, &mut record, options.grace_period, &mut progress).await?;
         machine::reserve_ports(layout)?;
         let stored = async {
-            store::load(layout, &up::start_store_alone(layout, &machine::up_options(layout, &record)?).await?)
+            store::load(
+                layout,
+                &up::start_store_alone(layout, &machine::up_options(layout, &record)?).await?,
+            )
         };
         progress.step("Storing the objects", stored).await?;
         record.enter(layout, Phase::Running)?;
@@ -46,9 +51,14 @@ pub async fn take_over(layout: &Layout, options: &Options, earlier: Option<Recor
     say_what_follows(layout).await
 }
 
-/// Whether an import that was cut short begins anew, because the old cluster may have changed since it was read.
+/// Whether an import that was cut short begins anew, because the old cluster may have changed since
+/// it was read.
 async fn must_read_again(record: &Record) -> Result<bool> {
-    let Some(old) = record.old.as_ref().filter(|_| record.phase < Phase::Stopped) else {
+    let Some(old) = record
+        .old
+        .as_ref()
+        .filter(|_| record.phase < Phase::Stopped)
+    else {
         return Ok(record.phase == Phase::Preparing);
     };
     let api = source::connect(&old.admin_kubeconfig()).await?;
@@ -59,16 +69,24 @@ async fn must_read_again(record: &Record) -> Result<bool> {
     } else if source::probe(&api).await.is_err() {
         return Ok(false);
     }
-    source::set_unschedulable(&api, &record.cordoned, false).await.map(|()| true)
+    source::set_unschedulable(&api, &record.cordoned, false)
+        .await
+        .map(|()| true)
 }
 
 /// Does all that leaves the old cluster serving. Returns `None` after a dry run.
-async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) -> Result<Option<Record>> {
+async fn prepare(
+    layout: &Layout,
+    options: &Options,
+    progress: &mut Progress,
+) -> Result<Option<Record>> {
     let binaries = machine::check(layout)?;
     let (old, kubeconfig) = match &options.kubeconfig {
         Some(_) if Old::find(layout, None).is_ok() => {
-            return Err(Error::new("this machine is a node of another cluster, beside which Keelson cannot run")
-                .hint("leave --kubeconfig out to take that one over, or uninstall it"));
+            return Err(Error::new(
+                "this machine is a node of another cluster, beside which Keelson cannot run",
+            )
+            .hint("leave --kubeconfig out to take that one over, or uninstall it"));
         }
         Some(file) => (None, file.clone()),
         None => {
@@ -78,22 +96,41 @@ async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) ->
     };
     let keys = old.as_ref().map(Keys::read).transpose()?;
     let api = source::connect(&kubeconfig).await?;
-    let objects = progress.step("Reading the old cluster", source::read_all(&api)).await?;
-    let node = old.as_ref().map_or_else(|| first_server(&objects), Old::node)?;
+    let objects = progress
+        .step("Reading the old cluster", source::read_all(&api))
+        .await?;
+    let node = old
+        .as_ref()
+        .map_or_else(|| first_server(&objects), Old::node)?;
     let own = object::find(&objects, "nodes", &node)
         .ok_or_else(|| Error::new(format!("the old cluster has no node {node}")))?;
 
-    let mut report = Report { summary: summary(old.as_ref(), &node, &objects), ..Report::default() };
-    let mut settings = Settings::of_machine(layout, &binaries, old.as_ref(), own, &objects, &mut report)?;
-    let api_names = old.iter().flat_map(|old| keys::api_names(old, &objects, &node)).collect();
+    let mut report = Report {
+        summary: summary(old.as_ref(), &node, &objects),
+        ..Report::default()
+    };
+    let mut settings =
+        Settings::of_machine(layout, &binaries, old.as_ref(), own, &objects, &mut report)?;
+    let api_names = old
+        .iter()
+        .flat_map(|old| keys::api_names(old, &objects, &node))
+        .collect();
     settings.add_cluster(own, &objects, api_names, &mut report)?;
     report.kept.push(settings.summary());
     if keys.is_some() {
-        report.kept.push("The CAs and the keys of tokens, so kubeconfigs and tokens keep working".to_owned());
+        report.kept.push(
+            "The CAs and the keys of tokens, so kubeconfigs and tokens keep working".to_owned(),
+        );
     } else {
-        report.problems.insert("Old kubeconfigs and tokens end with the old cluster, which keeps its keys.".to_owned());
+        report.problems.insert(
+            "Old kubeconfigs and tokens end with the old cluster, which keeps its keys.".to_owned(),
+        );
     }
-    let mut record = Record { old, node, ..Record::default() };
+    let mut record = Record {
+        old,
+        node,
+        ..Record::default()
+    };
     let planned = make_plan(layout, objects, &mut record, &mut report)?;
     store::check(&binaries, &planned, &mut report)?;
     drop(planned);
@@ -108,7 +145,12 @@ async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) ->
     if let Some(old) = &record.old {
         machine::copy_images(layout, &record, old, progress).await?;
     }
-    progress.step("Reading the old cluster once more", read_for_good(layout, &api, &mut record)).await?;
+    progress
+        .step(
+            "Reading the old cluster once more",
+            read_for_good(layout, &api, &mut record),
+        )
+        .await?;
     Ok(Some(record))
 }
 
@@ -116,31 +158,60 @@ async fn prepare(layout: &Layout, options: &Options, progress: &mut Progress) ->
 async fn read_for_good(layout: &Layout, api: &Remote, record: &mut Record) -> Result<()> {
     let objects = source::read_all(api).await?;
     let nodes = Vec::from_iter(object::all(&objects, "nodes"));
-    // Other servers keep the old cluster going. It must not start this machine's pods a second time elsewhere.
-    let lives_on =
-        record.old.is_some() && nodes.iter().any(|node| object::is_server(node) && meta::name(node) != record.node);
-    let open = nodes.iter().filter(|node| lives_on && node["spec"]["unschedulable"] != true);
+    // Other servers keep the old cluster going. It must not start this machine's pods a second time
+    // elsewhere.
+    let lives_on = record.old.is_some()
+        && nodes
+            .iter()
+            .any(|node| object::is_server(node) && meta::name(node) != record.node);
+    let open = nodes
+        .iter()
+        .filter(|node| lives_on && node["spec"]["unschedulable"] != true);
     record.cordoned = open.map(|node| meta::name(node).to_owned()).collect();
-    store::keep(layout, &make_plan(layout, objects, record, &mut Report::default())?)?;
+    store::keep(
+        layout,
+        &make_plan(layout, objects, record, &mut Report::default())?,
+    )?;
     record.enter(layout, Phase::Preparing)?;
     source::set_unschedulable(api, &record.cordoned, true).await
 }
 
 /// Returns the objects for the store, and notes in the record what becomes of the volumes.
-fn make_plan(layout: &Layout, objects: Vec<Object>, record: &mut Record, report: &mut Report) -> Result<Vec<Object>> {
-    let address =
-        |node| (meta::name(node).to_owned(), object::addresses(node).first().unwrap_or(&meta::name(node)).to_string());
+fn make_plan(
+    layout: &Layout,
+    objects: Vec<Object>,
+    record: &mut Record,
+    report: &mut Report,
+) -> Result<Vec<Object>> {
+    let address = |node| {
+        (
+            meta::name(node).to_owned(),
+            object::addresses(node)
+                .first()
+                .unwrap_or(&meta::name(node))
+                .to_string(),
+        )
+    };
     let addresses: HashMap<String, String> = object::all(&objects, "nodes").map(address).collect();
-    let target = Target { layout, node: &record.node, is_new_machine: record.old.is_none() };
+    let target = Target {
+        layout,
+        node: &record.node,
+        is_new_machine: record.old.is_none(),
+    };
     let Plan { objects, volumes } = plan::make(objects, &target, report);
     match &record.old {
         Some(old) => {
-            record.volumes =
-                volumes.into_iter().filter_map(|(node, volume)| (node == record.node).then_some(volume)).collect();
+            record.volumes = volumes
+                .into_iter()
+                .filter_map(|(node, volume)| (node == record.node).then_some(volume))
+                .collect();
             machine::inspect(old, &mut record.volumes, report)?;
         }
         None => {
-            record.transfers = volumes.into_iter().map(|(node, volume)| (addresses[&node].clone(), volume)).collect()
+            record.transfers = volumes
+                .into_iter()
+                .map(|(node, volume)| (addresses[&node].clone(), volume))
+                .collect()
         }
     }
     Ok(objects)
@@ -149,13 +220,20 @@ fn make_plan(layout: &Layout, objects: Vec<Object>, record: &mut Record, report:
 /// A new machine takes the name of a server, so that what is pinned to that name runs on it.
 fn first_server(objects: &[Object]) -> Result<String> {
     let node = object::all(objects, "nodes").min_by_key(|node| !object::is_server(node));
-    let name = node.map(meta::name).ok_or_else(|| Error::new("the old cluster has no nodes"))?;
-    keelson_machine::cluster::node_name(name).map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
+    let name = node
+        .map(meta::name)
+        .ok_or_else(|| Error::new("the old cluster has no nodes"))?;
+    keelson_machine::cluster::node_name(name)
+        .map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
 }
 
 fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
-    let others =
-        Vec::from_iter(object::all(objects, "nodes").map(meta::name).filter(|name| *name != node).map(str::to_owned));
+    let others = Vec::from_iter(
+        object::all(objects, "nodes")
+            .map(meta::name)
+            .filter(|name| *name != node)
+            .map(str::to_owned),
+    );
     let (first, of_others) = match old {
         Some(old) => (
             format!(
@@ -165,18 +243,25 @@ fn summary(old: Option<&Old>, node: &str, objects: &[Object]) -> Vec<String> {
             "follow, each with one command. Until then their pods run on, and may not reach those of other nodes",
         ),
         None => (
-            format!("This machine becomes the node {node} of a new cluster. The old cluster is only read."),
+            format!(
+                "This machine becomes the node {node} of a new cluster. The old cluster is only read."
+            ),
             "are not brought along, so pods that are pinned to them wait",
         ),
     };
-    let second = (!others.is_empty()).then(|| format!("The nodes {} {of_others}.", some_of(&others)));
+    let second =
+        (!others.is_empty()).then(|| format!("The nodes {} {of_others}.", some_of(&others)));
     [String::new(), first].into_iter().chain(second).collect()
 }
 
 async fn say_what_follows(layout: &Layout) -> Result<()> {
     let all = api::nodes(&api::client(layout)?).await?;
-    if all.iter().any(|node| nodes::is_waiting(&serde_json::json!(node))) {
-        let (address, token, _) = token::issue(layout, Role::Worker, SignedDuration::from_hours(24), None).await?;
+    if all
+        .iter()
+        .any(|node| nodes::is_waiting(&serde_json::json!(node)))
+    {
+        let (address, token, _) =
+            token::issue(layout, Role::Worker, SignedDuration::from_hours(24), None).await?;
         say!(
             "Type on each other machine, with Keelson installed. For a server, use the token of `keelson token create --role server`.\n"
         );

@@ -19,22 +19,33 @@ use super::old::Old;
 const PAGE_SIZE: &str = "500";
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
-/// These resources are not read. Events expire within an hour, and IPAddresses follow from the Services.
-const NOT_READ: [(&str, &str); 4] =
-    [("", "componentstatuses"), ("", "events"), ("events.k8s.io", "events"), ("networking.k8s.io", "ipaddresses")];
+/// These resources are not read. Events expire within an hour, and IPAddresses follow from the
+/// Services.
+const NOT_READ: [(&str, &str); 4] = [
+    ("", "componentstatuses"),
+    ("", "events"),
+    ("events.k8s.io", "events"),
+    ("networking.k8s.io", "ipaddresses"),
+];
 
 pub async fn connect(kubeconfig: &Path) -> Result<Remote> {
-    Remote::connect(&keelson_remote::Options { kubeconfig: Some(kubeconfig.to_owned()), ..Default::default() }).await
+    Remote::connect(&keelson_remote::Options {
+        kubeconfig: Some(kubeconfig.to_owned()),
+        ..Default::default()
+    })
+    .await
 }
 
-/// Connects to the first server with the old kubelet's credentials. Keelson has the old CAs, so these hold for both clusters.
+/// Connects to the first server with the old kubelet's credentials. Keelson has the old CAs, so
+/// these hold for both clusters.
 pub async fn connect_as_kubelet(old: &Old, server: &str) -> Result<Remote> {
     let mut kubeconfig = files::yaml(&old.kubelet_kubeconfig())?;
     let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
     if let Some(url) = kubeconfig.pointer_mut("/clusters/0/cluster/server") {
         *url = format!("https://{host}:{}", Ports::of(0).api).into();
     }
-    let directory = tempfile::tempdir_in(old.path("/run")).map_err(|error| Error::tried("make a directory", error))?;
+    let directory = tempfile::tempdir_in(old.path("/run"))
+        .map_err(|error| Error::tried("make a directory", error))?;
     let file = directory.path().join("kubeconfig");
     files::write_volatile(&file, kubeconfig.to_string().as_bytes(), 0o600)?;
     connect(&file).await
@@ -42,7 +53,9 @@ pub async fn connect_as_kubelet(old: &Old, server: &str) -> Result<Remote> {
 
 /// Fails unless the API server responds from its store.
 pub async fn probe(api: &Remote) -> Result<()> {
-    api.get::<Value>("/api/v1/namespaces/default").await.map(drop)
+    api.get::<Value>("/api/v1/namespaces/default")
+        .await
+        .map(drop)
 }
 
 pub async fn wait_until_served(api: &Remote) -> Result<()> {
@@ -51,34 +64,68 @@ pub async fn wait_until_served(api: &Remote) -> Result<()> {
 
 pub async fn read_all(api: &Remote) -> Result<Vec<Object>> {
     let first: Value = api.get("/api/v1/namespaces?limit=1").await?;
-    let instant = [("resourceVersion", meta::resource_version(&first)), ("resourceVersionMatch", "Exact")];
+    let instant = [
+        ("resourceVersion", meta::resource_version(&first)),
+        ("resourceVersionMatch", "Exact"),
+    ];
     let served = api.resources().await?;
     if served.is_empty() {
-        return Err(Error::new("the old API server has no aggregated discovery").hint("upgrade it to 1.30 or later"));
+        return Err(Error::new("the old API server has no aggregated discovery")
+            .hint("upgrade it to 1.30 or later"));
     }
-    let definitions = list(api, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &instant).await?;
+    let definitions = list(
+        api,
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+        &instant,
+    )
+    .await?;
     let services = list(api, "/apis/apiregistration.k8s.io/v1/apiservices", &instant).await?;
     let mut objects = Vec::new();
     for resource in to_read(&served, &definitions, &services) {
         let api_version = meta::join_api_version(&resource.group, &resource.version);
-        let root = if resource.group.is_empty() { "api" } else { "apis" };
-        for item in list(api, &format!("/{root}/{api_version}/{}", resource.resource), &instant).await? {
+        let root = if resource.group.is_empty() {
+            "api"
+        } else {
+            "apis"
+        };
+        for item in list(
+            api,
+            &format!("/{root}/{api_version}/{}", resource.resource),
+            &instant,
+        )
+        .await?
+        {
             // The items of a built-in kind's list do not say what they are.
             let mut value = json!({ "apiVersion": api_version, "kind": resource.kind });
-            value.as_object_mut().into_iter().zip(item.as_object()).for_each(|(all, own)| all.extend(own.clone()));
-            objects.push(Object { resource: resource.resource.clone(), value });
+            value
+                .as_object_mut()
+                .into_iter()
+                .zip(item.as_object())
+                .for_each(|(all, own)| all.extend(own.clone()));
+            objects.push(Object {
+                resource: resource.resource.clone(),
+                value,
+            });
         }
     }
     Ok(objects)
 }
 
-/// Chooses one version of each resource that the old store holds. For a custom resource that is the stored version, so that Keelson
-/// needs no conversion webhook to read it.
-fn to_read<'a>(served: &'a [Resource], definitions: &[Value], services: &[Value]) -> Vec<&'a Resource> {
-    let extensions = services.iter().filter(|service| service["spec"]["service"].is_object());
+/// Chooses one version of each resource that the old store holds. For a custom resource that is the
+/// stored version, so that Keelson needs no conversion webhook to read it.
+fn to_read<'a>(
+    served: &'a [Resource],
+    definitions: &[Value],
+    services: &[Value],
+) -> Vec<&'a Resource> {
+    let extensions = services
+        .iter()
+        .filter(|service| service["spec"]["service"].is_object());
     let aggregated: HashSet<&str> = extensions.map(meta::name).collect();
     let stored_version = |definition| {
-        let version = items(definition, "/spec/versions").iter().find(|version| version["storage"] == true)?;
+        let version = items(definition, "/spec/versions")
+            .iter()
+            .find(|version| version["storage"] == true)?;
         (version["served"] == true).then(|| (meta::name(definition), text(version, "/name")))
     };
     let stored: HashMap<&str, &str> = definitions.iter().filter_map(stored_version).collect();
@@ -86,21 +133,37 @@ fn to_read<'a>(served: &'a [Resource], definitions: &[Value], services: &[Value]
         it.can_be_listed
             && !NOT_READ.contains(&(&it.group, &it.resource))
             && !aggregated.contains(format!("{}.{}", it.version, it.group).as_str())
-            && stored.get(format!("{}.{}", it.resource, it.group).as_str()).is_none_or(|version| *version == it.version)
+            && stored
+                .get(format!("{}.{}", it.resource, it.group).as_str())
+                .is_none_or(|version| *version == it.version)
     };
     let mut seen = HashSet::new();
-    served.iter().filter(is_wanted).filter(|it| seen.insert((&it.group, &it.resource))).collect()
+    served
+        .iter()
+        .filter(is_wanted)
+        .filter(|it| seen.insert((&it.group, &it.resource)))
+        .collect()
 }
 
-/// Lists a collection in pages. Of `filter`, only selectors are repeated: the token of the next page has the resourceVersion.
+/// Lists a collection in pages. Of `filter`, only selectors are repeated: the token of the next
+/// page has the resourceVersion.
 pub async fn list(api: &Remote, path: &str, filter: &[(&str, &str)]) -> Result<Vec<Value>> {
     let (mut all, mut next) = (Vec::new(), String::new());
     loop {
         let mut query = vec![("limit", PAGE_SIZE), ("continue", &next)];
-        query.extend(filter.iter().filter(|(name, _)| next.is_empty() || name.ends_with("Selector")));
+        query.extend(
+            filter
+                .iter()
+                .filter(|(name, _)| next.is_empty() || name.ends_with("Selector")),
+        );
         let page = api.get::<Value>(&with_query(path, &query)).await;
         let mut page = page.map_err(|error| Error::tried(format!("list {path}"), error))?;
-        all.extend(page["items"].as_array_mut().map(std::mem::take).unwrap_or_default());
+        all.extend(
+            page["items"]
+                .as_array_mut()
+                .map(std::mem::take)
+                .unwrap_or_default(),
+        );
         next = text(&page, "/metadata/continue").to_owned();
         if next.is_empty() {
             return Ok(all);
@@ -109,15 +172,36 @@ pub async fn list(api: &Remote, path: &str, filter: &[(&str, &str)]) -> Result<V
 }
 
 pub async fn patch(api: &Remote, path: &str, merge_patch: &Value) -> Result<()> {
-    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json"))]);
-    let response = api.send(Method::PATCH, path, headers, merge_patch.to_string().into_bytes()).await?;
-    keelson_remote::decode::<Value>(path, response).await.map(drop)
+    let headers = HeaderMap::from_iter([(
+        CONTENT_TYPE,
+        HeaderValue::from_static("application/merge-patch+json"),
+    )]);
+    let response = api
+        .send(
+            Method::PATCH,
+            path,
+            headers,
+            merge_patch.to_string().into_bytes(),
+        )
+        .await?;
+    keelson_remote::decode::<Value>(path, response)
+        .await
+        .map(drop)
 }
 
 /// Cordons or uncordons nodes of the old cluster.
-pub async fn set_unschedulable(api: &Remote, nodes: &[String], is_unschedulable: bool) -> Result<()> {
+pub async fn set_unschedulable(
+    api: &Remote,
+    nodes: &[String],
+    is_unschedulable: bool,
+) -> Result<()> {
     for node in nodes {
-        patch(api, &format!("/api/v1/nodes/{node}"), &json!({ "spec": { "unschedulable": is_unschedulable } })).await?;
+        patch(
+            api,
+            &format!("/api/v1/nodes/{node}"),
+            &json!({ "spec": { "unschedulable": is_unschedulable } }),
+        )
+        .await?;
     }
     Ok(())
 }

@@ -10,7 +10,8 @@ use super::object::Object;
 use super::old::run;
 use super::report::Report;
 
-/// The objects wait in this file from the old cluster's stop until they are stored. Its Secrets are not encrypted.
+/// The objects wait in this file from the old cluster's stop until they are stored. Its Secrets are
+/// not encrypted.
 fn file(layout: &Layout) -> PathBuf {
     layout.state().join("importing.jsonl")
 }
@@ -26,7 +27,11 @@ fn lines(objects: &[Object]) -> Vec<u8> {
 
 /// Reports the objects and fields that the API server cannot store.
 pub fn check(binaries: &Path, objects: &[Object], report: &mut Report) -> Result<()> {
-    let losses = run(binary(binaries, "apiserver"), ["check-import"], Some(&lines(objects)))?;
+    let losses = run(
+        binary(binaries, "apiserver"),
+        ["check-import"],
+        Some(&lines(objects)),
+    )?;
     report.problems.extend(losses.lines().map(str::to_owned));
     Ok(())
 }
@@ -39,10 +44,19 @@ pub fn keep(layout: &Layout, objects: &[Object]) -> Result<()> {
 pub fn load(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let processes = plan::processes(cluster, layout, &host::facts());
     let server = plan::named(&processes, "apiserver")?[0];
-    let arguments = server.arguments.iter().map(String::as_str).filter(|flag| !flag.starts_with("--trace-dir="));
-    let objects =
-        std::fs::read(file(layout)).map_err(|error| keelson_terminal::Error::file("read", &file(layout), error))?;
-    run(&server.binary, arguments.chain(["--import"]), Some(&objects)).map(drop)
+    let arguments = server
+        .arguments
+        .iter()
+        .map(String::as_str)
+        .filter(|flag| !flag.starts_with("--trace-dir="));
+    let objects = std::fs::read(file(layout))
+        .map_err(|error| keelson_terminal::Error::file("read", &file(layout), error))?;
+    run(
+        &server.binary,
+        arguments.chain(["--import"]),
+        Some(&objects),
+    )
+    .map(drop)
 }
 
 pub fn discard(layout: &Layout) -> Result<()> {

@@ -1,5 +1,5 @@
-//! How long a command waits for a start. A store checks or receives all its data first, and an API server reads it, so the time
-//! grows with that data.
+//! How long a command waits for a start. A store checks or receives all its data first, and an API
+//! server reads it, so the time grows with that data.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -23,7 +23,11 @@ pub struct Deadline<'a> {
 impl<'a> Deadline<'a> {
     /// Begins a wait, which takes at most `limit` with a small store.
     pub fn after(layout: &'a Layout, limit: Duration) -> Deadline<'a> {
-        Deadline { layout, started: Instant::now(), limit }
+        Deadline {
+            layout,
+            started: Instant::now(),
+            limit,
+        }
     }
 
     pub fn seconds_waited(&self) -> u64 {
@@ -32,10 +36,19 @@ impl<'a> Deadline<'a> {
 
     /// The store is measured each time, because that of a server which joins is still growing.
     pub fn has_passed(&self) -> bool {
-        let Some(overdue) = self.started.elapsed().checked_sub(self.limit) else { return false };
+        let Some(overdue) = self.started.elapsed().checked_sub(self.limit) else {
+            return false;
+        };
         let members = files::entries(&self.layout.state().join("store"));
-        let mebibytes = members.iter().map(|member| bytes_below(member)).max().unwrap_or(0) >> 20;
-        overdue >= PER_MIB * u32::try_from(mebibytes.saturating_sub(SMALL_STORE_MIB)).unwrap_or(u32::MAX)
+        let mebibytes = members
+            .iter()
+            .map(|member| bytes_below(member))
+            .max()
+            .unwrap_or(0)
+            >> 20;
+        overdue
+            >= PER_MIB
+                * u32::try_from(mebibytes.saturating_sub(SMALL_STORE_MIB)).unwrap_or(u32::MAX)
     }
 
     /// Returns the output of `work`, or `None` if the deadline passes first.
@@ -58,7 +71,10 @@ fn bytes_below(directory: &Path) -> u64 {
         Ok(found) if found.is_dir() => bytes_below(path),
         found => found.map_or(0, |file| file.blocks() * 512),
     };
-    files::entries(directory).iter().map(|path| bytes(path)).sum()
+    files::entries(directory)
+        .iter()
+        .map(|path| bytes(path))
+        .sum()
 }
 
 #[cfg(test)]

@@ -14,17 +14,26 @@ use super::logs;
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 pub const POLL: Duration = Duration::from_millis(50);
 
-/// Waits until the process has been ready for `steady`: some listen before they have read all of their options.
+/// Waits until the process has been ready for `steady`: some listen before they have read all of
+/// their options.
 pub async fn wait(layout: &Layout, spec: &ProcessSpec, steady: Duration) -> Result<()> {
     let stays_ready = async || {
         let record = probe(layout, spec).await?;
         tokio::time::sleep(steady).await;
-        if record.is_alive() { Ok(()) } else { Err("it has ended".to_owned()) }
+        if record.is_alive() {
+            Ok(())
+        } else {
+            Err("it has ended".to_owned())
+        }
     };
     let deadline = Deadline::after(layout, READY_TIMEOUT);
     while let Err(why) = stays_ready().await {
         if deadline.has_passed() {
-            return Err(failure(layout, spec, &format!("after {} s, {why}", deadline.seconds_waited())));
+            return Err(failure(
+                layout,
+                spec,
+                &format!("after {} s, {why}", deadline.seconds_waited()),
+            ));
         }
         tokio::time::sleep(POLL).await;
     }
@@ -39,7 +48,10 @@ pub async fn crash_loop(layout: &Layout, specs: &[ProcessSpec], times: u32) -> E
         for spec in specs {
             let has_ended = |record: Record| {
                 let is_of_this_plan = record.started_at >= since && Child::fits(&record, spec);
-                record.restarts + 1 >= times && is_of_this_plan && record.pid != 0 && !record.is_alive()
+                record.restarts + 1 >= times
+                    && is_of_this_plan
+                    && record.pid != 0
+                    && !record.is_alive()
             };
             if Record::read(layout, &spec.name).is_some_and(has_ended) {
                 return failure(layout, spec, "it ends each time that it is started");

@@ -1,8 +1,8 @@
-//! Checks the files in /etc/keelson that cannot be made again from others, so that a damaged one is neither used nor taken for a
-//! missing one.
+//! Checks the files in /etc/keelson that cannot be made again from others, so that a damaged one is
+//! neither used nor taken for a missing one.
 //!
-//! Certificates and keys vouch for each other, which also serves for those of earlier releases, and for those that an administrator has
-//! replaced. The other files have only their checksums.
+//! Certificates and keys vouch for each other, which also serves for those of earlier releases, and
+//! for those that an administrator has replaced. The other files have only their checksums.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -36,7 +36,11 @@ enum Remedy {
 impl Damage {
     fn of(fault: Fault, remedy: impl FnOnce(&Path) -> Remedy) -> Result<Damage> {
         match fault {
-            Fault::Damaged(file, why) => Ok(Damage { remedy: remedy(&file), file, why }),
+            Fault::Damaged(file, why) => Ok(Damage {
+                remedy: remedy(&file),
+                file,
+                why,
+            }),
             Fault::Unreadable(error) => Err(error),
         }
     }
@@ -52,7 +56,10 @@ pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
         Remedy::Manual(hint) => format!("{}; {hint}", damage.text()),
         Remedy::Remove(_) => format!("{}; `keelson up` repairs that", damage.text()),
     };
-    find(layout, cluster).map_or_else(|error| vec![error.to_string()], |found| found.into_iter().map(line).collect())
+    find(layout, cluster).map_or_else(
+        |error| vec![error.to_string()],
+        |found| found.into_iter().map(line).collect(),
+    )
 }
 
 /// Before a start: repairs what can be repaired, and fails on the rest.
@@ -66,7 +73,11 @@ pub fn check(layout: &Layout, cluster: &Cluster) -> Result<()> {
             }
         }
     }
-    for file in with_checksums(layout).into_iter().map(|(file, _)| file).chain([layout.pki_file("sa", "key")]) {
+    for file in with_checksums(layout)
+        .into_iter()
+        .map(|(file, _)| file)
+        .chain([layout.pki_file("sa", "key")])
+    {
         // Files from an earlier release or from a backup get their checksums here. A missing file
         // needs none.
         let _ = keelson_files::add_checksum(&file);
@@ -86,13 +97,23 @@ pub fn refuse_store_without_settings(layout: &Layout) -> Result<()> {
     ))
 }
 
-/// Earlier releases named a draft `FILE.PID.new`, and never removed one that a crash had left. It may hold a key.
+/// Earlier releases named a draft `FILE.PID.new`, and never removed one that a crash had left. It
+/// may hold a key.
 fn remove_old_drafts(layout: &Layout) -> Result<()> {
     let is_abandoned = |path: &PathBuf| {
-        let pid = path.to_str().and_then(|path| path.strip_suffix(".new")?.rsplit_once('.')?.1.parse::<u32>().ok());
+        let pid = path.to_str().and_then(|path| {
+            path.strip_suffix(".new")?
+                .rsplit_once('.')?
+                .1
+                .parse::<u32>()
+                .ok()
+        });
         pid.is_some_and(|pid| !Path::new("/proc").join(pid.to_string()).exists())
     };
-    files::entries(&layout.pki()).iter().filter(|path| is_abandoned(path)).try_for_each(|path| files::remove(path))
+    files::entries(&layout.pki())
+        .iter()
+        .filter(|path| is_abandoned(path))
+        .try_for_each(|path| files::remove(path))
 }
 
 fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
@@ -101,15 +122,29 @@ fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(serde_json::Value::Null),
         json => Ok(serde_json::from_slice(&json?)?),
     };
-    for (file, remedy) in with_checksums(layout).into_iter().filter(|(file, _)| !file.is_dir()) {
-        found.extend(read_checked(&file, parse).err().map(|fault| Damage::of(fault, |_| remedy)).transpose()?);
+    for (file, remedy) in with_checksums(layout)
+        .into_iter()
+        .filter(|(file, _)| !file.is_dir())
+    {
+        found.extend(
+            read_checked(&file, parse)
+                .err()
+                .map(|fault| Damage::of(fault, |_| remedy))
+                .transpose()?,
+        );
     }
     found.extend(copies(layout, cluster)?);
     // A pair that is being replaced does not match.
-    let Ok(_pairs) = pki::Pairs::lock(layout) else { return Ok(found) };
+    let Ok(_pairs) = pki::Pairs::lock(layout) else {
+        return Ok(found);
+    };
     if let Some(file) = missing_key(layout, cluster) {
         let why = "it is missing, and the cluster's data depends on it".to_owned();
-        found.push(Damage { file, why, remedy: Remedy::Manual(FROM_A_BACKUP) });
+        found.push(Damage {
+            file,
+            why,
+            remedy: Remedy::Manual(FROM_A_BACKUP),
+        });
         return Ok(found);
     }
     found.extend(identities(layout, cluster)?);
@@ -125,22 +160,29 @@ fn find(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
     Ok(found)
 }
 
-/// When all files of a key are gone, nothing in `pki` tells this server from a new one. What it has written elsewhere does.
+/// When all files of a key are gone, nothing in `pki` tells this server from a new one. What it has
+/// written elsewhere does.
 fn missing_key(layout: &Layout, cluster: &Cluster) -> Option<PathBuf> {
     if !cluster.is_server() || !records::has_data(layout, cluster) {
         return None;
     }
     let keyring = layout.pki().join("keyring.json");
-    let has_record = cluster.member_names().iter().any(|member| layout.member_record(member).exists());
+    let has_record = cluster
+        .member_names()
+        .iter()
+        .any(|member| layout.member_record(member).exists());
     let mut needed = Vec::new();
     if has_record || layout.kubeconfig("admin").exists() {
         needed.extend([layout.pki_file("ca", "crt"), layout.pki_file("ca", "key")]);
         let is_in_keyring = keys::load(layout).is_ok_and(|keyring| keyring.signing.is_some());
         needed.extend((!is_in_keyring).then(|| layout.pki_file("sa", "key")));
     }
-    // Every release that keeps a record writes the API server's configuration, even without encryption.
+    // Every release that keeps a record writes the API server's configuration, even without
+    // encryption.
     needed.extend((has_record && !layout.encryption_config().exists()).then_some(keyring));
-    needed.into_iter().find(|file| exists(file).is_ok_and(|exists| !exists))
+    needed
+        .into_iter()
+        .find(|file| exists(file).is_ok_and(|exists| !exists))
 }
 
 fn with_checksums(layout: &Layout) -> Vec<(PathBuf, Remedy)> {
@@ -148,10 +190,22 @@ fn with_checksums(layout: &Layout) -> Vec<(PathBuf, Remedy)> {
     let learned = ["servers.json", "contacts.json", "configured-flags.json"];
     dispensable.extend(learned.map(|name| layout.configuration().join(name)));
     dispensable.push(layout.state().join("manifests.json"));
-    let mut all: Vec<_> = dispensable.into_iter().map(|file| (file.clone(), Remedy::Remove(file))).collect();
-    all.push((layout.pki().join("keyring.json"), Remedy::Manual(FROM_A_BACKUP)));
-    for file in [layout.backup_schedule(), layout.configuration().join("local-backups.json")] {
-        all.push((file, Remedy::Manual("remove it, and set the backups up again with `keelson backup`")));
+    let mut all: Vec<_> = dispensable
+        .into_iter()
+        .map(|file| (file.clone(), Remedy::Remove(file)))
+        .collect();
+    all.push((
+        layout.pki().join("keyring.json"),
+        Remedy::Manual(FROM_A_BACKUP),
+    ));
+    for file in [
+        layout.backup_schedule(),
+        layout.configuration().join("local-backups.json"),
+    ] {
+        all.push((
+            file,
+            Remedy::Manual("remove it, and set the backups up again with `keelson backup`"),
+        ));
     }
     all
 }
@@ -160,9 +214,15 @@ fn with_checksums(layout: &Layout) -> Vec<(PathBuf, Remedy)> {
 fn copies(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
     let check = |file: &Path| {
         let digest = hex::encode(Sha256::digest(std::fs::read(file)?));
-        match file.file_name().is_some_and(|name| digest.starts_with(&*name.to_string_lossy())) {
+        match file
+            .file_name()
+            .is_some_and(|name| digest.starts_with(&*name.to_string_lossy()))
+        {
             true => Ok(()),
-            false => Err(io::Error::new(ErrorKind::InvalidData, "it does not match its digest")),
+            false => Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "it does not match its digest",
+            )),
         }
     };
     let flags = || cluster.extra_flags.values().flatten();
@@ -170,30 +230,49 @@ fn copies(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
         true => Remedy::Manual("give `keelson up` the flag that named the original again"),
         false => Remedy::Remove(file.to_owned()),
     };
-    let copies = files::entries(&layout.last_good()).into_iter().filter(|file| file.is_file());
-    copies.filter_map(|file| read_checked(&file, check).err()).map(|fault| Damage::of(fault, remedy)).collect()
+    let copies = files::entries(&layout.last_good())
+        .into_iter()
+        .filter(|file| file.is_file());
+    copies
+        .filter_map(|file| read_checked(&file, check).err())
+        .map(|fault| Damage::of(fault, remedy))
+        .collect()
 }
 
 fn identities(layout: &Layout, cluster: &Cluster) -> Result<Vec<Damage>> {
-    let names = if cluster.is_server() { pki::file_names(cluster) } else { vec![cluster.identity_name()] };
+    let names = if cluster.is_server() {
+        pki::file_names(cluster)
+    } else {
+        vec![cluster.identity_name()]
+    };
     let exists = |name: &str, extension| layout.pki_file(name, extension).exists();
-    if !exists("ca", "crt") && !exists("ca", "key") && !names.iter().any(|name| exists(name, "crt")) {
+    if !exists("ca", "crt") && !exists("ca", "key") && !names.iter().any(|name| exists(name, "crt"))
+    {
         return Ok(Vec::new());
     }
     let of_ca = |fault: Fault| {
-        let hint = if cluster.is_server() { FROM_A_BACKUP } else { "copy it from a server" };
+        let hint = if cluster.is_server() {
+            FROM_A_BACKUP
+        } else {
+            "copy it from a server"
+        };
         Ok(vec![Damage::of(fault, |_| Remedy::Manual(hint))?])
     };
     let authorities = match blocks(&layout.pki_file("ca", "crt")) {
         Ok(authorities) => authorities,
         Err(fault) => return of_ca(fault),
     };
-    let authorities: Vec<X509Certificate<'_>> = authorities.iter().filter_map(|pem| pem.parse_x509().ok()).collect();
+    let authorities: Vec<X509Certificate<'_>> = authorities
+        .iter()
+        .filter_map(|pem| pem.parse_x509().ok())
+        .collect();
     if let Err(fault) = pair(layout, "ca", &authorities, cluster.is_server()) {
         return of_ca(fault);
     }
     // A server issues what it lacks.
-    let present = names.iter().filter(|name| !cluster.is_server() || (exists(name, "crt") && exists(name, "key")));
+    let present = names
+        .iter()
+        .filter(|name| !cluster.is_server() || (exists(name, "crt") && exists(name, "key")));
     let remedy = |file: &Path| match cluster.is_server() {
         true => Remedy::Remove(file.to_owned()),
         false => Remedy::Manual("join again with a new token; the machine keeps its volumes"),
@@ -209,24 +288,41 @@ fn blocks(file: &Path) -> Checked<Vec<Pem>> {
     let text = read_checked(file, |file| keelson_formats::text::read_bytes(file))?;
     let blocks: Vec<Pem> = Pem::iter_from_buffer(&text).map_while(Result::ok).collect();
     let count = |mark: &str| String::from_utf8_lossy(&text).matches(mark).count();
-    let is_marked = |pem: &Pem| ["BEGIN", "END"].iter().all(|end| count(&format!("-----{end} {}-----", pem.label)) > 0);
-    let is_whole = !blocks.is_empty() && count("-----") == 4 * blocks.len() && blocks.iter().all(is_marked);
+    let is_marked = |pem: &Pem| {
+        ["BEGIN", "END"]
+            .iter()
+            .all(|end| count(&format!("-----{end} {}-----", pem.label)) > 0)
+    };
+    let is_whole =
+        !blocks.is_empty() && count("-----") == 4 * blocks.len() && blocks.iter().all(is_marked);
     if is_whole && !text.contains(&0) {
         Ok(blocks)
     } else {
-        Err(Fault::Damaged(file.to_owned(), "it is not valid PEM".to_owned()))
+        Err(Fault::Damaged(
+            file.to_owned(),
+            "it is not valid PEM".to_owned(),
+        ))
     }
 }
 
 /// Names the file that is wrong.
-fn pair(layout: &Layout, name: &str, authorities: &[X509Certificate<'_>], has_key: bool) -> Checked<()> {
+fn pair(
+    layout: &Layout,
+    name: &str,
+    authorities: &[X509Certificate<'_>],
+    has_key: bool,
+) -> Checked<()> {
     let (file, key_file) = (layout.pki_file(name, "crt"), layout.pki_file(name, "key"));
     let wrong = |why: &str| Fault::Damaged(file.clone(), why.to_owned());
     let mut public_key = None;
     for pem in blocks(&file)? {
         let certificate = pem.parse_x509().ok().filter(|_| pem.label == "CERTIFICATE");
-        let certificate = certificate.ok_or_else(|| wrong("it holds something else than certificates"))?;
-        let is_valid = match authorities.iter().find(|ca| ca.subject() == certificate.issuer()) {
+        let certificate =
+            certificate.ok_or_else(|| wrong("it holds something else than certificates"))?;
+        let is_valid = match authorities
+            .iter()
+            .find(|ca| ca.subject() == certificate.issuer())
+        {
             Some(ca) => certificate.verify_signature(Some(ca.public_key())).is_ok(),
             // Its CA is elsewhere, or has been retired.
             None => true,
@@ -236,8 +332,8 @@ fn pair(layout: &Layout, name: &str, authorities: &[X509Certificate<'_>], has_ke
         }
         public_key.get_or_insert(certificate.public_key().raw.to_vec());
     }
-    // A signature covers neither the encoding around it, nor a certificate whose issuer is misspelt. Whoever replaces a pair in
-    // place changes both files.
+    // A signature covers neither the encoding around it, nor a certificate whose issuer is
+    // misspelt. Whoever replaces a pair in place changes both files.
     for (one, other) in [(&file, &key_file), (&key_file, &file)] {
         if one.exists()
             && is_damaged(read_checked(one, keelson_files::read_editable))?
@@ -248,7 +344,10 @@ fn pair(layout: &Layout, name: &str, authorities: &[X509Certificate<'_>], has_ke
         }
     }
     if has_key && Some(key(&key_file)?.subject_public_key_info()) != public_key {
-        return Err(Fault::Damaged(key_file, format!("it is not the key of {}", file.display())));
+        return Err(Fault::Damaged(
+            key_file,
+            format!("it is not the key of {}", file.display()),
+        ));
     }
     Ok(())
 }
@@ -263,7 +362,9 @@ fn key(file: &Path) -> Checked<KeyPair> {
 /// Once a keyring has them, both files are written from it.
 fn signing_key(layout: &Layout) -> Checked<()> {
     let (private, public) = (layout.pki_file("sa", "key"), layout.pki_file("sa", "pub"));
-    if !keys::load(layout).is_ok_and(|keyring| keyring.signing.is_none()) || !(private.exists() || public.exists()) {
+    if !keys::load(layout).is_ok_and(|keyring| keyring.signing.is_none())
+        || !(private.exists() || public.exists())
+    {
         return Ok(());
     }
     let key = key(&private)?;
@@ -273,12 +374,20 @@ fn signing_key(layout: &Layout) -> Checked<()> {
     // Its very text seals keys of the store. Whoever replaces the key replaces both files.
     let is_replaced = is_damaged(read_checked(&private, keelson_files::read))?;
     if is_replaced && !is_damaged(read_checked(&public, keelson_files::read))? {
-        return Err(Fault::Damaged(private, "its content does not match its checksum".to_owned()));
+        return Err(Fault::Damaged(
+            private,
+            "its content does not match its checksum".to_owned(),
+        ));
     }
-    let is_flipped = !is_replaced && is_damaged(read_checked(&public, keelson_files::read_editable))?;
-    let is_listed = |pem: &Pem| pem.label == "PUBLIC KEY" && pem.contents == key.subject_public_key_info();
+    let is_flipped =
+        !is_replaced && is_damaged(read_checked(&public, keelson_files::read_editable))?;
+    let is_listed =
+        |pem: &Pem| pem.label == "PUBLIC KEY" && pem.contents == key.subject_public_key_info();
     if is_flipped || !blocks(&public)?.iter().any(is_listed) {
-        return Err(Fault::Damaged(public, format!("it is not the public key of {}", private.display())));
+        return Err(Fault::Damaged(
+            public,
+            format!("it is not the public key of {}", private.display()),
+        ));
     }
     Ok(())
 }
@@ -296,7 +405,10 @@ mod tests {
     /// On a file system that has extended attributes.
     fn server() -> Result<(tempfile::TempDir, Layout, Cluster)> {
         let root = tempfile::tempdir_in("/var/tmp").expect("a directory");
-        let (layout, cluster) = (Layout::new(root.path()), Cluster::new(0, Network::Host, 1, 1, PathBuf::new()));
+        let (layout, cluster) = (
+            Layout::new(root.path()),
+            Cluster::new(0, Network::Host, 1, 1, PathBuf::new()),
+        );
         cluster.save(&layout)?;
         keys::ensure(&layout, &cluster)?;
         pki::ensure(&layout, &cluster, &[])?;
@@ -318,15 +430,39 @@ mod tests {
     fn any_damage_to_a_key_or_a_setting_names_its_file() -> Result<()> {
         let (_root, layout, cluster) = server()?;
         let mut random = StdRng::seed_from_u64(7);
-        let names = ["ca.crt", "ca.key", "sa.key", "sa.pub", "keyring.json", "admin.crt", "admin.key"];
-        for file in names.map(|name| layout.pki().join(name)).into_iter().chain([layout.cluster_file()]) {
+        let names = [
+            "ca.crt",
+            "ca.key",
+            "sa.key",
+            "sa.pub",
+            "keyring.json",
+            "admin.crt",
+            "admin.key",
+        ];
+        for file in names
+            .map(|name| layout.pki().join(name))
+            .into_iter()
+            .chain([layout.cluster_file()])
+        {
             let whole = fs::read(&file).expect("it is there");
-            for content in (0..60).map(|_| damaged(&whole, &mut random)).chain([Vec::new()]) {
+            for content in (0..60)
+                .map(|_| damaged(&whole, &mut random))
+                .chain([Vec::new()])
+            {
                 fs::write(&file, &content).expect("written");
-                let found = Cluster::load(&layout)
-                    .map_or_else(|error| vec![error.to_string()], |_| problems(&layout, &cluster));
-                let is_named = found.iter().any(|problem| problem.starts_with(&*file.to_string_lossy()));
-                assert!(is_named, "{found:?} of {}: {}", file.display(), content.escape_ascii());
+                let found = Cluster::load(&layout).map_or_else(
+                    |error| vec![error.to_string()],
+                    |_| problems(&layout, &cluster),
+                );
+                let is_named = found
+                    .iter()
+                    .any(|problem| problem.starts_with(&*file.to_string_lossy()));
+                assert!(
+                    is_named,
+                    "{found:?} of {}: {}",
+                    file.display(),
+                    content.escape_ascii()
+                );
             }
             fs::write(&file, whole).expect("written");
         }
@@ -342,7 +478,10 @@ mod tests {
             // Even root cannot read a directory as a file.
             files::directory(&file, 0o700)?;
             let error = check(&layout, &cluster).expect_err("refused").to_string();
-            assert!(error.starts_with("cannot read") && file.is_dir(), "{name}: {error}");
+            assert!(
+                error.starts_with("cannot read") && file.is_dir(),
+                "{name}: {error}"
+            );
             if name == "admin.crt" {
                 let key = files::text(&layout.pki_file("admin", "key"))?;
                 assert!(pki::ensure(&layout, &cluster, &[]).is_err());
@@ -357,12 +496,21 @@ mod tests {
     #[test]
     fn what_is_missing_is_made_again_only_if_nothing_hangs_on_it() -> Result<()> {
         let (root, layout, cluster) = server()?;
-        for (name, is_replaceable) in [("ca.crt", false), ("ca.key", false), ("sa.key", false), ("sa.pub", true)] {
+        for (name, is_replaceable) in [
+            ("ca.crt", false),
+            ("ca.key", false),
+            ("sa.key", false),
+            ("sa.pub", true),
+        ] {
             let (file, away) = (layout.pki().join(name), root.path().join("away"));
             files::rename(&file, &away)?;
-            let started = check(&layout, &cluster).and_then(|()| pki::ensure(&layout, &cluster, &[]));
+            let started =
+                check(&layout, &cluster).and_then(|()| pki::ensure(&layout, &cluster, &[]));
             assert_eq!(started.is_ok(), is_replaceable, "{name}");
-            assert_eq!(files::text(&file).ok(), files::text(&away).ok().filter(|_| is_replaceable));
+            assert_eq!(
+                files::text(&file).ok(),
+                files::text(&away).ok().filter(|_| is_replaceable)
+            );
             files::rename(&away, &file)?;
         }
         files::write(&layout.store("member-1").join("member.json"), b"{}", 0o600)?;
@@ -374,12 +522,17 @@ mod tests {
 
     #[test]
     fn a_server_with_data_gets_no_new_keys_when_all_files_of_one_are_gone() -> Result<()> {
-        for gone in [&[""][..], &["sa.key", "sa.pub"], &["keyring.json", "encryption.json"]] {
+        for gone in [
+            &[""][..],
+            &["sa.key", "sa.pub"],
+            &["keyring.json", "encryption.json"],
+        ] {
             let (_root, layout, cluster) = server()?;
             files::write(&layout.store("member-1").join("member.json"), b"{}", 0o600)?;
             files::write(&layout.member_record("member-1"), b"{}", 0o600)?;
             check(&layout, &cluster)?;
-            gone.iter().try_for_each(|name| files::remove(&layout.pki().join(name)))?;
+            gone.iter()
+                .try_for_each(|name| files::remove(&layout.pki().join(name)))?;
             let error = check(&layout, &cluster).expect_err("refused").to_string();
             assert!(error.contains("is missing"), "{gone:?}: {error}");
         }
@@ -392,7 +545,11 @@ mod tests {
         let pair = pki::Authority::make()?;
         fs::write(layout.pki_file("ca", "crt"), pair.certificate).expect("written");
         fs::write(layout.pki_file("ca", "key"), pair.key).expect("written");
-        fs::write(layout.cluster_file(), files::text(&layout.cluster_file())? + "\n").expect("written");
+        fs::write(
+            layout.cluster_file(),
+            files::text(&layout.cluster_file())? + "\n",
+        )
+        .expect("written");
         check(&layout, &Cluster::demand(&layout)?)?;
         assert!(problems(&layout, &cluster).is_empty());
         Ok(())

@@ -20,7 +20,8 @@ const POLL: Duration = Duration::from_millis(200);
 #[derive(clap::Args)]
 #[group(id = "logs")]
 pub struct Options {
-    /// A process as `keelson status` names it, all of a kind such as nodeagent, supervisor, or audit [default: all but audit]
+    /// A process as `keelson status` names it, all of a kind such as nodeagent, supervisor, or
+    /// audit [default: all but audit]
     pub component: Option<String>,
 
     /// Keep printing new lines
@@ -41,7 +42,11 @@ struct Log {
 
 impl Log {
     fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), inode: 0, offset: 0 }
+        Self {
+            path: path.to_owned(),
+            inode: 0,
+            offset: 0,
+        }
     }
 
     /// The whole lines that were added, within the last `most` bytes.
@@ -55,9 +60,17 @@ impl Log {
         file.seek(SeekFrom::Start(self.offset))?;
         let mut bytes = Vec::new();
         file.take(most).read_to_end(&mut bytes)?;
-        bytes.truncate(bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1));
+        bytes.truncate(
+            bytes
+                .iter()
+                .rposition(|byte| *byte == b'\n')
+                .map_or(0, |last| last + 1),
+        );
         self.offset += bytes.len() as u64;
-        Ok(String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect())
+        Ok(String::from_utf8_lossy(&bytes)
+            .lines()
+            .map(str::to_owned)
+            .collect())
     }
 }
 
@@ -66,12 +79,19 @@ pub async fn logs(layout: &Layout, options: &Options) -> Result<()> {
     let processes = plan::processes(&Cluster::demand(layout)?, layout, &host::facts());
     let names: Vec<String> = match options.component.as_deref() {
         Some(name @ (supervisor::NAME | "audit")) => vec![name.to_owned()],
-        Some(name) => plan::named(&processes, name)?.into_iter().map(|process| process.name.clone()).collect(),
-        None => {
-            [supervisor::NAME.to_owned()].into_iter().chain(processes.into_iter().map(|process| process.name)).collect()
-        }
+        Some(name) => plan::named(&processes, name)?
+            .into_iter()
+            .map(|process| process.name.clone())
+            .collect(),
+        None => [supervisor::NAME.to_owned()]
+            .into_iter()
+            .chain(processes.into_iter().map(|process| process.name))
+            .collect(),
     };
-    let mut logs: Vec<Log> = names.iter().map(|name| Log::new(&layout.log(name))).collect();
+    let mut logs: Vec<Log> = names
+        .iter()
+        .map(|name| Log::new(&layout.log(name)))
+        .collect();
     let mut tail = options.tail;
     loop {
         for (name, log) in names.iter().zip(&mut logs) {
@@ -81,8 +101,16 @@ pub async fn logs(layout: &Layout, options: &Options) -> Result<()> {
                 }
                 lines => lines.unwrap_or_default(),
             };
-            let prefix = if names.len() > 1 { format!("{name} | ") } else { String::new() };
-            output::lines(lines[lines.len().saturating_sub(tail)..].iter().map(|line| format!("{prefix}{line}")))?;
+            let prefix = if names.len() > 1 {
+                format!("{name} | ")
+            } else {
+                String::new()
+            };
+            output::lines(
+                lines[lines.len().saturating_sub(tail)..]
+                    .iter()
+                    .map(|line| format!("{prefix}{line}")),
+            )?;
         }
         if !options.follow || is_closed() {
             return Ok(());
@@ -96,7 +124,9 @@ pub async fn logs(layout: &Layout, options: &Options) -> Result<()> {
 pub fn last_error(log: &Path) -> String {
     let lines = Log::new(log).new_lines(16 << 10).unwrap_or_default();
     let last = &lines[lines.len().saturating_sub(6)..];
-    let is_error = |line: &String| line.contains("ERROR") || line.starts_with("error") || line.contains("panicked");
+    let is_error = |line: &String| {
+        line.contains("ERROR") || line.starts_with("error") || line.contains("panicked")
+    };
     last[last.iter().rposition(is_error).unwrap_or(0)..].join("\n")
 }
 
@@ -115,9 +145,12 @@ mod tests {
     fn only_whole_new_lines_are_read_also_after_a_rotation() -> std::io::Result<()> {
         let file = tempfile::NamedTempFile::new()?;
         let mut log = Log::new(file.path());
-        for (content, expected) in
-            [("one\ntw", &["one"][..]), ("one\ntwo\n", &["two"]), ("one\ntwo\n", &[]), ("new\n", &["new"])]
-        {
+        for (content, expected) in [
+            ("one\ntw", &["one"][..]),
+            ("one\ntwo\n", &["two"]),
+            ("one\ntwo\n", &[]),
+            ("new\n", &["new"]),
+        ] {
             std::fs::write(file.path(), content)?;
             assert_eq!(log.new_lines(MAX_READ_BYTES)?, expected);
         }

@@ -1,4 +1,5 @@
-//! What the commands see to on this machine: the health and logs of its processes, its slots, its files, and the kubeconfig of its user.
+//! What the commands see to on this machine: the health and logs of its processes, its slots, its
+//! files, and the kubeconfig of its user.
 
 pub mod deadline;
 pub mod health;

@@ -10,8 +10,12 @@ use keelson_machine::{host, plan};
 pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
     let mut lines = Vec::new();
     for process in plan::processes(cluster, layout, &host::facts()) {
-        let directory = process.arguments.iter().find_map(|argument| argument.strip_prefix("--offline-cache-dir="));
-        if let Some(Err(fault)) = directory.map(|directory| offline::inspect(Path::new(directory))) {
+        let directory = process
+            .arguments
+            .iter()
+            .find_map(|argument| argument.strip_prefix("--offline-cache-dir="));
+        if let Some(Err(fault)) = directory.map(|directory| offline::inspect(Path::new(directory)))
+        {
             lines.push(describe(process.kind(), &fault));
         }
     }
@@ -25,5 +29,7 @@ fn describe(component: &str, fault: &Fault) -> String {
             format!("while a server responds, `keelson restart {component}` writes it again")
         }
     };
-    format!("pods may not start after a boot without a server, because in the offline cache {fault}; {remedy}")
+    format!(
+        "pods may not start after a boot without a server, because in the offline cache {fault}; {remedy}"
+    )
 }

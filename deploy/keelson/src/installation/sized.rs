@@ -10,20 +10,32 @@ pub struct Directory(pub PathBuf);
 
 impl Directory {
     pub fn of(layout: &Layout, node: &str) -> Directory {
-        Directory(layout.node_state(node).join("agent/volumes").join(DIRECTORY))
+        Directory(
+            layout
+                .node_state(node)
+                .join("agent/volumes")
+                .join(DIRECTORY),
+        )
     }
 
-    /// Returns the file whose XFS holds the images. It exists only if the disk itself is not XFS with reflinks.
+    /// Returns the file whose XFS holds the images. It exists only if the disk itself is not XFS
+    /// with reflinks.
     pub fn pool_file(&self) -> PathBuf {
         self.0.join("pool.xfs")
     }
 
-    /// Returns the directory that has a directory for each volume. That of a pool is empty until the pool is mounted.
+    /// Returns the directory that has a directory for each volume. That of a pool is empty until
+    /// the pool is mounted.
     pub fn images(&self) -> PathBuf {
-        self.0.join(if self.pool_file().exists() { "pool" } else { "images" })
+        self.0.join(if self.pool_file().exists() {
+            "pool"
+        } else {
+            "images"
+        })
     }
 
-    /// Returns the mount point of each volume. Unlike the images in a pool, they are there while the cluster is down.
+    /// Returns the mount point of each volume. Unlike the images in a pool, they are there while
+    /// the cluster is down.
     pub fn mount_points(&self) -> Vec<PathBuf> {
         files::entries(&self.0.join(MOUNTS))
     }

@@ -63,11 +63,21 @@ pub async fn ask(
     from: Option<PerFamily<IpAddr>>,
     slot: u8,
     returning: Option<Returning>,
-    Kind { is_witness, is_behind_nat }: Kind,
+    Kind {
+        is_witness,
+        is_behind_nat,
+    }: Kind,
 ) -> Result<Asked, Failure> {
-    let mut stream = retry(REOPENING, REOPENING / 4, async || secure(server, token, from).await).await?;
-    let address =
-        stream.get_ref().0.local_addr().map_err(|error| Error::tried("read this machine's address", error))?.ip();
+    let mut stream = retry(REOPENING, REOPENING / 4, async || {
+        secure(server, token, from).await
+    })
+    .await?;
+    let address = stream
+        .get_ref()
+        .0
+        .local_addr()
+        .map_err(|error| Error::tried("read this machine's address", error))?
+        .ip();
     let mut listeners = Vec::new();
     for port in reach::ports(Server { address, slot }, Role::Server) {
         // One that is taken has a listener already.
@@ -93,26 +103,43 @@ pub async fn ask(
         send(&mut stream, &message).await?;
         receive::<Reply>(&mut stream).await
     };
-    let response = timeout(TIMEOUT, spoken).await.unwrap_or_else(|late| Err(late.into()));
+    let response = timeout(TIMEOUT, spoken)
+        .await
+        .unwrap_or_else(|late| Err(late.into()));
     match response.map_err(|error| Error::tried(format!("speak with {server}"), error))? {
         Reply::Refused { why, what_to_do } => Err(Error::new(why).hint(what_to_do).into()),
-        Reply::OtherCluster => Err(Failure::OtherCluster(Error::new(format!("{server} is of another cluster")))),
+        Reply::OtherCluster => Err(Failure::OtherCluster(Error::new(format!(
+            "{server} is of another cluster"
+        )))),
         Reply::Welcome(welcome) => {
             let authority = pinned::certificate(&welcome.authority)?;
             if fingerprint(&authority) != token.authority {
-                return Err(Error::new(format!("{server} sent the certificate of another cluster")).into());
+                return Err(Error::new(format!(
+                    "{server} sent the certificate of another cluster"
+                ))
+                .into());
             }
             reach_server(&welcome).await?;
             check_release(&welcome, &request.key).await?;
-            Ok(Asked { key: request.key, address: welcome.overlay_address.unwrap_or(address), welcome: *welcome })
+            Ok(Asked {
+                key: request.key,
+                address: welcome.overlay_address.unwrap_or(address),
+                welcome: *welcome,
+            })
         }
     }
 }
 
-/// Refuses a cluster whose release does not mix with this one. Servers up to 0.7.0 neither check that nor name their release, so their
-/// API is asked. A witness need not be able to reach it.
+/// Refuses a cluster whose release does not mix with this one. Servers up to 0.7.0 neither check
+/// that nor name their release, so their API is asked. A witness need not be able to reach it.
 async fn check_release(welcome: &Welcome, key: &str) -> Result<()> {
-    let Some(&server) = welcome.servers.first().filter(|_| welcome.release.is_none()) else { return Ok(()) };
+    let Some(&server) = welcome
+        .servers
+        .first()
+        .filter(|_| welcome.release.is_none())
+    else {
+        return Ok(());
+    };
     let [ca, certificate, key] = [&*welcome.authority, &*welcome.certificate, key].map(Vec::from);
     let address = SocketAddr::new(server.address, server.ports().api);
     match release_at(address, &TlsMaterial { ca, certificate, key }).await {
@@ -132,16 +159,34 @@ async fn check_release(welcome: &Welcome, key: &str) -> Result<()> {
 }
 
 async fn release_at(api: SocketAddr, identity: &TlsMaterial) -> Result<Release, BoxError> {
-    let client = api::https(identity.client_config()?).resolve(pinned::SERVER, api).timeout(REACHABLE).build()?;
-    let response = client.get(format!("https://{}:{}/version", pinned::SERVER, api.port())).send().await?;
-    let version: serde_json::Value = serde_json::from_slice(&response.error_for_status()?.bytes().await?)?;
-    Ok(Release::of_kubernetes(version["gitVersion"].as_str().ok_or("its response has no gitVersion")?))
+    let client = api::https(identity.client_config()?)
+        .resolve(pinned::SERVER, api)
+        .timeout(REACHABLE)
+        .build()?;
+    let response = client
+        .get(format!("https://{}:{}/version", pinned::SERVER, api.port()))
+        .send()
+        .await?;
+    let version: serde_json::Value =
+        serde_json::from_slice(&response.error_for_status()?.bytes().await?)?;
+    Ok(Release::of_kubernetes(
+        version["gitVersion"]
+            .as_str()
+            .ok_or("its response has no gitVersion")?,
+    ))
 }
 
 async fn reach_server(welcome: &Welcome) -> Result<()> {
-    let Some(&server) = welcome.servers.first() else { return Ok(()) };
+    let Some(&server) = welcome.servers.first() else {
+        return Ok(());
+    };
     let mut ports = vec![server.ports().api, server.ports().api_grpc];
-    ports.extend(welcome.overlay_address.iter().flat_map(|_| [server.ports().certificates, keelson_mesh::RELAY_PORT]));
+    ports.extend(
+        welcome
+            .overlay_address
+            .iter()
+            .flat_map(|_| [server.ports().certificates, keelson_mesh::RELAY_PORT]),
+    );
     if welcome.server.is_some() {
         ports.extend([server.ports().store_client, server.ports().store_peer]);
     } else if welcome.witness.is_some() {
@@ -154,54 +199,80 @@ async fn reach_server(welcome: &Welcome) -> Result<()> {
         ));
     }
     match reach::closed(server, ports).await {
-        Some(closed) => Err(Error::new(format!("this machine cannot reach the server {closed}"))
-            .hint("open that in the server's firewall, and type the command again")),
+        Some(closed) => Err(
+            Error::new(format!("this machine cannot reach the server {closed}"))
+                .hint("open that in the server's firewall, and type the command again"),
+        ),
         None => Ok(()),
     }
 }
 
-async fn secure(server: &str, token: &Token, from: Option<PerFamily<IpAddr>>) -> Result<TlsStream<TcpStream>, Failure> {
+async fn secure(
+    server: &str,
+    token: &Token,
+    from: Option<PerFamily<IpAddr>>,
+) -> Result<TlsStream<TcpStream>, Failure> {
     let connector = TlsConnector::from(Arc::new(pinned::client(&token.authority)));
     let name = ServerName::try_from(pinned::SERVER).expect("a name");
-    let secured = timeout(TIMEOUT, connector.connect(name, connect(server, from).await?)).await;
-    secured.unwrap_or_else(|late| Err(late.into())).map_err(|error| distrusted(server, &error))
+    let secured = timeout(
+        TIMEOUT,
+        connector.connect(name, connect(server, from).await?),
+    )
+    .await;
+    secured
+        .unwrap_or_else(|late| Err(late.into()))
+        .map_err(|error| distrusted(server, &error))
 }
 
 fn distrusted(server: &str, error: &std::io::Error) -> Failure {
     use CertificateError::{ExpiredContext, NotValidYetContext};
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. })) => {
+        Some(rustls::Error::InvalidCertificate(
+            ExpiredContext { .. } | NotValidYetContext { .. },
+        )) => {
             let now = jiff::Timestamp::now();
             Error::new(format!("the certificate of {server} is not valid by this machine's clock, which says {now:.0}"))
                 .hint("let both machines follow a time server")
                 .into()
         }
         Some(_) => Failure::OtherCluster(
-            Error::new(format!("{server} is not the cluster that the token is for: {error}"))
-                .hint("take address, port and token of one `keelson token create`"),
+            Error::new(format!(
+                "{server} is not the cluster that the token is for: {error}"
+            ))
+            .hint("take address, port and token of one `keelson token create`"),
         ),
-        None => {
-            Error::tried(format!("speak with {server}"), error).hint("see `keelson status` there, and try again").into()
-        }
+        None => Error::tried(format!("speak with {server}"), error)
+            .hint("see `keelson status` there, and try again")
+            .into(),
     }
 }
 
 async fn connect(server: &str, from: Option<PerFamily<IpAddr>>) -> Result<TcpStream> {
     let addresses = lookup_host(server).await.map_err(|error| {
-        Error::tried(format!("find {server}"), error).hint("write HOST:PORT, as `keelson token create` did")
+        Error::tried(format!("find {server}"), error)
+            .hint("write HOST:PORT, as `keelson token create` did")
     })?;
     let mut addresses: Vec<SocketAddr> = addresses.collect();
     addresses.retain(|address| from.is_none_or(|from| from.of(address.ip().family()).is_some()));
-    // The family of the first --node-ip, or else IPv4, is the likelier to be the cluster's primary one.
-    addresses.sort_by_key(|address| address.is_ipv6() != from.is_some_and(|from| from.first.is_ipv6()));
-    let mut why = Error::new(format!("{server} has no address of the family of --node-ip"))
-        .hint("use the address that `keelson token create` printed, and a --node-ip of that family");
+    // The family of the first --node-ip, or else IPv4, is the likelier to be the cluster's primary
+    // one.
+    addresses
+        .sort_by_key(|address| address.is_ipv6() != from.is_some_and(|from| from.first.is_ipv6()));
+    let mut why = Error::new(format!(
+        "{server} has no address of the family of --node-ip"
+    ))
+    .hint("use the address that `keelson token create` printed, and a --node-ip of that family");
     for address in addresses {
         let connected = async {
-            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            let socket = if address.is_ipv4() {
+                TcpSocket::new_v4()
+            } else {
+                TcpSocket::new_v6()
+            }?;
             let given = from.and_then(|from| from.of(address.ip().family()));
             let from = given.or_else(|| host::source_towards(address.ip()).filter(IpAddr::is_ipv6));
-            from.map(|from| socket.bind(SocketAddr::new(from, 0))).transpose()?;
+            from.map(|from| socket.bind(SocketAddr::new(from, 0)))
+                .transpose()?;
             timeout(REACHABLE, socket.connect(address)).await?
         };
         why = match connected.await {

@@ -1,4 +1,5 @@
-//! Before a server becomes a member of the store, its API server's binary compares its encryption of Secrets with the cluster's.
+//! Before a server becomes a member of the store, its API server's binary compares its encryption
+//! of Secrets with the cluster's.
 
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::plan::Facts;
@@ -15,13 +16,21 @@ pub async fn check(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<
     let processes = plan::processes(cluster, layout, facts);
     let server = plan::named(&processes, "apiserver")?[0];
     let run = async |arguments: &[String]| {
-        let output = tokio::process::Command::new(&server.binary).args(arguments).current_dir("/").output().await;
+        let output = tokio::process::Command::new(&server.binary)
+            .args(arguments)
+            .current_dir("/")
+            .output()
+            .await;
         output.map_err(|error| Error::file("run", &server.binary, error))
     };
-    let members = cluster.joined.iter().flat_map(|joined| joined.members.iter().flatten());
+    let members = cluster
+        .joined
+        .iter()
+        .flat_map(|joined| joined.members.iter().flatten());
     let urls: Vec<&str> = members.map(|member| member.client_url.as_str()).collect();
     let mut arguments = server.arguments.clone();
-    arguments.retain(|argument| !argument.starts_with(SERVERS) && !argument.starts_with("--trace-dir="));
+    arguments
+        .retain(|argument| !argument.starts_with(SERVERS) && !argument.starts_with("--trace-dir="));
     arguments.extend([format!("{SERVERS}{}", urls.join(",")), FLAG.to_owned()]);
     let output = run(&arguments).await?;
     if output.status.success() {

@@ -24,13 +24,15 @@ const MAX_TTL: SignedDuration = SignedDuration::from_hours(24 * 365);
 pub enum TokenAction {
     /// Make a token, and print the command that another machine joins with
     Create {
-        /// What the machine becomes: a worker runs pods, a server also has a part in running the cluster, a witness only votes in the store
+        /// What the machine becomes: a worker runs pods, a server also has a part in running the
+        /// cluster, a witness only votes in the store
         #[arg(long, value_enum, default_value_t = Role::Worker)]
         role: Role,
         /// How long it is valid, such as 30m or 24h [default: 24h for workers, else 1h]
         #[arg(long, value_parser = time_to_live)]
         ttl: Option<SignedDuration>,
-        /// How many machines may join with it [default: any number of workers, or one server or witness]
+        /// How many machines may join with it [default: any number of workers, or one server or
+        /// witness]
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
         machines: Option<u32>,
     },
@@ -58,16 +60,26 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
     trial::refuse(&cluster)?;
     superseded::refuse(layout, &cluster)?;
     match action {
-        TokenAction::Create { role, ttl, machines } => {
+        TokenAction::Create {
+            role,
+            ttl,
+            machines,
+        } => {
             // Any other role gets at the store, or at the CA's key.
-            let (hours, max_machines) = if role == Role::Worker { (24, None) } else { (1, Some(1)) };
+            let (hours, max_machines) = if role == Role::Worker {
+                (24, None)
+            } else {
+                (1, Some(1))
+            };
             let ttl = ttl.unwrap_or(SignedDuration::from_hours(hours));
             create(layout, &cluster, role, ttl, machines.or(max_machines)).await
         }
         TokenAction::List => {
             let mut lines = vec![format!("{:<10} {:<8} EXPIRES", "TOKEN", "ROLE")];
             lines.extend(kept(layout).iter().map(|(id, kept)| {
-                let end = Timestamp::from_second(kept.expires).map(|end| end.to_string()).unwrap_or_default();
+                let end = Timestamp::from_second(kept.expires)
+                    .map(|end| end.to_string())
+                    .unwrap_or_default();
                 format!("{id:<10} {:<8} {end}", kept.role)
             }));
             output::lines(lines)
@@ -75,7 +87,9 @@ pub async fn act(layout: &Layout, action: TokenAction) -> Result<()> {
         TokenAction::Revoke { id } => {
             let id = id.split('.').next().unwrap_or_default().to_owned();
             if !kept(layout).iter().any(|(known, _)| *known == id) {
-                return Err(Error::new(format!("there is no token {id}")).hint("see `keelson token list`"));
+                return Err(
+                    Error::new(format!("there is no token {id}")).hint("see `keelson token list`")
+                );
             }
             files::remove(&directory(layout).join(&id))?;
             output::show(&format!("Token {id} is revoked.\n"))
@@ -91,7 +105,8 @@ pub async fn issue(
     max_machines: Option<u32>,
 ) -> Result<(SocketAddr, Token, Timestamp)> {
     let _alone = files::lock(&layout.configuration())?;
-    let mut cluster = Cluster::load(layout)?.ok_or_else(|| Error::new("the cluster was removed just now"))?;
+    let mut cluster =
+        Cluster::load(layout)?.ok_or_else(|| Error::new("the cluster was removed just now"))?;
     if cluster.network == Network::Namespaces {
         return Err(Error::new(
             "the nodes of this cluster live in namespaces of this machine, where others cannot reach them",
@@ -109,25 +124,51 @@ pub async fn issue(
         up::open_store(layout, &mut cluster).await?;
     }
     let file = layout.pki_file("ca", "crt");
-    let authority = std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
+    let authority =
+        std::fs::read_to_string(&file).map_err(|error| Error::file("read", &file, error))?;
     let authority = pinned::certificate(&authority)?;
-    let random = |bytes: usize| hex::encode((0..bytes).map(|_| rand::random::<u8>()).collect::<Vec<_>>());
-    let token = Token { id: random(ID), secret: random(SECRET), authority: fingerprint(&authority) };
+    let random =
+        |bytes: usize| hex::encode((0..bytes).map(|_| rand::random::<u8>()).collect::<Vec<_>>());
+    let token = Token {
+        id: random(ID),
+        secret: random(SECRET),
+        authority: fingerprint(&authority),
+    };
     let end = Timestamp::now() + ttl;
     let (secret_hash, expires) = (role.hash(&token.secret), end.as_second());
-    Kept { secret_hash, expires, role, max_machines, machines: Vec::new() }.save(layout, &token.id)?;
+    Kept {
+        secret_hash,
+        expires,
+        role,
+        max_machines,
+        machines: Vec::new(),
+    }
+    .save(layout, &token.id)?;
     // It opens the port for as long as there are tokens.
     supervisor::start(layout)?;
-    let address = SocketAddr::new(plan::api_address(&cluster, &host::facts()), cluster.ports().join);
+    let address = SocketAddr::new(
+        plan::api_address(&cluster, &host::facts()),
+        cluster.ports().join,
+    );
     // The command may be typed the moment it is printed.
     let open = async {
-        while tokio::net::TcpStream::connect(("127.0.0.1", address.port())).await.is_err() {
+        while tokio::net::TcpStream::connect(("127.0.0.1", address.port()))
+            .await
+            .is_err()
+        {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    if tokio::time::timeout(protocol::TIMEOUT.min(ttl.unsigned_abs()), open).await.is_err() {
+    if tokio::time::timeout(protocol::TIMEOUT.min(ttl.unsigned_abs()), open)
+        .await
+        .is_err()
+    {
         let log = layout.log(supervisor::NAME);
-        output::warn(format_args!("Port {} is not open yet: check {}", address.port(), log.display()));
+        output::warn(format_args!(
+            "Port {} is not open yet: check {}",
+            address.port(),
+            log.display()
+        ));
     }
     Ok((address, token, end))
 }
@@ -148,13 +189,19 @@ async fn create(
             "Warning: Secrets are not encrypted on the witness's disk until: keelson keys encrypt"
         ));
     }
-    let flag = if role == Role::Witness { " --witness" } else { "" };
+    let flag = if role == Role::Witness {
+        " --witness"
+    } else {
+        ""
+    };
     let secrecy = match role {
         Role::Worker => "",
         Role::Witness => " Whoever has it can read and change the store: keep it secret.",
         Role::Server => " Whoever has it can take over the cluster: keep it secret.",
     };
-    let limit = max_machines.map(|count| format!(", for {count} machine(s)")).unwrap_or_default();
+    let limit = max_machines
+        .map(|count| format!(", for {count} machine(s)"))
+        .unwrap_or_default();
     output::show(&format!(
         "On the machine that shall join as a {role}, with Keelson installed:\n\n    \
          sudo keelson join {address} --token {token}{flag}\n\nThe token is valid until {end:.0}{limit}.{secrecy}\n"

@@ -1,4 +1,5 @@
-//! The last step of a change of the encryption key: no server's local backups may keep what has been erased from the store.
+//! The last step of a change of the encryption key: no server's local backups may keep what has
+//! been erased from the store.
 
 use std::time::{Duration, Instant};
 
@@ -17,16 +18,23 @@ pub async fn erase_other_keys(layout: &Layout, key: &str) -> Result<Vec<String>>
     if let Err(error) = local::update(layout, false).await {
         remaining.push(format!("no new local backup could be taken here: {error}"));
     }
-    let own = local::list(layout).inspect_err(|error| remaining.push(format!("maybe local backups here: {error}")));
-    let others = own.into_iter().flatten().filter(|backup| backup.encryption_keys().iter().any(|its| its != key));
+    let own = local::list(layout)
+        .inspect_err(|error| remaining.push(format!("maybe local backups here: {error}")));
+    let others = own
+        .into_iter()
+        .flatten()
+        .filter(|backup| backup.encryption_keys().iter().any(|its| its != key));
     remaining.extend(others.map(|backup| backup.file.display().to_string()));
     let (own, started) = (Cluster::demand(layout)?.node_names(), Instant::now());
     loop {
         let mut behind = report::servers_with_other_keys(layout, key).await?;
         behind.retain(|node| !own.contains(node));
         if behind.is_empty() || started.elapsed() > TIMEOUT {
-            let line =
-                |node| format!("the local backups of {node}, until it has taken a new one; see `keelson status` there");
+            let line = |node| {
+                format!(
+                    "the local backups of {node}, until it has taken a new one; see `keelson status` there"
+                )
+            };
             remaining.extend(behind.iter().map(line));
             return Ok(remaining);
         }

@@ -1,6 +1,8 @@
-//! `keelson keys`: changes the keyring step by step, and waits for every API server in between ([`rollout`]).
+//! `keelson keys`: changes the keyring step by step, and waits for every API server in between
+//! ([`rollout`]).
 //!
-//! The keyring says which step comes next, so a command that was cut short goes on when it is run again, on any server.
+//! The keyring says which step comes next, so a command that was cut short goes on when it is run
+//! again, on any server.
 
 mod encryption;
 mod erasure;
@@ -15,7 +17,8 @@ use keelson_terminal::{Error, Result, say};
 
 #[derive(clap::Subcommand)]
 pub enum Action {
-    /// Encrypt the Secrets of an existing cluster, and erase their plain copies from the store's files on every server
+    /// Encrypt the Secrets of an existing cluster, and erase their plain copies from the store's
+    /// files on every server
     Encrypt,
     /// Replace a key on every server while the cluster runs
     Rotate {
@@ -42,19 +45,30 @@ pub async fn act(layout: &Layout, action: Option<Action>) -> Result<()> {
     host::need_root()?;
     let cluster = Cluster::demand(layout)?;
     cluster.require_server("run the command on a server of the cluster")?;
-    let Some(action) = action else { return show(layout, &cluster).await };
-    if let (Action::Encrypt | Action::Rotate { key: Key::Encryption }, Some(file)) =
-        (&action, users_configuration(&cluster))
+    let Some(action) = action else {
+        return show(layout, &cluster).await;
+    };
+    if let (
+        Action::Encrypt
+        | Action::Rotate {
+            key: Key::Encryption,
+        },
+        Some(file),
+    ) = (&action, users_configuration(&cluster))
     {
-        return Err(Error::new(format!("the API server uses your own encryption configuration, {file}"))
-            .hint("change the keys in that file, as docs/tasks/encryption-at-rest.md describes"));
+        return Err(Error::new(format!(
+            "the API server uses your own encryption configuration, {file}"
+        ))
+        .hint("change the keys in that file, as docs/tasks/encryption-at-rest.md describes"));
     }
     let _alone = files::lock(&layout.configuration())?;
     // Again under the lock: a token for a second server may have been made meanwhile.
     let mut agreed = Agreed::read(layout, &Cluster::demand(layout)?).await?;
     match action {
         Action::Encrypt => encryption::turn_on(&mut agreed).await,
-        Action::Rotate { key: Key::Encryption } => encryption::rotate(&mut agreed).await,
+        Action::Rotate {
+            key: Key::Encryption,
+        } => encryption::rotate(&mut agreed).await,
         Action::Rotate { key: Key::Signing } => signing::rotate(&mut agreed).await,
         Action::Retire { now } => signing::retire(&mut agreed, now).await,
     }
@@ -67,7 +81,9 @@ async fn show(layout: &Layout, cluster: &Cluster) -> Result<()> {
     match (users_configuration(cluster), keyring.encryption.keys().0) {
         (Some(file), _) => say!("Encryption at rest: as {file} says"),
         _ if keyring.encryption.is_changing() => {
-            say!("Encryption at rest: a change of the key is unfinished. To finish it: keelson keys encrypt");
+            say!(
+                "Encryption at rest: a change of the key is unfinished. To finish it: keelson keys encrypt"
+            );
         }
         (_, Some(key)) => say!("Encryption at rest: on, with the key {}", key.name),
         (_, None) => say!("Encryption at rest: off. To turn it on: keelson keys encrypt"),
@@ -76,15 +92,24 @@ async fn show(layout: &Layout, cluster: &Cluster) -> Result<()> {
         Ok(all) if all.is_empty() => say!("  The store has no Secrets."),
         Ok(all) => {
             for (prefix, names) in all {
-                let form = if prefix.is_empty() { "not encrypted" } else { prefix.trim_end_matches(':') };
+                let form = if prefix.is_empty() {
+                    "not encrypted"
+                } else {
+                    prefix.trim_end_matches(':')
+                };
                 say!("  {} Secret(s): {form}", names.len());
             }
         }
         Err(error) => say!("  {error}"),
     }
     say!("\nService account keys:");
-    let has_next = keyring.signing.is_some_and(|signing| signing.next.is_some());
-    for (index, id) in rollout::key_ids(&files::text(&layout.pki_file("sa", "pub"))?).iter().enumerate() {
+    let has_next = keyring
+        .signing
+        .is_some_and(|signing| signing.next.is_some());
+    for (index, id) in rollout::key_ids(&files::text(&layout.pki_file("sa", "pub"))?)
+        .iter()
+        .enumerate()
+    {
         let role = match index {
             0 => "signs",
             1 if has_next => "is to sign next. To finish the rotation: keelson keys rotate signing",

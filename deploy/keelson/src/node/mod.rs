@@ -1,6 +1,7 @@
 //! `keelson node remove`: a machine leaves the cluster, whether it still runs or is lost.
 //!
-//! All that speaks against it is said before anything changes. The Node goes last, so a removal that was cut short can be typed again.
+//! All that speaks against it is said before anything changes. The Node goes last, so a removal
+//! that was cut short can be typed again.
 
 mod drain;
 mod quorum;
@@ -36,11 +37,14 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
 pub enum Action {
-    /// Cordon a node, move its local volumes and evict its pods. A Deployment's pod goes only when its replacement is Ready. Type it on a server
+    /// Cordon a node, move its local volumes and evict its pods. A Deployment's pod goes only when
+    /// its replacement is Ready. Type it on a server
     Drain(drain::Options),
-    /// Drain, reboot and uncordon machines, one at a time. Volumes stay where they are, unless they have a standby. Type it on a server
+    /// Drain, reboot and uncordon machines, one at a time. Volumes stay where they are, unless they
+    /// have a standby. Type it on a server
     Reboot(reboot::Options),
-    /// Drain a node, stop its machine, revoke its certificates, and delete its member of the store and its Node. Type it on a server that stays
+    /// Drain a node, stop its machine, revoke its certificates, and delete its member of the store
+    /// and its Node. Type it on a server that stays
     Remove(Removal),
 }
 
@@ -48,7 +52,8 @@ pub enum Action {
 pub struct Removal {
     /// As `kubectl get nodes` shows it, or the name of a witness
     name: String,
-    /// Give up pods that no controller would make anew, and volumes, snapshots and last copies on the node; ignore disruption budgets
+    /// Give up pods that no controller would make anew, and volumes, snapshots and last copies on
+    /// the node; ignore disruption budgets
     #[arg(long)]
     force: bool,
     /// Also evict pods that have an emptyDir, whose data is lost. --force includes this
@@ -82,16 +87,22 @@ pub async fn act(layout: &Layout, action: Action) -> Result<()> {
 async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<()> {
     let name = &removal.name;
     let access = Access::own(layout)?;
-    let (leaving, staying): (Vec<_>, Vec<_>) =
-        access.reports().await.into_iter().partition(|report| is_of(report, name));
+    let (leaving, staying): (Vec<_>, Vec<_>) = access
+        .reports()
+        .await
+        .into_iter()
+        .partition(|report| is_of(report, name));
     quorum::check(name, &leaving, &staying)?;
     if cluster.node_names().contains(name) {
-        return Err(Error::new(format!("{name} is on this machine")).hint("type the command on a server that stays"));
+        return Err(Error::new(format!("{name} is on this machine"))
+            .hint("type the command on a server that stays"));
     }
     let client = api::client(layout)?;
     let node = in_time("read the node", TIMEOUT, client.all::<Node>().find(name)).await?;
     if node.is_none()
-        && leaving.iter().all(|report| is_witness(&report.member) || report.url().is_empty())
+        && leaving
+            .iter()
+            .all(|report| is_witness(&report.member) || report.url().is_empty())
         && let Some(witness) = registry::named(layout, name).await?
     {
         return witness::remove(layout, &access, &witness).await;
@@ -108,8 +119,10 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
         return Err(Error::new(format!("nothing was changed, because these would be lost with {name}: {snapshots}"))
 .hint("delete them, or move the volumes with `keelson node drain` and then give the snapshots up with --force"));
     }
-    let accepted =
-        AcceptedLosses { force: removal.force, delete_emptydir_data: removal.force || removal.delete_emptydir_data };
+    let accepted = AcceptedLosses {
+        force: removal.force,
+        delete_emptydir_data: removal.force || removal.delete_emptydir_data,
+    };
     if removal.move_volumes && node.is_some() {
         drain::evacuate(&client, name, accepted, removal.timeout).await?;
     }
@@ -118,12 +131,18 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     if !removal.force {
         refuse_kept_copies(layout, &client, node.clone()).await?;
     }
-    let voters = staying.iter().filter(|report| !report.member.is_learner).count();
+    let voters = staying
+        .iter()
+        .filter(|report| !report.member.is_learner)
+        .count();
     let has_witness = staying.iter().any(|report| is_witness(&report.member));
     if let Some(advice) = store::advice(voters, has_witness).filter(|_| !leaving.is_empty()) {
         say!("Without {name}: {advice}");
     }
-    let agent = node.as_ref().filter(|node| is_ready(node)).and_then(api::agent_address);
+    let agent = node
+        .as_ref()
+        .filter(|node| is_ready(node))
+        .and_then(api::agent_address);
     let runs = is_open(agent).await;
     if !runs {
         say!("{name} does not respond, so its pods are deleted without waiting for their end.");
@@ -132,8 +151,16 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     let mut progress = Progress::new(if leaving.is_empty() { 2 } else { 3 });
     let drained = async {
         change(&client, name, json!({ "spec": { "unschedulable": true } })).await?;
-        let means = if removal.force { drain::Means::Delete } else { drain::Means::Evict };
-        if runs { drain::drain(&client, name, means, Volumes::Stay, removal.timeout, |_| {}).await } else { Ok(()) }
+        let means = if removal.force {
+            drain::Means::Delete
+        } else {
+            drain::Means::Evict
+        };
+        if runs {
+            drain::drain(&client, name, means, Volumes::Stay, removal.timeout, |_| {}).await
+        } else {
+            Ok(())
+        }
     };
     progress.step("Draining the node", drained).await?;
     if !removal.force && !volumes_on(&client, name).await?.is_empty() {
@@ -142,10 +169,18 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     }
     if !leaving.is_empty() {
         progress
-            .step("Removing its member of the store", remove_members(&access, name, |report| is_of(report, name)))
+            .step(
+                "Removing its member of the store",
+                remove_members(&access, name, |report| is_of(report, name)),
+            )
             .await?;
     }
-    progress.step("Deleting the node", delete(layout, &client, name, agent.filter(|_| runs))).await?;
+    progress
+        .step(
+            "Deleting the node",
+            delete(layout, &client, name, agent.filter(|_| runs)),
+        )
+        .await?;
     say!(
         "\n{name} has left the cluster. If the machine still exists, it can join again, or type there: sudo keelson down --purge"
     );
@@ -160,7 +195,8 @@ async fn remove(layout: &Layout, cluster: &Cluster, removal: Removal) -> Result<
     Ok(())
 }
 
-/// Fails if the node has retired copies that nobody has given up, or that may be the last ones of a volume.
+/// Fails if the node has retired copies that nobody has given up, or that may be the last ones of a
+/// volume.
 async fn refuse_kept_copies(layout: &Layout, client: &Client, node: Option<Node>) -> Result<()> {
     let Some(node) = node else { return Ok(()) };
     let mut kept = Vec::new();
@@ -181,21 +217,36 @@ async fn refuse_kept_copies(layout: &Layout, client: &Client, node: Option<Node>
         .hint("use `keelson volume recover` or `keelson volume erase` on each, or give them up with --force"))
 }
 
-/// A machine that joined has a member of its own name. The first machine is `node-1`, with `member-1` and so on.
+/// A machine that joined has a member of its own name. The first machine is `node-1`, with
+/// `member-1` and so on.
 fn is_of(report: &Report, node: &str) -> bool {
-    report.member.name == node || (node == "node-1" && cluster::is_founders_name(&report.member.name))
+    report.member.name == node
+        || (node == "node-1" && cluster::is_founders_name(&report.member.name))
 }
 
 async fn change(client: &Client, name: &str, patch: Value) -> Result<()> {
-    drain::unless_gone("change the node", client.all::<Node>().patch(name, &Patch::Merge(patch)).await.map(drop))
+    drain::unless_gone(
+        "change the node",
+        client
+            .all::<Node>()
+            .patch(name, &Patch::Merge(patch))
+            .await
+            .map(drop),
+    )
 }
 
-async fn remove_members(access: &Access, name: &str, leaves: impl Fn(&Report) -> bool) -> Result<()> {
+async fn remove_members(
+    access: &Access,
+    name: &str,
+    leaves: impl Fn(&Report) -> bool,
+) -> Result<()> {
     // Anew: a drain takes minutes.
-    let (mut leaving, staying): (Vec<_>, Vec<_>) = access.reports().await.into_iter().partition(leaves);
+    let (mut leaving, staying): (Vec<_>, Vec<_>) =
+        access.reports().await.into_iter().partition(leaves);
     quorum::check(name, &leaving, &staying)?;
-    let heir =
-        staying.iter().find(|report| report.status.is_ok() && !report.member.is_learner && !is_witness(&report.member));
+    let heir = staying.iter().find(|report| {
+        report.status.is_ok() && !report.member.is_learner && !is_witness(&report.member)
+    });
     if let Some(heir) = heir.filter(|_| leaving.iter().any(Report::leads)) {
         // That spares the others an election, which they hold if it fails.
         let _ = store::move_leader(access, &heir.member.name).await;
@@ -204,19 +255,37 @@ async fn remove_members(access: &Access, name: &str, leaves: impl Fn(&Report) ->
     for report in leaving {
         let id = report.member.id;
         // During an election a change is refused, or its response is lost.
-        let remove = async || match in_time("change the store", TIMEOUT, store::remove(access, id)).await {
-            Err(_) if access.members_now().await.is_ok_and(|all| all.iter().all(|member| member.id != id)) => Ok(()),
-            removed => removed,
-        };
+        let remove =
+            async || match in_time("change the store", TIMEOUT, store::remove(access, id)).await {
+                Err(_)
+                    if access
+                        .members_now()
+                        .await
+                        .is_ok_and(|all| all.iter().all(|member| member.id != id)) =>
+                {
+                    Ok(())
+                }
+                removed => removed,
+            };
         retry(TIMEOUT, PAUSE, remove).await?;
     }
     Ok(())
 }
 
-/// The machine needs its certificate to learn that it must stop. Whether it stops or not, the certificate is revoked before the
-/// Node is deleted, so that it cannot register again.
-async fn delete(layout: &Layout, client: &Client, name: &str, agent: Option<SocketAddr>) -> Result<()> {
-    change(client, name, json!({ "metadata": { "annotations": { REMOVED: "true" } } })).await?;
+/// The machine needs its certificate to learn that it must stop. Whether it stops or not, the
+/// certificate is revoked before the Node is deleted, so that it cannot register again.
+async fn delete(
+    layout: &Layout,
+    client: &Client,
+    name: &str,
+    agent: Option<SocketAddr>,
+) -> Result<()> {
+    change(
+        client,
+        name,
+        json!({ "metadata": { "annotations": { REMOVED: "true" } } }),
+    )
+    .await?;
     let stopped = async {
         while is_open(agent).await {
             sleep(PAUSE).await;
@@ -229,5 +298,11 @@ async fn delete(layout: &Layout, client: &Client, name: &str, agent: Option<Sock
             .hint("type `keelson down --purge` there, and this command again")
     })?;
     drain::delete_all(client, name).await?;
-    drain::unless_gone("delete the node", client.all::<Node>().delete(name, &DeleteOptions::default()).await)
+    drain::unless_gone(
+        "delete the node",
+        client
+            .all::<Node>()
+            .delete(name, &DeleteOptions::default())
+            .await,
+    )
 }

@@ -10,12 +10,16 @@ pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
     let after: Vec<&Report> = staying.iter().filter(votes).collect();
     let now: Vec<&Report> = staying.iter().chain(leaving).filter(votes).collect();
     if after.is_empty() {
-        return Err(Error::new(format!("{node} has the last voter of the store: the cluster would end with it"))
-            .hint("let another server join first; or end the cluster with `keelson down --purge`"));
+        return Err(Error::new(format!(
+            "{node} has the last voter of the store: the cluster would end with it"
+        ))
+        .hint("let another server join first; or end the cluster with `keelson down --purge`"));
     }
     if after.iter().all(|report| is_witness(&report.member)) {
-        return Err(Error::new(format!("{node} is the last server, and a witness cannot run the cluster"))
-            .hint("let another server join first"));
+        return Err(Error::new(format!(
+            "{node} is the last server, and a witness cannot run the cluster"
+        ))
+        .hint("let another server join first"));
     }
     if let Some(silent) = without_quorum(&now) {
         return Err(Error::new(format!(
@@ -24,10 +28,10 @@ pub fn check(node: &str, leaving: &[Report], staying: &[Report]) -> Result<()> {
         .hint("start the servers that are away; if they are lost for good, see `keelson store recover --help`"));
     }
     match without_quorum(&after) {
-        Some(silent) => {
-            Err(Error::new(format!("without {node} the store would lose its quorum: no response from {silent}"))
-                .hint("first start or remove the servers that are away"))
-        }
+        Some(silent) => Err(Error::new(format!(
+            "without {node} the store would lose its quorum: no response from {silent}"
+        ))
+        .hint("first start or remove the servers that are away")),
         None => Ok(()),
     }
 }
@@ -41,8 +45,15 @@ mod tests {
     /// `+` responds, `-` does not, `l` is a learner.
     fn reports(signs: &str) -> Vec<Report> {
         let report = |sign| Report {
-            member: Member { is_learner: sign == 'l', ..Member::default() },
-            status: if sign == '-' { Err(Error::new("silent")) } else { Ok(StatusResponse::default()) },
+            member: Member {
+                is_learner: sign == 'l',
+                ..Member::default()
+            },
+            status: if sign == '-' {
+                Err(Error::new("silent"))
+            } else {
+                Ok(StatusResponse::default())
+            },
         };
         signs.chars().map(report).collect()
     }

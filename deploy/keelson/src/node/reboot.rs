@@ -1,4 +1,5 @@
-//! `keelson node reboot`: drains, reboots and returns one machine after another. Volumes without a standby stay where they are.
+//! `keelson node reboot`: drains, reboots and returns one machine after another. Volumes without a
+//! standby stay where they are.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use super::drain::{self, AcceptedLosses, Means, Volumes};
 use super::{TIMEOUT, change};
 use crate::fleet::commands;
 
-/// The annotation of a Node that this command has cordoned. One that somebody else has cordoned stays so.
+/// The annotation of a Node that this command has cordoned. One that somebody else has cordoned
+/// stays so.
 const CORDONED: &str = "keelson.dev/cordoned-for-reboot";
 const RETURN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const POLL: Duration = Duration::from_secs(1);
@@ -27,7 +29,11 @@ const POLL: Duration = Duration::from_secs(1);
 #[group(id = "reboot")]
 pub struct Options {
     /// The machines, as `keelson status --cluster` shows them
-    #[arg(value_name = "NAME", required_unless_present = "all", conflicts_with = "all")]
+    #[arg(
+        value_name = "NAME",
+        required_unless_present = "all",
+        conflicts_with = "all"
+    )]
     names: Vec<String>,
     /// Reboot every machine. This one comes last
     #[arg(long)]
@@ -56,7 +62,11 @@ pub async fn command(layout: &Layout, cluster: &Cluster, options: &Options) -> R
 }
 
 async fn choose(layout: &Layout, cluster: &Cluster, options: &Options) -> Result<Vec<Machine>> {
-    let mut wanted = if options.all { machines::all(layout, cluster).await? } else { Vec::new() };
+    let mut wanted = if options.all {
+        machines::all(layout, cluster).await?
+    } else {
+        Vec::new()
+    };
     for name in &options.names {
         wanted.push(machines::named(layout, cluster, name).await?);
     }
@@ -70,14 +80,25 @@ async fn choose(layout: &Layout, cluster: &Cluster, options: &Options) -> Result
             Ok(()) if !chosen.contains(&machine) => chosen.push(machine),
             Ok(()) => {}
             Err(error) if options.all => say!("Left out: {error}"),
-            Err(error) => return Err(error.hint("drain it with --keep-volumes, and reboot it by hand")),
+            Err(error) => {
+                return Err(error.hint("drain it with --keep-volumes, and reboot it by hand"));
+            }
         }
     }
     chosen.sort_by_key(|machine| machine.name == cluster.machine_name());
-    if chosen.is_empty() { Err(Error::new("no machine can be rebooted")) } else { Ok(chosen) }
+    if chosen.is_empty() {
+        Err(Error::new("no machine can be rebooted"))
+    } else {
+        Ok(chosen)
+    }
 }
 
-async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: &Options) -> Result<()> {
+async fn reboot(
+    layout: &Layout,
+    cluster: &Cluster,
+    machine: &Machine,
+    options: &Options,
+) -> Result<()> {
     let (client, is_own) = (api::client(layout)?, machine.name == cluster.machine_name());
     let nodes = match machine.role {
         _ if is_own => cluster.node_names(),
@@ -96,8 +117,20 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
     if api::nodes(&client).await?.len() > nodes.len() {
         for node in &nodes {
             cordon(&client, node, options.losses).await?;
-            let means = if options.no_surge { Means::Evict } else { Means::Surge };
-            drain::drain(&client, node, means, Volumes::ToStandbys, options.timeout, |state| say!("  {state}")).await?;
+            let means = if options.no_surge {
+                Means::Evict
+            } else {
+                Means::Surge
+            };
+            drain::drain(
+                &client,
+                node,
+                means,
+                Volumes::ToStandbys,
+                options.timeout,
+                |state| say!("  {state}"),
+            )
+            .await?;
         }
         check_others().await?;
     }
@@ -107,18 +140,38 @@ async fn reboot(layout: &Layout, cluster: &Cluster, machine: &Machine, options: 
         say!("This machine reboots now, and returns to service by itself.");
     }
     // A lost response means nothing, because the machine's next report shows whether it has booted.
-    if let Err(CallError::Rejected(rejection)) = machine.try_call::<()>(layout, &Request::Reboot).await {
+    if let Err(CallError::Rejected(rejection)) =
+        machine.try_call::<()>(layout, &Request::Reboot).await
+    {
         return Err(Error::tried(format!("reboot {}", machine.name), rejection));
     }
-    Progress::unnumbered().step("Rebooting", wait_for_return(layout, cluster, &machine.name, &boot)).await?;
+    Progress::unnumbered()
+        .step(
+            "Rebooting",
+            wait_for_return(layout, cluster, &machine.name, &boot),
+        )
+        .await?;
     retry(TIMEOUT, POLL, async || uncordon(&client, &nodes).await).await
 }
 
-async fn wait_for_return(layout: &Layout, cluster: &Cluster, name: &str, last_boot: &str) -> Result<()> {
+async fn wait_for_return(
+    layout: &Layout,
+    cluster: &Cluster,
+    name: &str,
+    last_boot: &str,
+) -> Result<()> {
     // The machine may come back with another address.
-    let attempt = async || match machines::named(layout, cluster, name).await?.report(layout).await? {
-        Report { boot, .. } if boot == last_boot => Err(Error::new(format!("{name} has not gone down"))),
-        Report { fault: Some(fault), .. } => Err(Error::new(format!("{name} is not healthy: {fault}"))),
+    let attempt = async || match machines::named(layout, cluster, name)
+        .await?
+        .report(layout)
+        .await?
+    {
+        Report { boot, .. } if boot == last_boot => {
+            Err(Error::new(format!("{name} has not gone down")))
+        }
+        Report {
+            fault: Some(fault), ..
+        } => Err(Error::new(format!("{name} is not healthy: {fault}"))),
         _ => Ok(()),
     };
     retry(RETURN_TIMEOUT, POLL, attempt).await
@@ -130,7 +183,12 @@ async fn read(client: &Client, name: &str) -> Result<Node> {
 
 async fn cordon(client: &Client, name: &str, accepted: AcceptedLosses) -> Result<()> {
     drain::refuse_evictions(client, name, accepted).await?;
-    if read(client, name).await?.spec.and_then(|spec| spec.unschedulable) == Some(true) {
+    if read(client, name)
+        .await?
+        .spec
+        .and_then(|spec| spec.unschedulable)
+        == Some(true)
+    {
         return Ok(());
     }
     let patch = json!({ "metadata": { "annotations": { CORDONED: "true" } }, "spec": { "unschedulable": true } });
@@ -139,7 +197,13 @@ async fn cordon(client: &Client, name: &str, accepted: AcceptedLosses) -> Result
 
 async fn uncordon(client: &Client, nodes: &[String]) -> Result<()> {
     for name in nodes {
-        if read(client, name).await?.metadata.annotations.unwrap_or_default().contains_key(CORDONED) {
+        if read(client, name)
+            .await?
+            .metadata
+            .annotations
+            .unwrap_or_default()
+            .contains_key(CORDONED)
+        {
             let patch = json!({ "metadata": { "annotations": { CORDONED: null } }, "spec": { "unschedulable": null } });
             change(client, name, patch).await?;
         }
@@ -149,9 +213,17 @@ async fn uncordon(client: &Client, nodes: &[String]) -> Result<()> {
 
 /// Does the last step for the server on which the command was typed.
 pub async fn uncordon_after_boot(layout: &Layout) -> Result<()> {
-    let Some(_claim) = Task::Uncordon.claim(layout)? else { return Ok(()) };
+    let Some(_claim) = Task::Uncordon.claim(layout)? else {
+        return Ok(());
+    };
     let cluster = Cluster::demand(layout)?;
-    wait_for_return(layout, &cluster, &cluster.machine_name(), &files::text(&Task::Uncordon.file(layout))?).await?;
+    wait_for_return(
+        layout,
+        &cluster,
+        &cluster.machine_name(),
+        &files::text(&Task::Uncordon.file(layout))?,
+    )
+    .await?;
     uncordon(&api::client(layout)?, &cluster.node_names()).await?;
     files::remove(&Task::Uncordon.file(layout))
 }

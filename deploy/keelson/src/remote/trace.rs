@@ -13,14 +13,23 @@ use keelson_terminal::{Error, Result};
 use super::Target;
 
 pub async fn trace_here(target: &Target, object: &str) -> Result<()> {
-    let machine =
-        target.machine().filter(|layout| target.given.as_user.is_none() && !layout.kubeconfig("admin").exists());
-    let Some(layout) = machine else { return trace::trace(&target.remote(), object).await };
-    let trace = of_worker(&layout, object, target.given.namespace.as_deref().unwrap_or("default")).await?;
+    let machine = target
+        .machine()
+        .filter(|layout| target.given.as_user.is_none() && !layout.kubeconfig("admin").exists());
+    let Some(layout) = machine else {
+        return trace::trace(&target.remote(), object).await;
+    };
+    let trace = of_worker(
+        &layout,
+        object,
+        target.given.namespace.as_deref().unwrap_or("default"),
+    )
+    .await?;
     trace::show(trace, object, target.given.output)
 }
 
-/// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC, and the spans are its own.
+/// A worker has no kubeconfig for the REST API. Its node's identity gets the trace ID over gRPC,
+/// and the spans are its own.
 async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Trace> {
     let (kind, name) = keelson_remote::split_object(object)?;
     let client = api::client(layout)?;
@@ -34,14 +43,25 @@ async fn of_worker(layout: &Layout, object: &str, namespace: &str) -> Result<Tra
         }
         "service" | "services" | "svc" => traceparent::<Service>(&client, namespace, name).await?,
         _ => {
-            return Err(Error::new(format!("a worker's own identity cannot read objects of kind {kind}"))
-                .hint("give --kubeconfig, or run the command on a server"));
+            return Err(Error::new(format!(
+                "a worker's own identity cannot read objects of kind {kind}"
+            ))
+            .hint("give --kubeconfig, or run the command on a server"));
         }
     };
-    let (trace, directory) = (traceparent.split('-').nth(1).unwrap_or_default().to_owned(), layout.traces());
-    let spans = read_spans(&directory, &trace).map_err(|error| Error::file("read", &directory, error))?;
+    let (trace, directory) = (
+        traceparent.split('-').nth(1).unwrap_or_default().to_owned(),
+        layout.traces(),
+    );
+    let spans =
+        read_spans(&directory, &trace).map_err(|error| Error::file("read", &directory, error))?;
     let note = "These are this machine's spans. For all of them, give --kubeconfig or run the command on a server.";
-    Ok(Trace { trace, spans, omitted: 0, notes: vec![note.to_owned()] })
+    Ok(Trace {
+        trace,
+        spans,
+        omitted: 0,
+        notes: vec![note.to_owned()],
+    })
 }
 
 async fn traceparent<K: Object>(client: &Client, namespace: &str, name: &str) -> Result<String> {
@@ -51,5 +71,9 @@ async fn traceparent<K: Object>(client: &Client, namespace: &str, name: &str) ->
     annotations
         .and_then(|annotations| annotations.get(TRACEPARENT))
         .cloned()
-        .ok_or_else(|| Error::new(format!("{name} carries no trace: it was made while tracing was off")))
+        .ok_or_else(|| {
+            Error::new(format!(
+                "{name} carries no trace: it was made while tracing was off"
+            ))
+        })
 }

@@ -38,11 +38,13 @@ struct Status {
     #[serde(flatten)]
     standing: Standing,
     healthy: bool,
-    /// Until [`Status::conclude`], these are only the faults of this machine that have no type of their own.
+    /// Until [`Status::conclude`], these are only the faults of this machine that have no type of
+    /// their own.
     problems: Vec<String>,
     /// What is wrong with this machine, for `keelson why`.
     findings: Vec<Finding>,
-    /// The problems that `keelson why` finds without this machine: in the Nodes' conditions, in the store or elsewhere.
+    /// The problems that `keelson why` finds without this machine: in the Nodes' conditions, in the
+    /// store or elsewhere.
     #[serde(skip)]
     of_cluster: Vec<String>,
     /// What is not wrong now, and worth knowing.
@@ -111,24 +113,38 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     integrity::refuse_store_without_settings(layout)?;
     let cluster = Cluster::demand(layout)?;
     let supervisor_running = supervisor::is_running(layout);
-    let mut status =
-        Status { version: version::number!(), commit: version::commit(), supervisor_running, ..Status::default() };
+    let mut status = Status {
+        version: version::number!(),
+        commit: version::commit(),
+        supervisor_running,
+        ..Status::default()
+    };
     status.standing = Standing::of(layout, &cluster)?;
     status.problems.append(&mut status.standing.problems);
     if let Err(error) = standing::refuse_stopped(layout, &cluster) {
         status.conclude();
-        let shown = if format == Format::Json { output::json(&status) } else { Ok(()) };
+        let shown = if format == Format::Json {
+            output::json(&status)
+        } else {
+            Ok(())
+        };
         return shown.and(Err(error));
     }
     if supervisor_running {
         status.supervisor_restarted_actors = restarted_actors(layout, supervisor::NAME);
     } else {
-        status.problems.push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
+        status
+            .problems
+            .push("the supervisor is not running; start the cluster with `keelson up`".to_owned());
     }
     status.of_cluster.extend(hangs::notes::hanging(layout));
     status.notes.extend(hangs::notes::replaced(layout));
-    status.problems.extend(doctor::disks::without_inodes(layout, &cluster.node_names()));
-    status.problems.extend(damaged_store::problems(layout, &cluster).await);
+    status
+        .problems
+        .extend(doctor::disks::without_inodes(layout, &cluster.node_names()));
+    status
+        .problems
+        .extend(damaged_store::problems(layout, &cluster).await);
     status.notes.extend(records::notes(layout, &cluster));
     let specs = plan::processes(&cluster, layout, &host::facts());
     let probes = futures::future::join_all(specs.iter().map(|spec| probe(layout, spec)));
@@ -141,18 +157,26 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     );
     status.notes.extend(differences);
     if is_silent {
-        status.problems.push("the supervisor does not respond; `keelson up` replaces it".to_owned());
+        status
+            .problems
+            .push("the supervisor does not respond; `keelson up` replaces it".to_owned());
     }
     for (spec, probe) in specs.iter().zip(probes) {
         status.add_process(layout, spec, probe.err());
     }
     let reports = members?;
     if cluster.is_server() {
-        status.problems.extend(damaged_store::lost_quorum(layout, &cluster, &reports));
+        status
+            .problems
+            .extend(damaged_store::lost_quorum(layout, &cluster, &reports));
     }
     status.store_members = summaries(reports, &cluster);
     for Member { name, error, .. } in &status.store_members {
-        status.of_cluster.extend(error.iter().map(|error| format!("store member {name}: {error}")));
+        status.of_cluster.extend(
+            error
+                .iter()
+                .map(|error| format!("store member {name}: {error}")),
+        );
     }
     let nodes = servers.iter().find_map(|(_, nodes)| nodes.as_ref().ok());
     if nodes.is_none() && supervisor_running && cluster.is_autonomous() {
@@ -160,39 +184,72 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     }
     status.nodes = nodes.into_iter().flatten().map(summary).collect();
     status.problems.extend(images::problems(layout, &cluster));
-    status.of_cluster.extend(images::damage_of_nodes(nodes.into_iter().flatten()));
-    status.notes.extend(nodes.into_iter().flatten().filter_map(disk_pressure));
-    status.notes.extend(crate::volume::status::notes(layout, nodes).await);
+    status
+        .of_cluster
+        .extend(images::damage_of_nodes(nodes.into_iter().flatten()));
+    status
+        .notes
+        .extend(nodes.into_iter().flatten().filter_map(disk_pressure));
+    status
+        .notes
+        .extend(crate::volume::status::notes(layout, nodes).await);
     if nodes.is_some() {
         let backups = backups::of_claims(layout).await;
         status.notes.extend(backups.notes);
         status.of_cluster.extend(backups.problems);
     }
-    status.problems.extend(integrity::problems(layout, &cluster));
-    status.problems.extend(offline_cache::problems(layout, &cluster));
+    status
+        .problems
+        .extend(integrity::problems(layout, &cluster));
+    status
+        .problems
+        .extend(offline_cache::problems(layout, &cluster));
     if supervisor_running {
         status.of_cluster.extend(pod_traffic::problems(&cluster));
     }
-    status.of_cluster.extend(nodes.into_iter().flatten().flat_map(|node| problems_elsewhere(&cluster, node)));
-    status.findings.extend(nodes.into_iter().flat_map(|nodes| findings::of_defaults(layout, &cluster, nodes)));
+    status.of_cluster.extend(
+        nodes
+            .into_iter()
+            .flatten()
+            .flat_map(|node| problems_elsewhere(&cluster, node)),
+    );
+    status.findings.extend(
+        nodes
+            .into_iter()
+            .flat_map(|nodes| findings::of_defaults(layout, &cluster, nodes)),
+    );
     status.wireguard = wireguard::reports(layout, &cluster);
     for node in nodes.into_iter().flatten() {
-        status.findings.extend(findings::of_tunnels(&cluster, &status.wireguard, node));
-        status.of_cluster.extend(wireguard::problems(&cluster, node));
+        status
+            .findings
+            .extend(findings::of_tunnels(&cluster, &status.wireguard, node));
+        status
+            .of_cluster
+            .extend(wireguard::problems(&cluster, node));
     }
     for (url, nodes) in servers {
         let error = nodes.err().map(|error| error.to_string());
-        status.of_cluster.extend(error.iter().map(|error| format!("API server {url}: {error}")));
+        status.of_cluster.extend(
+            error
+                .iter()
+                .map(|error| format!("API server {url}: {error}")),
+        );
         status.api_servers.push(ApiServer { url, error });
     }
     for NodeSummary { name, .. } in status.nodes.iter().filter(|node| !node.ready) {
-        status.of_cluster.push(format!("node {name} is NotReady; see `kubectl describe node {name}`"));
+        status.of_cluster.push(format!(
+            "node {name} is NotReady; see `kubectl describe node {name}`"
+        ));
     }
     status.problems.extend(manifests::errors(layout));
-    status.of_cluster.extend(report::problems(layout, &cluster).await);
+    status
+        .of_cluster
+        .extend(report::problems(layout, &cluster).await);
     status.conclude();
     if format == Format::Json {
-        status.findings.extend(doctor::findings::of_machine(&cluster));
+        status
+            .findings
+            .extend(doctor::findings::of_machine(&cluster));
     }
     match format {
         Format::Json => output::json(&status)?,
@@ -204,37 +261,69 @@ pub async fn status(layout: &Layout, format: Format) -> Result<()> {
     };
     match status.problems.len() {
         0 => Ok(()),
-        count => Err(Error::new(format!("{count} problem(s)")).listing(status.problems).hint(hint)),
+        count => Err(Error::new(format!("{count} problem(s)"))
+            .listing(status.problems)
+            .hint(hint)),
     }
 }
 
 fn problems_elsewhere(cluster: &Cluster, node: &Node) -> Vec<String> {
-    let name = node.metadata.name.as_ref().filter(|name| !cluster.node_names().contains(name));
-    let describe =
-        |condition: &Condition| Some(format!("on the machine of node {}, {}", name?, condition.message(node)?));
-    [POD_TRAFFIC_BLOCKED, PROCESS_HUNG].iter().filter_map(describe).collect()
+    let name = node
+        .metadata
+        .name
+        .as_ref()
+        .filter(|name| !cluster.node_names().contains(name));
+    let describe = |condition: &Condition| {
+        Some(format!(
+            "on the machine of node {}, {}",
+            name?,
+            condition.message(node)?
+        ))
+    };
+    [POD_TRAFFIC_BLOCKED, PROCESS_HUNG]
+        .iter()
+        .filter_map(describe)
+        .collect()
 }
 
 fn disk_pressure(node: &Node) -> Option<String> {
     let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
-    let pressure = conditions.find(|condition| condition.type_ == "DiskPressure" && condition.status == "True")?;
-    let lacks_inodes =
-        pressure.message.as_ref().is_some_and(|message| message.ends_with(keelson_client::nodes::TOO_FEW_INODES));
+    let pressure = conditions
+        .find(|condition| condition.type_ == "DiskPressure" && condition.status == "True")?;
+    let lacks_inodes = pressure
+        .message
+        .as_ref()
+        .is_some_and(|message| message.ends_with(keelson_client::nodes::TOO_FEW_INODES));
     let resource = if lacks_inodes { "inodes" } else { "disk space" };
-    Some(format!("Node {} is short of {resource}, and takes no new pods.", node.metadata.name.as_ref()?))
+    Some(format!(
+        "Node {} is short of {resource}, and takes no new pods.",
+        node.metadata.name.as_ref()?
+    ))
 }
 
 fn restarted_actors(layout: &Layout, process: &str) -> Vec<Actor> {
     let actors = keelson_process::supervision::read_actors(&layout.actors(process)).into_iter();
     let restarted = actors.filter(|(_, actor)| actor.restarts > 0);
-    restarted.map(|(name, actor)| Actor { name, restarts: actor.restarts, last_cause: actor.last_cause }).collect()
+    restarted
+        .map(|(name, actor)| Actor {
+            name,
+            restarts: actor.restarts,
+            last_cause: actor.last_cause,
+        })
+        .collect()
 }
 
 impl Status {
-    /// Makes every fault of the machine a finding, and every finding a problem, so that `keelson why` knows all that is printed here.
+    /// Makes every fault of the machine a finding, and every finding a problem, so that
+    /// `keelson why` knows all that is printed here.
     fn conclude(&mut self) {
-        let untyped = Vec::from_iter(self.problems.iter().map(|problem| findings::of_machine(problem)));
-        self.problems.extend(self.findings.iter().map(Finding::to_string));
+        let untyped = Vec::from_iter(
+            self.problems
+                .iter()
+                .map(|problem| findings::of_machine(problem)),
+        );
+        self.problems
+            .extend(self.findings.iter().map(Finding::to_string));
         self.problems.append(&mut self.of_cluster);
         self.findings.extend(untyped);
         self.healthy = self.problems.is_empty();
@@ -249,46 +338,100 @@ impl Status {
             ..Process::default()
         };
         if let Some(record) = Record::of_running(layout, name) {
-            (process.pid, process.memory_bytes, process.restarts) =
-                (Some(record.pid), resident_bytes(record.pid), record.restarts);
+            (process.pid, process.memory_bytes, process.restarts) = (
+                Some(record.pid),
+                resident_bytes(record.pid),
+                record.restarts,
+            );
             process.age_seconds = jiff::Timestamp::now().as_second() - record.started_at;
             process.restarted_actors = restarted_actors(layout, name);
         }
         // Without a supervisor, that is the one thing to say.
         if let Some(fault) = fault.filter(|_| self.supervisor_running) {
-            let said = if process.pid.is_none() { logs::last_error(&log) } else { String::new() };
-            let said = said.lines().next().map(|line| format!(" ({line})")).unwrap_or_default();
-            let (component, fault) =
-                (name.split('-').next().unwrap_or(name).to_owned(), format!("{fault}{said}; see {}", process.log));
-            self.findings.push(Finding::ProcessDown { component, process: name.clone(), fault });
+            let said = if process.pid.is_none() {
+                logs::last_error(&log)
+            } else {
+                String::new()
+            };
+            let said = said
+                .lines()
+                .next()
+                .map(|line| format!(" ({line})"))
+                .unwrap_or_default();
+            let (component, fault) = (
+                name.split('-').next().unwrap_or(name).to_owned(),
+                format!("{fault}{said}; see {}", process.log),
+            );
+            self.findings.push(Finding::ProcessDown {
+                component,
+                process: name.clone(),
+                fault,
+            });
         }
         self.processes.push(process);
     }
 
     fn lines(&self) -> Vec<String> {
         let mebibytes = |bytes: f64| format!("{:.1} MiB", bytes / f64::from(1 << 20));
-        let supervisor = if self.supervisor_running { "running" } else { "not running" };
-        let mut lines = vec![format!("keelson {}   supervisor: {supervisor}", version::text())];
+        let supervisor = if self.supervisor_running {
+            "running"
+        } else {
+            "not running"
+        };
+        let mut lines = vec![format!(
+            "keelson {}   supervisor: {supervisor}",
+            version::text()
+        )];
         lines.extend(self.standing.lines.iter().cloned().chain([String::new()]));
-        lines.push(format!("{:<24} {:>8} {:>10} {:>9} {:>9}", "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"));
-        for Process { name, pid, memory_bytes, restarts, age_seconds, .. } in &self.processes {
-            let memory = memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
+        lines.push(format!(
+            "{:<24} {:>8} {:>10} {:>9} {:>9}",
+            "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"
+        ));
+        for Process {
+            name,
+            pid,
+            memory_bytes,
+            restarts,
+            age_seconds,
+            ..
+        } in &self.processes
+        {
+            let memory =
+                memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
             lines.push(match pid {
                 Some(pid) => {
-                    format!("{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}", human_duration(*age_seconds))
+                    format!(
+                        "{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}",
+                        human_duration(*age_seconds)
+                    )
                 }
                 None => format!("{name:<24} not running"),
             });
         }
         let mut restarted = vec![(supervisor::NAME, &self.supervisor_restarted_actors)];
-        restarted.extend(self.processes.iter().map(|process| (process.name.as_str(), &process.restarted_actors)));
+        restarted.extend(
+            self.processes
+                .iter()
+                .map(|process| (process.name.as_str(), &process.restarted_actors)),
+        );
         if restarted.iter().any(|(_, actors)| !actors.is_empty()) {
-            lines.extend([String::new(), format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS")]);
+            lines.extend([
+                String::new(),
+                format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS"),
+            ]);
         }
         for (process, actors) in restarted {
-            for Actor { name, restarts, last_cause } in actors {
+            for Actor {
+                name,
+                restarts,
+                last_cause,
+            } in actors
+            {
                 // A panic's message may quote an object.
-                let (name, cause) = (format!("{process}/{name}"), last_cause.replace(char::is_control, " "));
+                let (name, cause) = (
+                    format!("{process}/{name}"),
+                    last_cause.replace(char::is_control, " "),
+                );
                 lines.push(format!("{name:<56} {restarts:>9}  {cause}"));
             }
         }
@@ -299,8 +442,21 @@ impl Status {
                 "STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE"
             ));
         }
-        for Member { name, role, witness, raft_term, raft_index, size_bytes, error } in &self.store_members {
-            let name = if *witness { format!("{name} (witness)") } else { name.clone() };
+        for Member {
+            name,
+            role,
+            witness,
+            raft_term,
+            raft_index,
+            size_bytes,
+            error,
+        } in &self.store_members
+        {
+            let name = if *witness {
+                format!("{name} (witness)")
+            } else {
+                name.clone()
+            };
             lines.push(match error {
                 Some(error) if *raft_term == 0 => format!("{name:<24} unreachable: {error}"),
                 _ => format!(
@@ -309,24 +465,47 @@ impl Status {
                 ),
             });
         }
-        let voters = self.store_members.iter().filter(|member| member.role != "learner").count();
-        lines.extend(store::advice(voters, self.store_members.iter().any(|member| member.witness)));
+        let voters = self
+            .store_members
+            .iter()
+            .filter(|member| member.role != "learner")
+            .count();
+        lines.extend(store::advice(
+            voters,
+            self.store_members.iter().any(|member| member.witness),
+        ));
         lines.extend(self.notes.iter().cloned());
         if self.api_servers.is_empty() {
             return lines;
         }
         lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
-        lines.extend(self.api_servers.iter().map(|ApiServer { url, error }| match error {
-            None => format!("{url:<32} answers"),
-            Some(error) => format!("{url:<32} unreachable: {error}"),
-        }));
+        lines.extend(
+            self.api_servers
+                .iter()
+                .map(|ApiServer { url, error }| match error {
+                    None => format!("{url:<32} answers"),
+                    Some(error) => format!("{url:<32} unreachable: {error}"),
+                }),
+        );
         lines.extend([
             String::new(),
-            format!("{:<24} {:<10} {:<18} {:<18} VERSION", "NODE", "STATUS", "ADDRESS", "POD CIDR"),
+            format!(
+                "{:<24} {:<10} {:<18} {:<18} VERSION",
+                "NODE", "STATUS", "ADDRESS", "POD CIDR"
+            ),
         ]);
-        for NodeSummary { name, ready, address, pod_cidr, version } in &self.nodes {
+        for NodeSummary {
+            name,
+            ready,
+            address,
+            pod_cidr,
+            version,
+        } in &self.nodes
+        {
             let state = if *ready { "Ready" } else { "NotReady" };
-            lines.push(format!("{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"));
+            lines.push(format!(
+                "{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"
+            ));
         }
         lines.extend(wireguard::lines(&self.wireguard));
         lines
@@ -349,9 +528,21 @@ async fn members(layout: &Layout, cluster: &Cluster) -> Result<Vec<Report>> {
 fn summaries(reports: Vec<Report>, cluster: &Cluster) -> Vec<Member> {
     let mut members = Vec::new();
     for report in reports {
-        let name = if report.member.name.is_empty() { report.url() } else { &report.member.name }.to_owned();
-        let mut member =
-            Member { name, role: if report.member.is_learner { "learner" } else { "follower" }, ..Member::default() };
+        let name = if report.member.name.is_empty() {
+            report.url()
+        } else {
+            &report.member.name
+        }
+        .to_owned();
+        let mut member = Member {
+            name,
+            role: if report.member.is_learner {
+                "learner"
+            } else {
+                "follower"
+            },
+            ..Member::default()
+        };
         member.witness = cluster.is_witness || is_witness(&report.member);
         match &report.status {
             Ok(status) => {
@@ -360,7 +551,8 @@ fn summaries(reports: Vec<Report>, cluster: &Cluster) -> Vec<Member> {
                 }
                 (member.raft_term, member.raft_index, member.size_bytes) =
                     (status.raft_term, status.raft_index, status.db_size);
-                let errors: Vec<String> = status.errors.iter().map(|error| explained(error)).collect();
+                let errors: Vec<String> =
+                    status.errors.iter().map(|error| explained(error)).collect();
                 member.error = Some(errors.join(", ")).filter(|alarms| !alarms.is_empty());
             }
             Err(error) => member.error = Some(error.to_string()),
@@ -376,7 +568,9 @@ fn explained(error: &str) -> String {
         _ if error.contains("alarm:NOSPACE") => {
             "(the store is full: free space on that member's disk, or delete objects)"
         }
-        _ if error.contains("alarm:CORRUPT") => "(the members have different data: start those that are down)",
+        _ if error.contains("alarm:CORRUPT") => {
+            "(the members have different data: start those that are down)"
+        }
         _ => "",
     };
     format!("{error}{meaning}")
@@ -385,16 +579,31 @@ fn explained(error: &str) -> String {
 fn resident_bytes(pid: i32) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
-    line.split_whitespace().nth(1)?.parse().ok().map(|kib: u64| kib << 10)
+    line.split_whitespace()
+        .nth(1)?
+        .parse()
+        .ok()
+        .map(|kib: u64| kib << 10)
 }
 
 fn summary(node: &Node) -> NodeSummary {
-    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    let info = node
+        .status
+        .as_ref()
+        .and_then(|status| status.node_info.as_ref());
     NodeSummary {
         name: node.metadata.name.clone().unwrap_or_default(),
         ready: is_ready(node),
-        address: api::address(node).map(|address| address.to_string()).unwrap_or_default(),
-        pod_cidr: node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone()).unwrap_or_default(),
-        version: info.map(|info| info.kubelet_version.clone()).unwrap_or_default(),
+        address: api::address(node)
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        pod_cidr: node
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.pod_cidr.clone())
+            .unwrap_or_default(),
+        version: info
+            .map(|info| info.kubelet_version.clone())
+            .unwrap_or_default(),
     }
 }

@@ -1,4 +1,5 @@
-//! Where a machine stands in its cluster: its incarnation, and whether it is a trial, superseded or a duplicate.
+//! Where a machine stands in its cluster: its incarnation, and whether it is a trial, superseded or
+//! a duplicate.
 
 use jiff::{SignedDuration, Timestamp};
 use keelson_backup::trial;
@@ -29,14 +30,26 @@ pub struct Standing {
 impl Standing {
     pub fn of(layout: &Layout, cluster: &Cluster) -> Result<Standing> {
         let incarnation = incarnation::current(layout, cluster)?;
-        let mut standing =
-            Standing { incarnation, trial: cluster.is_trial, witness: cluster.is_witness, ..Standing::default() };
-        standing.lines.extend(cluster.is_trial.then(|| trial::NOTICE.to_owned()));
+        let mut standing = Standing {
+            incarnation,
+            trial: cluster.is_trial,
+            witness: cluster.is_witness,
+            ..Standing::default()
+        };
+        standing
+            .lines
+            .extend(cluster.is_trial.then(|| trial::NOTICE.to_owned()));
         if cluster.is_witness {
-            standing
-                .lines
-                .push("This machine is a witness. `keelson status` on a server shows the whole cluster.".to_owned());
-            standing.problems.extend(Mark::Removed.refuse(layout).err().map(|error| error.to_string()));
+            standing.lines.push(
+                "This machine is a witness. `keelson status` on a server shows the whole cluster."
+                    .to_owned(),
+            );
+            standing.problems.extend(
+                Mark::Removed
+                    .refuse(layout)
+                    .err()
+                    .map(|error| error.to_string()),
+            );
             // Nothing else on a witness would show that its supervisor reaches no server.
             if let Ok(own) = Certificate::read(layout, &cluster.identity_name())
                 && own.renewal() + RENEWAL_GRACE < Timestamp::now()
@@ -56,17 +69,36 @@ impl Standing {
             standing.problems.push(error.to_string());
         }
         let statements = incarnation::statements(layout)?;
-        let Some(own) = statements.iter().filter_map(Signed::read).find(|it| it.incarnation == incarnation) else {
+        let Some(own) = statements
+            .iter()
+            .filter_map(Signed::read)
+            .find(|it| it.incarnation == incarnation)
+        else {
             return Ok(standing);
         };
-        standing.lines.push(format!("Incarnation {incarnation}: {own}"));
+        standing
+            .lines
+            .push(format!("Incarnation {incarnation}: {own}"));
         let untold = Contacts::load(layout).untold;
         if cluster.is_server() && !untold.is_empty() {
-            let some: Vec<String> = untold.iter().take(8).map(|machine| machine.address.to_string()).collect();
-            let more = if untold.len() > some.len() { ", ..." } else { "" };
-            standing.lines.push(format!("Machines from before that have not confirmed it: {}{more}", some.join(", ")));
+            let some: Vec<String> = untold
+                .iter()
+                .take(8)
+                .map(|machine| machine.address.to_string())
+                .collect();
+            let more = if untold.len() > some.len() {
+                ", ..."
+            } else {
+                ""
+            };
+            standing.lines.push(format!(
+                "Machines from before that have not confirmed it: {}{more}",
+                some.join(", ")
+            ));
         }
-        if !cluster.has_store() && Certificate::read(layout, &cluster.node_names()[0])?.incarnation != incarnation {
+        if !cluster.has_store()
+            && Certificate::read(layout, &cluster.node_names()[0])?.incarnation != incarnation
+        {
             standing.problems.push(format!(
                 "the cluster was {own}, and has not given this worker a certificate yet; if that lasts, join it again with a new token"
             ));

@@ -24,7 +24,8 @@ pub enum Action {
         /// Its name or its id
         member: String,
     },
-    /// Remove a member permanently: it can come back only as a new one, with an empty data directory
+    /// Remove a member permanently: it can come back only as a new one, with an empty data
+    /// directory
     Remove {
         /// Its name or its id
         member: String,
@@ -40,7 +41,11 @@ pub enum Action {
 }
 
 fn line(member: &Member) -> String {
-    let name = if member.name.is_empty() { "(not started)" } else { &member.name };
+    let name = if member.name.is_empty() {
+        "(not started)"
+    } else {
+        &member.name
+    };
     let role = if member.is_learner {
         "learner"
     } else if is_witness(member) {
@@ -49,15 +54,32 @@ fn line(member: &Member) -> String {
         "voter"
     };
     let (peers, clients) = (member.peer_ur_ls.join(","), member.client_ur_ls.join(","));
-    format!("{:<16x}  {name:<20} {role:<8} {peers:<32} {clients}", member.id)
+    format!(
+        "{:<16x}  {name:<20} {role:<8} {peers:<32} {clients}",
+        member.id
+    )
 }
 
 pub async fn act(access: &Access, action: Action) -> Result<()> {
     match action {
         Action::List => {
-            say!("{:<16}  {:<20} {:<8} {:<32} CLIENT URLS", "ID", "NAME", "ROLE", "PEER URLS");
+            say!(
+                "{:<16}  {:<20} {:<8} {:<32} CLIENT URLS",
+                "ID",
+                "NAME",
+                "ROLE",
+                "PEER URLS"
+            );
             for report in access.reports_of(access.members().await?).await {
-                say!("{}{}", line(&report.member), if report.status.is_ok() { "" } else { "  (unreachable)" });
+                say!(
+                    "{}{}",
+                    line(&report.member),
+                    if report.status.is_ok() {
+                        ""
+                    } else {
+                        "  (unreachable)"
+                    }
+                );
             }
         }
         Action::Add { name, peer_urls } => add(access, &name, peer_urls).await?,
@@ -97,7 +119,12 @@ async fn add(access: &Access, name: &str, peer_urls: Vec<String>) -> Result<()> 
     let id = added.member.map_or(0, |member| member.id);
     let own = peer_urls.iter().map(|url| format!("{name}={url}"));
     let others = added.members.iter().filter(|member| member.id != id);
-    let others = others.flat_map(|member| member.peer_ur_ls.iter().map(|url| format!("{}={url}", member.name)));
+    let others = others.flat_map(|member| {
+        member
+            .peer_ur_ls
+            .iter()
+            .map(|url| format!("{}={url}", member.name))
+    });
     let initial: Vec<String> = others.chain(own).collect();
     say!("{name} ({id:x}) is announced as a learner. Start it with an empty data directory and\n");
     say!("    --name={name} --initial-cluster-state=existing");

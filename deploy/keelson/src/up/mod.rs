@@ -61,19 +61,32 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
         SERVER_STEPS
     };
     let mut progress = Progress::new(2 + steps);
-    let check = if is_witness { host::check_witness } else { host::check };
-    let facts = progress.step("Checking the machine", async { check(&binaries) }).await?;
+    let check = if is_witness {
+        host::check_witness
+    } else {
+        host::check
+    };
+    let facts = progress
+        .step("Checking the machine", async { check(&binaries) })
+        .await?;
     duplicate::check(layout, options.moved).await?;
     if let Some(enable) = options.networking.asked_encryption() {
         wireguard::check_switch(layout, enable).await?;
     }
-    let taken_up =
-        async { Ok((files::lock(&layout.configuration())?, configure(layout, &options, binaries, &facts)?)) };
+    let taken_up = async {
+        Ok((
+            files::lock(&layout.configuration())?,
+            configure(layout, &options, binaries, &facts)?,
+        ))
+    };
     // Held to the end: of two that make one cluster, the second takes up what the first has made.
-    let (_alone, cluster) = progress.step("Loading the cluster's configuration", taken_up).await?;
+    let (_alone, cluster) = progress
+        .step("Loading the cluster's configuration", taken_up)
+        .await?;
     integrity::check(layout, &cluster)?;
     renewal::check(layout, &cluster)?;
-    waiting::unless_superseded(layout, &cluster, replace_binaries(layout, &cluster, &facts)).await?;
+    waiting::unless_superseded(layout, &cluster, replace_binaries(layout, &cluster, &facts))
+        .await?;
     if cluster.is_witness {
         witness::start(layout, &cluster, &mut progress).await?;
         return upgrade::remember(layout, &cluster);
@@ -85,11 +98,19 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
     serve(layout, &cluster, &facts, &mut progress).await?;
     upgrade::remember(layout, &cluster)?;
     if cluster.is_trial {
-        say!("\n{}\n\n    export KUBECONFIG={}\n", trial::NOTICE, layout.kubeconfig("admin").display());
+        say!(
+            "\n{}\n\n    export KUBECONFIG={}\n",
+            trial::NOTICE,
+            layout.kubeconfig("admin").display()
+        );
         return Ok(());
     }
     if !cluster.ranges.is_default() {
-        say!("\nPods have addresses in {}, and Services in {}.", cluster.ranges.pods, cluster.ranges.services);
+        say!(
+            "\nPods have addresses in {}, and Services in {}.",
+            cluster.ranges.pods,
+            cluster.ranges.services
+        );
     }
     if !cluster.networking.has(Part::Cni) {
         say!(
@@ -98,11 +119,14 @@ pub async fn up(layout: &Layout, options: Options) -> Result<()> {
         );
     }
     let (nodes, members) = (cluster.nodes, cluster.members);
-    say!("\nThe cluster is up: {nodes} node(s), {members} store member(s) on this machine. Next:\n");
+    say!(
+        "\nThe cluster is up: {nodes} node(s), {members} store member(s) on this machine. Next:\n"
+    );
     next_commands(layout, &cluster)
 }
 
-/// Creates or takes up a cluster, and starts its store and nothing else, so that an import can fill that. [`up`] starts the rest.
+/// Creates or takes up a cluster, and starts its store and nothing else, so that an import can fill
+/// that. [`up`] starts the rest.
 pub async fn start_store_alone(layout: &Layout, options: &Options) -> Result<Cluster> {
     let (facts, _alone) = (host::facts(), files::lock(&layout.configuration())?);
     let cluster = configure(layout, options, binaries(None)?, &facts)?;
@@ -112,7 +136,9 @@ pub async fn start_store_alone(layout: &Layout, options: &Options) -> Result<Clu
             Child::start(layout, member, 0, None)?;
         }
     }
-    store::settle(layout, &cluster, MEMBERS_LIMIT).await.map(|()| cluster)
+    store::settle(layout, &cluster, MEMBERS_LIMIT)
+        .await
+        .map(|()| cluster)
 }
 
 /// Brings what runs already to the binaries that are installed.
@@ -137,8 +163,17 @@ async fn replace_binaries(layout: &Layout, cluster: &Cluster, facts: &Facts) -> 
 }
 
 /// Starts a server and what else runs on its machine, and returns when all of it is well.
-pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
-    let started = rollout::guarded(layout, cluster, start_server(layout, cluster, facts, progress));
+pub async fn serve(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &Facts,
+    progress: &mut Progress,
+) -> Result<()> {
+    let started = rollout::guarded(
+        layout,
+        cluster,
+        start_server(layout, cluster, facts, progress),
+    );
     let started = damaged_store::explaining(layout, cluster, started);
     waiting::unless_superseded(layout, cluster, started).await?;
     if cluster.is_trial {
@@ -151,20 +186,42 @@ pub async fn serve(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: 
     wireguard::share_setting(layout, cluster).await
 }
 
-async fn start_server(layout: &Layout, cluster: &Cluster, facts: &Facts, progress: &mut Progress) -> Result<()> {
-    progress.step("Issuing identities", async { issue(layout, cluster, facts) }).await?;
-    progress.step("Preparing the network", network::ensure(cluster)).await?;
+async fn start_server(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &Facts,
+    progress: &mut Progress,
+) -> Result<()> {
+    progress
+        .step("Issuing identities", async {
+            issue(layout, cluster, facts)
+        })
+        .await?;
+    progress
+        .step("Preparing the network", network::ensure(cluster))
+        .await?;
     warn_of_firewalls(cluster);
-    progress.step("Starting the processes", async { start(layout, cluster) }).await?;
+    progress
+        .step("Starting the processes", async { start(layout, cluster) })
+        .await?;
     // One that joins has to be let in before its API server finds anything.
     let settled = async {
         store::settle(layout, cluster, MEMBERS_LIMIT).await?;
         waiting::wait_for_revocations(layout, cluster).await
     };
-    progress.step("Waiting for the store's members", settled).await?;
+    progress
+        .step("Waiting for the store's members", settled)
+        .await?;
     let client = api::client(layout)?;
-    progress.step("Waiting for the API server", waiting::wait_until_served(layout, &client)).await?;
-    progress.step("Waiting for the nodes", wait_for_nodes(layout, cluster)).await
+    progress
+        .step(
+            "Waiting for the API server",
+            waiting::wait_until_served(layout, &client),
+        )
+        .await?;
+    progress
+        .step("Waiting for the nodes", wait_for_nodes(layout, cluster))
+        .await
 }
 
 fn warn_of_firewalls(cluster: &Cluster) {
@@ -189,9 +246,14 @@ pub async fn work(layout: &Layout, cluster: &Cluster, progress: &mut Progress) -
     waiting::mention_uninitialized(cluster, &api::client(layout)?).await;
     wireguard::share_setting(layout, cluster).await?;
     if let Some(address) = cluster.address.filter(|_| cluster.is_behind_nat()) {
-        say!("\nThis machine is behind NAT. Other nodes reach it at {address}, through the encrypted network.");
+        say!(
+            "\nThis machine is behind NAT. Other nodes reach it at {address}, through the encrypted network."
+        );
     }
-    say!("\nThis machine is the node {} of the cluster.\n", cluster.node_names()[0]);
+    say!(
+        "\nThis machine is the node {} of the cluster.\n",
+        cluster.node_names()[0]
+    );
     Ok(())
 }
 
@@ -204,11 +266,26 @@ async fn start_worker(layout: &Layout, cluster: &Cluster, progress: &mut Progres
     };
     progress.step("Preparing the network", prepared).await?;
     warn_of_firewalls(cluster);
-    progress.step("Starting the processes", async { start(layout, cluster) }).await?;
+    progress
+        .step("Starting the processes", async { start(layout, cluster) })
+        .await?;
     let client = api::client(layout)?;
-    let reached = progress.step("Reaching the API server", waiting::wait_until_served(layout, &client)).await;
-    reached.map_err(|error| if cluster.is_autonomous() { error.quoting(status::OFFLINE_NOTE) } else { error })?;
-    progress.step("Waiting for the node", wait_for_nodes(layout, cluster)).await
+    let reached = progress
+        .step(
+            "Reaching the API server",
+            waiting::wait_until_served(layout, &client),
+        )
+        .await;
+    reached.map_err(|error| {
+        if cluster.is_autonomous() {
+            error.quoting(status::OFFLINE_NOTE)
+        } else {
+            error
+        }
+    })?;
+    progress
+        .step("Waiting for the node", wait_for_nodes(layout, cluster))
+        .await
 }
 
 /// How the person at the terminal goes on.
@@ -216,19 +293,29 @@ pub fn next_commands(layout: &Layout, cluster: &Cluster) -> Result<()> {
     match person::give(layout, cluster)? {
         Some(given) if given.is_default => {}
         Some(given) => say!("    export KUBECONFIG={}", given.file.display()),
-        None => say!("    export KUBECONFIG={}", layout.kubeconfig("admin").display()),
+        None => say!(
+            "    export KUBECONFIG={}",
+            layout.kubeconfig("admin").display()
+        ),
     }
     say!("    kubectl create deployment test-nginx --image=nginx:alpine --replicas=3\n");
     Ok(())
 }
 
-/// Lets members of the store on other machines reach those on this one. What an earlier call left undone is taken up.
+/// Lets members of the store on other machines reach those on this one. What an earlier call left
+/// undone is taken up.
 pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     let facts = host::facts();
     // The supervisor gives such a process no new flags.
-    if !cluster.open_store && upgrade::outdated(layout, cluster, &facts).iter().any(|process| process.is("raftstore")) {
-        return Err(Error::new("the store runs another binary than the one that is installed")
-            .hint("type `keelson upgrade` first"));
+    if !cluster.open_store
+        && upgrade::outdated(layout, cluster, &facts)
+            .iter()
+            .any(|process| process.is("raftstore"))
+    {
+        return Err(
+            Error::new("the store runs another binary than the one that is installed")
+                .hint("type `keelson upgrade` first"),
+        );
     }
     let address = plan::host_address(cluster, &facts);
     (cluster.open_store, cluster.address) = (true, Some(address));
@@ -238,8 +325,9 @@ pub async fn open_store(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     store::settle(layout, cluster, MEMBERS_LIMIT).await
 }
 
-/// Encrypts the network of a cluster that is about to get its second machine, unless somebody has chosen otherwise. A cluster that has
-/// other nodes already is left to [`defaults`]. Call it with the configuration locked.
+/// Encrypts the network of a cluster that is about to get its second machine, unless somebody has
+/// chosen otherwise. A cluster that has other nodes already is left to [`defaults`]. Call it with
+/// the configuration locked.
 pub async fn encrypt_network_if_alone(layout: &Layout, cluster: &mut Cluster) -> Result<()> {
     if !defaults::is_network_undecided(layout, cluster) {
         return Ok(());
@@ -249,16 +337,26 @@ pub async fn encrypt_network_if_alone(layout: &Layout, cluster: &mut Cluster) ->
         return defaults::wake(layout, cluster).await;
     }
     // The supervisor gives such a process no new flags.
-    if upgrade::outdated(layout, cluster, &host::facts()).iter().any(|process| process.is("nodeagent")) {
-        return Err(Error::new("the node agent runs another binary than the one that is installed")
-            .hint("type `keelson upgrade` first"));
+    if upgrade::outdated(layout, cluster, &host::facts())
+        .iter()
+        .any(|process| process.is("nodeagent"))
+    {
+        return Err(Error::new(
+            "the node agent runs another binary than the one that is installed",
+        )
+        .hint("type `keelson upgrade` first"));
     }
     host::wireguard::check_support(layout, cluster).await?;
     cluster.networking.choose_encryption(true);
     cluster.save(layout)?;
     start(layout, cluster)?;
     rollout::wait_for_processes(layout, cluster).await?;
-    encryption::publish(&client, cluster.networking.encryption.expect("it was just chosen")).await.map(drop)
+    encryption::publish(
+        &client,
+        cluster.networking.encryption.expect("it was just chosen"),
+    )
+    .await
+    .map(drop)
 }
 
 fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
@@ -266,8 +364,18 @@ fn issue(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Result<()> {
     pki::ensure(layout, cluster, &plan::host_addresses(cluster, facts))?;
     let ports = cluster.ports();
     let local = IpAddr::from([127, 0, 0, 1]);
-    kubeconfig::write(layout, "admin", &format!("https://{local}:{}", ports.api), true)?;
-    kubeconfig::write(layout, "operator", &format!("https://{local}:{}", ports.api_grpc), false)?;
+    kubeconfig::write(
+        layout,
+        "admin",
+        &format!("https://{local}:{}", ports.api),
+        true,
+    )?;
+    kubeconfig::write(
+        layout,
+        "operator",
+        &format!("https://{local}:{}", ports.api_grpc),
+        false,
+    )?;
     kubeconfig::write_for_components(layout, cluster, &servers::known(layout))?;
     for node in cluster.node_names() {
         containerd::write_configuration(layout, &node)?;
@@ -292,11 +400,15 @@ fn install_plugins(layout: &Layout, binaries: &Path) -> Result<()> {
     for name in PLUGINS {
         let link = directory.join(name);
         // An agent may be about to call it.
-        if link.read_link().is_ok_and(|target| target == Path::new("cni-bridge")) {
+        if link
+            .read_link()
+            .is_ok_and(|target| target == Path::new("cni-bridge"))
+        {
             continue;
         }
         files::remove(&link)?;
-        std::os::unix::fs::symlink("cni-bridge", &link).map_err(|error| Error::file("create", &link, error))?;
+        std::os::unix::fs::symlink("cni-bridge", &link)
+            .map_err(|error| Error::file("create", &link, error))?;
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! `keelson restart`: ends processes one after the other, and waits until the supervisor has each ready again.
+//! `keelson restart`: ends processes one after the other, and waits until the supervisor has each
+//! ready again.
 
 use std::time::Duration;
 
@@ -21,14 +22,17 @@ pub async fn restart(layout: &Layout, component: &str) -> Result<()> {
     let mut progress = Progress::new(u32::try_from(named.len()).unwrap_or(u32::MAX));
     for process in named {
         let restarted = async {
-            let earlier = processes::Record::read(layout, &process.name).map_or(0, |record| record.restarts);
+            let earlier =
+                processes::Record::read(layout, &process.name).map_or(0, |record| record.restarts);
             processes::end_process(layout, process).await;
             tokio::select! {
                 ready = health::wait(layout, process, Duration::from_secs(1)) => ready,
                 error = health::crash_loop(layout, std::slice::from_ref(process), earlier + 4) => Err(error),
             }
         };
-        progress.step(&format!("Restarting {}", process.name), restarted).await?;
+        progress
+            .step(&format!("Restarting {}", process.name), restarted)
+            .await?;
     }
     Ok(())
 }

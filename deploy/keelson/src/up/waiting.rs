@@ -46,7 +46,11 @@ pub async fn unless_superseded(
     let runs = |name: &str| Record::of_running(layout, name).is_some();
     let processes = plan::processes(cluster, layout, &host::facts());
     let stopped = async {
-        while !runs(supervisor::NAME) || processes.iter().any(|it| !it.is("containerd") && runs(&it.name)) {
+        while !runs(supervisor::NAME)
+            || processes
+                .iter()
+                .any(|it| !it.is("containerd") && runs(&it.name))
+        {
             sleep(POLL).await;
         }
     };
@@ -54,7 +58,8 @@ pub async fn unless_superseded(
     superseded::refuse(layout, cluster)
 }
 
-/// Waits until the store has the revocations that have survived a restore or a recovery. No API server starts here before that.
+/// Waits until the store has the revocations that have survived a restore or a recovery. No API
+/// server starts here before that.
 pub async fn wait_for_revocations(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let delivered = async {
         while !cluster.is_trial && RevocationFile::Pending.exists(layout) {
@@ -84,15 +89,26 @@ pub async fn wait_until_served(layout: &Layout, client: &Client) -> Result<()> {
     };
     let deadline = Deadline::after(layout, SERVED_LIMIT);
     let served = deadline.limit(served).await;
-    served.ok_or_else(|| late(layout, "the API server does not respond", deadline.seconds_waited(), &last))?
+    served.ok_or_else(|| {
+        late(
+            layout,
+            "the API server does not respond",
+            deadline.seconds_waited(),
+            &last,
+        )
+    })?
 }
 
-/// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an earlier agent reported
-/// stays in the API while none runs. A CNI plugin of others is not waited for: it is installed through the API afterwards.
+/// Waits until all nodes of this machine are Ready, by the word of the agents that run now: what an
+/// earlier agent reported stays in the API while none runs. A CNI plugin of others is not waited
+/// for: it is installed through the API afterwards.
 pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Client) -> Result<()> {
-    let is_up = |node: &Node| is_ready(node) || !cluster.networking.has(Part::Cni) && lacks_only_a_network(node);
+    let is_up = |node: &Node| {
+        is_ready(node) || !cluster.networking.has(Part::Cni) && lacks_only_a_network(node)
+    };
     let has_reported = |node: &Node, name: &str| {
-        Record::of_running(layout, &plan::agent_process(name)).is_some_and(|agent| reported_since(node, &agent))
+        Record::of_running(layout, &plan::agent_process(name))
+            .is_some_and(|agent| reported_since(node, &agent))
     };
     let mut waiting = cluster.node_names();
     let ready = async {
@@ -101,7 +117,9 @@ pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Clien
                 nodes.retain(|node| is_up(node));
                 waiting = cluster.node_names();
                 waiting.retain(|name| {
-                    !nodes.iter().any(|node| node.metadata.name.as_ref() == Some(name) && has_reported(node, name))
+                    !nodes.iter().any(|node| {
+                        node.metadata.name.as_ref() == Some(name) && has_reported(node, name)
+                    })
                 });
                 if waiting.is_empty() {
                     return;
@@ -111,20 +129,39 @@ pub async fn wait_until_ready(layout: &Layout, cluster: &Cluster, client: &Clien
         }
     };
     let ready = timeout(READY_LIMIT, ready).await;
-    ready.map_err(|_| late(layout, "not Ready", READY_LIMIT.as_secs(), &waiting.join(", ")))
+    ready.map_err(|_| {
+        late(
+            layout,
+            "not Ready",
+            READY_LIMIT.as_secs(),
+            &waiting.join(", "),
+        )
+    })
 }
 
-/// A cloud's controller manager is not waited for, because it may be installed through the API afterwards.
+/// A cloud's controller manager is not waited for, because it may be installed through the API
+/// afterwards.
 pub async fn mention_uninitialized(cluster: &Cluster, client: &Client) {
-    let Some(name) = cluster.node_names().into_iter().next() else { return };
-    let Ok(Ok(node)) = timeout(Duration::from_secs(2), client.all::<Node>().get(&name)).await else { return };
-    if node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == UNINITIALIZED_TAINT) {
+    let Some(name) = cluster.node_names().into_iter().next() else {
+        return;
+    };
+    let Ok(Ok(node)) = timeout(Duration::from_secs(2), client.all::<Node>().get(&name)).await
+    else {
+        return;
+    };
+    if node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten())
+        .any(|taint| taint.key == UNINITIALIZED_TAINT)
+    {
         say!("\nThe node {name} gets pods once the cloud's controller manager has initialized it.");
     }
 }
 
 fn late(layout: &Layout, what: &str, seconds: u64, details: &str) -> Error {
-    Error::new(format!("{what} after {seconds} s: {details}")).hint(format!("check {}", layout.logs().display()))
+    Error::new(format!("{what} after {seconds} s: {details}"))
+        .hint(format!("check {}", layout.logs().display()))
 }
 
 fn lacks_only_a_network(node: &Node) -> bool {
@@ -132,9 +169,10 @@ fn lacks_only_a_network(node: &Node) -> bool {
     message.is_some_and(|message| message.starts_with(keelson_client::nodes::NETWORK_NOT_READY))
 }
 
-/// Whether this agent, rather than one before it, was the last to report. Both times are of this machine's clock, in
-/// whole seconds.
+/// Whether this agent, rather than one before it, was the last to report. Both times are of this
+/// machine's clock, in whole seconds.
 fn reported_since(node: &Node, agent: &Record) -> bool {
-    let heartbeat = ready_condition(node).and_then(|condition| condition.last_heartbeat_time.as_ref());
+    let heartbeat =
+        ready_condition(node).and_then(|condition| condition.last_heartbeat_time.as_ref());
     heartbeat.is_some_and(|heartbeat| heartbeat.0.as_second() >= agent.started_at)
 }

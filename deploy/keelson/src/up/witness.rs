@@ -21,12 +21,22 @@ pub async fn start(layout: &Layout, cluster: &Cluster, progress: &mut Progress) 
             super::start(layout, cluster)?;
             rollout::wait_for_processes(layout, cluster).await
         };
-        progress.step("Starting the store's member", processes).await?;
-        progress.step("Catching up with the servers", wait_for_vote(layout, cluster)).await?;
+        progress
+            .step("Starting the store's member", processes)
+            .await?;
+        progress
+            .step(
+                "Catching up with the servers",
+                wait_for_vote(layout, cluster),
+            )
+            .await?;
         waiting::wait_for_revocations(layout, cluster).await
     };
     waiting::unless_superseded(layout, cluster, rollout::guarded(layout, cluster, started)).await?;
-    say!("\nThis machine is the witness {} of the cluster.", cluster.machine_name());
+    say!(
+        "\nThis machine is the witness {} of the cluster.",
+        cluster.machine_name()
+    );
     if let Ok(Some(advice)) = store::present_advice(layout).await {
         say!("{advice}");
     }
@@ -36,7 +46,8 @@ pub async fn start(layout: &Layout, cluster: &Cluster, progress: &mut Progress) 
 async fn wait_for_vote(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let started = Instant::now();
     while !votes(layout, cluster).await.unwrap_or(false) {
-        // Each call has a server take the next step for the member. The supervisor calls too, but less often.
+        // Each call has a server take the next step for the member. The supervisor calls too, but
+        // less often.
         let called = renewal::renew(layout, cluster, false).await;
         Mark::Removed.refuse(layout)?;
         if started.elapsed() > MEMBERS_LIMIT {
@@ -53,5 +64,7 @@ async fn wait_for_vote(layout: &Layout, cluster: &Cluster) -> Result<()> {
 
 async fn votes(layout: &Layout, cluster: &Cluster) -> Result<bool> {
     let members = Access::own(layout)?.members_now().await?;
-    Ok(members.iter().any(|member| !member.is_learner && member.peer_ur_ls.contains(&cluster.peer_url(0))))
+    Ok(members
+        .iter()
+        .any(|member| !member.is_learner && member.peer_ur_ls.contains(&cluster.peer_url(0))))
 }

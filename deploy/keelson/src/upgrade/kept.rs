@@ -1,8 +1,9 @@
-//! The binaries from before an upgrade, which a package manager has removed by the time that anybody asks for them.
+//! The binaries from before an upgrade, which a package manager has removed by the time that
+//! anybody asks for them.
 //!
-//! `programs/current` has hard links to those that last came up well, which costs nothing. Where no link can be made, or the version
-//! made none, they are copied from the running processes. `programs/previous` is what `--back` runs, and the newest of the
-//! [`generations`].
+//! `programs/current` has hard links to those that last came up well, which costs nothing. Where no
+//! link can be made, or the version made none, they are copied from the running processes.
+//! `programs/previous` is what `--back` runs, and the newest of the [`generations`].
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +11,8 @@ use std::process::Command;
 use keelson_backup::take;
 use keelson_machine::cluster::{COMPONENTS, Cluster, Layout, binary};
 use keelson_machine::kept::{
-    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, path_of, previous, programs, require_formats, returned_to,
+    BACKUP, FORMATS, RETURNED, UNDER_WAY, formats, last_good, path_of, previous, programs,
+    require_formats, returned_to,
 };
 use keelson_machine::plan::{Facts, gateway};
 use keelson_machine::processes::{Record, supervisor};
@@ -21,9 +23,14 @@ use super::generations;
 
 /// Returns the names and paths of the binaries that are to run.
 fn to_run(cluster: &Cluster) -> Vec<(&'static str, PathBuf)> {
-    let components = COMPONENTS.into_iter().chain([gateway::NAME]).map(|name| (name, binary(&cluster.binaries, name)));
+    let components = COMPONENTS
+        .into_iter()
+        .chain([gateway::NAME])
+        .map(|name| (name, binary(&cluster.binaries, name)));
     let components = components.filter(|(name, _)| !cluster.is_witness || *name == "raftstore");
-    components.chain(std::env::current_exe().map(|this| ("keelson", this))).collect()
+    components
+        .chain(std::env::current_exe().map(|this| ("keelson", this)))
+        .collect()
 }
 
 /// After an `up` that ended well.
@@ -52,14 +59,20 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     let processes = plan::processes(cluster, layout, facts);
     let running = |name: &str| match name {
         "keelson" => Record::of_running(layout, supervisor::NAME),
-        _ => processes.iter().filter(|it| it.is(name)).find_map(|it| Record::of_running(layout, &it.name)),
+        _ => processes
+            .iter()
+            .filter(|it| it.is(name))
+            .find_map(|it| Record::of_running(layout, &it.name)),
     };
     let (mut old, mut is_changed) = (Vec::new(), false);
     for (name, new) in to_run(cluster) {
         let link = last_good(layout, name);
         let (file, is_same) = match running(name) {
             _ if link.exists() => (link.clone(), files::stamp(&link) == files::stamp(&new)),
-            Some(record) => (format!("/proc/{}/exe", record.pid).into(), record.runs(&new)),
+            Some(record) => (
+                format!("/proc/{}/exe", record.pid).into(),
+                record.runs(&new),
+            ),
             None if name == "keelson" => return Ok(()),
             // The machine does without one.
             None if name == gateway::NAME => continue,
@@ -77,7 +90,8 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
     files::remove(&draft)?;
     files::directory(&draft, 0o700)?;
     for (name, file) in old {
-        std::fs::hard_link(&file, draft.join(name)).or_else(|_| files::copy(&file, &draft.join(name), 0o755))?;
+        std::fs::hard_link(&file, draft.join(name))
+            .or_else(|_| files::copy(&file, &draft.join(name), 0o755))?;
         // Whoever installed it may not have.
         files::sync(&draft.join(name))?;
     }
@@ -88,10 +102,17 @@ pub async fn keep_old(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Resu
             Err(error) => say!("Going on without a backup: {error}"),
         }
     }
-    files::write(&draft.join(FORMATS), formats(layout, cluster).as_bytes(), 0o644)?;
+    files::write(
+        &draft.join(FORMATS),
+        formats(layout, cluster).as_bytes(),
+        0o644,
+    )?;
     files::write(&draft.join(UNDER_WAY), b"", 0o644)?;
     generations::push(&programs(layout), &draft)?;
-    say!("The binaries are new. `keelson upgrade --back` returns to the old ones in {}.", kept.display());
+    say!(
+        "The binaries are new. `keelson upgrade --back` returns to the old ones in {}.",
+        kept.display()
+    );
     Ok(())
 }
 
@@ -104,14 +125,21 @@ pub fn go_back(layout: &Layout, cluster: &Cluster) -> Result<()> {
         .map_err(|error| Error::file("read", &previous(layout, FORMATS), error))?;
     require_formats(layout, cluster, &then)?;
     check_flags(layout, cluster)?;
-    [UNDER_WAY, RETURNED].iter().try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
+    [UNDER_WAY, RETURNED]
+        .iter()
+        .try_for_each(|file| files::write(&previous(layout, file), b"", 0o644))
 }
 
-/// The previous version checks the user's flags too, but only when the supervisor has already been stopped for it.
+/// The previous version checks the user's flags too, but only when the supervisor has already been
+/// stopped for it.
 fn check_flags(layout: &Layout, cluster: &Cluster) -> Result<()> {
     for (process, flags) in &cluster.extra_flags {
         let component = process.split('-').next().unwrap_or_default();
-        let output = Command::new(previous(layout, component)).args(flags).arg("--help").current_dir("/").output();
+        let output = Command::new(previous(layout, component))
+            .args(flags)
+            .arg("--help")
+            .current_dir("/")
+            .output();
         if let Some(rejection) = output.ok().filter(|output| !output.status.success()) {
             return Err(Error::new(format!("the previous {component} refuses its flags"))
                 .quoting(String::from_utf8_lossy(&rejection.stderr).lines().next().unwrap_or_default())
@@ -138,10 +166,20 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let mut cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
-        files::write(&previous(&layout, FORMATS), formats(&layout, &cluster).as_bytes(), 0o644)?;
-        files::write(&previous(&layout, "nodeagent"), b"#!/bin/sh\ntest $1 = --old", 0o755)?;
+        files::write(
+            &previous(&layout, FORMATS),
+            formats(&layout, &cluster).as_bytes(),
+            0o644,
+        )?;
+        files::write(
+            &previous(&layout, "nodeagent"),
+            b"#!/bin/sh\ntest $1 = --old",
+            0o755,
+        )?;
         for (flag, is_known) in [("--new", false), ("--old", true)] {
-            cluster.extra_flags.insert("nodeagent-node-1".to_owned(), vec![flag.to_owned()]);
+            cluster
+                .extra_flags
+                .insert("nodeagent-node-1".to_owned(), vec![flag.to_owned()]);
             assert_eq!(go_back(&layout, &cluster).is_ok(), is_known);
             assert_eq!(returned_to(&layout).is_some(), is_known);
         }
@@ -153,8 +191,12 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
-        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
-        // Each step has the version that is installed, whether it comes up, and the step whose backup is kept afterwards.
+        let facts = Facts {
+            host_address: [192, 0, 2, 1].into(),
+            containerd: "containerd".into(),
+        };
+        // Each step has the version that is installed, whether it comes up, and the step whose
+        // backup is kept afterwards.
         let steps = [
             ("1", true, None),
             ("undone", true, Some(1)),
@@ -180,7 +222,11 @@ mod tests {
                 files::remove(&link)?;
                 std::os::unix::fs::symlink(this, link).expect("a link");
             }
-            assert_eq!(files::text(&backup(&layout)).ok(), expected.map(|step: usize| step.to_string()), "step {step}");
+            assert_eq!(
+                files::text(&backup(&layout)).ok(),
+                expected.map(|step: usize| step.to_string()),
+                "step {step}"
+            );
         }
         assert_eq!(files::text(&previous(&layout, "apiserver"))?, "1");
         assert_eq!(files::names(&programs(&layout)), ["current", "previous"]);
@@ -192,9 +238,16 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
         let cluster = Cluster::new(1, Network::Host, 1, 1, root.path().join("bin"));
-        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
+        let facts = Facts {
+            host_address: [192, 0, 2, 1].into(),
+            containerd: "containerd".into(),
+        };
         let write = |path: PathBuf, text: &str| files::write(&path, text.as_bytes(), 0o644);
-        let install = |version| COMPONENTS.iter().try_for_each(|name| write(cluster.binaries.join(name), version));
+        let install = |version| {
+            COMPONENTS
+                .iter()
+                .try_for_each(|name| write(cluster.binaries.join(name), version))
+        };
         install("good")?;
         remember(&layout, &cluster)?;
         assert!(go_back(&layout, &cluster).is_err());
@@ -206,8 +259,13 @@ mod tests {
         }
         go_back(&layout, &cluster)?;
         leave(&layout)?;
-        write(layout.store("member-1").join("member.json"), r#"{"format":5}"#)?;
-        assert!(go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("store 5")));
+        write(
+            layout.store("member-1").join("member.json"),
+            r#"{"format":5}"#,
+        )?;
+        assert!(
+            go_back(&layout, &cluster).is_err_and(|error| error.to_string().contains("store 5"))
+        );
         assert_eq!(returned_to(&layout), None);
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! New binaries under a cluster that runs, and the way back.
 //!
-//! Every `up` checks whether the binaries differ from those that ran. Then it keeps the old ones with a backup ([`kept`]) and
-//! replaces one process after the other ([`rolling`]). What is left to do is read from the processes themselves, so an upgrade that
-//! was cut short goes on with the next `up`.
+//! Every `up` checks whether the binaries differ from those that ran. Then it keeps the old ones
+//! with a backup ([`kept`]) and replaces one process after the other ([`rolling`]). What is left to
+//! do is read from the processes themselves, so an upgrade that was cut short goes on with the next
+//! `up`.
 
 mod adjacent;
 mod generations;
@@ -23,11 +24,18 @@ use keelson_terminal::{Error, Result, say};
 pub use kept::{keep_old, remember};
 pub use rolling::{outdated, roll};
 
-/// After `--back`, an `up` is the old version's business, also at the next start of the machine. Returns if it is not.
+/// After `--back`, an `up` is the old version's business, also at the next start of the machine.
+/// Returns if it is not.
 pub fn hand_over(layout: &Layout, arguments: impl IntoIterator<Item = OsString>) -> Result<()> {
-    let Some(keelson) = returned_to(layout).filter(|keelson| !is_this(keelson)) else { return Ok(()) };
+    let Some(keelson) = returned_to(layout).filter(|keelson| !is_this(keelson)) else {
+        return Ok(());
+    };
     say!("This machine runs the binaries from before its last upgrade, until `keelson upgrade`.\n");
-    Err(Error::file("run", &keelson, Command::new(&keelson).args(arguments).exec()))
+    Err(Error::file(
+        "run",
+        &keelson,
+        Command::new(&keelson).args(arguments).exec(),
+    ))
 }
 
 fn is_this(binary: &std::path::Path) -> bool {

@@ -1,5 +1,5 @@
-//! One process after the other is ended, started by the supervisor from its new binary, and seen to be well. Containers belong to
-//! none of them and go on.
+//! One process after the other is ended, started by the supervisor from its new binary, and seen to
+//! be well. Containers belong to none of them and go on.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
@@ -19,10 +19,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A new binary that has ended so often will not do better.
 const ATTEMPTS: u32 = 4;
 
-/// Processes that run another binary than they should, in the order of their start: servers before their clients.
+/// Processes that run another binary than they should, in the order of their start: servers before
+/// their clients.
 pub fn outdated(layout: &Layout, cluster: &Cluster, facts: &Facts) -> Vec<ProcessSpec> {
     let mut processes = plan::processes(cluster, layout, facts);
-    let is_old = |it: &ProcessSpec| Record::of_running(layout, &it.name).is_some_and(|record| !record.runs(&it.binary));
+    let is_old = |it: &ProcessSpec| {
+        Record::of_running(layout, &it.name).is_some_and(|record| !record.runs(&it.binary))
+    };
     let any = processes.iter().any(is_old);
     // The one at which an earlier attempt stopped has to be well before others follow it.
     processes.retain(|it| is_old(it) || any && keeps_ending(layout, it));
@@ -39,7 +42,12 @@ pub async fn roll(layout: &Layout, cluster: &Cluster, outdated: &[ProcessSpec]) 
     let mut progress = Progress::new(u32::try_from(outdated.len()).unwrap_or(u32::MAX));
     for process in outdated {
         output::tell(format_args!("  "));
-        progress.step(&format!("Replacing {}", process.name), replace(layout, cluster, process)).await?;
+        progress
+            .step(
+                &format!("Replacing {}", process.name),
+                replace(layout, cluster, process),
+            )
+            .await?;
     }
     Ok(())
 }
@@ -51,16 +59,27 @@ async fn replace(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> R
     }
     processes::end_if_outdated(layout, process).await;
     loop {
-        let Err(why) = in_time("reach it", RESPONSE_TIMEOUT, is_well(layout, cluster, process)).await else {
+        let Err(why) = in_time(
+            "reach it",
+            RESPONSE_TIMEOUT,
+            is_well(layout, cluster, process),
+        )
+        .await
+        else {
             return Ok(());
         };
-        let is_hopeless = keeps_ending(layout, process) && Record::of_running(layout, &process.name).is_none();
+        let is_hopeless =
+            keeps_ending(layout, process) && Record::of_running(layout, &process.name).is_none();
         if is_hopeless || deadline.has_passed() {
             let log = layout.log(&process.name);
-            return Err(Error::new(format!("the new {} does not come up: {why}", process.name)).hint(format!(
-                "check {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
-                log.display()
-            )));
+            return Err(
+                Error::new(format!("the new {} does not come up: {why}", process.name)).hint(
+                    format!(
+                        "check {}; `keelson upgrade` goes on, `keelson upgrade --back` returns",
+                        log.display()
+                    ),
+                ),
+            );
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -73,7 +92,8 @@ async fn until_dispensable(layout: &Layout, member: &ProcessSpec) -> Result<()> 
         let is_late = started.elapsed() > RESPONSE_TIMEOUT * 3;
         match is_needed(layout, member).await {
             Ok(false) => return Ok(()),
-            // One error may be an election. If it lasts there is no quorum to lose, and the new binary may be the remedy.
+            // One error may be an election. If it lasts there is no quorum to lose, and the new
+            // binary may be the remedy.
             Err(_) if is_late || !could_be_needed => return Ok(()),
             Ok(true) if is_late => {
                 return Err(Error::new("without this member the store would have no quorum").hint(
@@ -89,14 +109,32 @@ async fn is_needed(layout: &Layout, process: &ProcessSpec) -> Result<bool> {
     let access = Access::own(layout)?;
     let mut voters = in_time("list the members", RESPONSE_TIMEOUT, access.members_now()).await?;
     voters.retain(|member| !member.is_learner);
-    let others = voters.iter().filter(|member| member.name != process.owner());
+    let others = voters
+        .iter()
+        .filter(|member| member.name != process.owner());
     if Cluster::demand(layout)?.is_witness {
-        let responses = futures::future::join_all(others.map(|member| access.takes_part(member))).await;
-        return Ok(costs_the_quorum(voters.len(), responses.into_iter().filter(|takes_part| *takes_part).count()));
+        let responses =
+            futures::future::join_all(others.map(|member| access.takes_part(member))).await;
+        return Ok(costs_the_quorum(
+            voters.len(),
+            responses
+                .into_iter()
+                .filter(|takes_part| *takes_part)
+                .count(),
+        ));
     }
-    let asked = others.filter_map(|member| member.client_ur_ls.first()).map(|url| access.status(url));
+    let asked = others
+        .filter_map(|member| member.client_ur_ls.first())
+        .map(|url| access.status(url));
     let responses = futures::future::join_all(asked).await;
-    Ok(costs_the_quorum(voters.len(), responses.iter().flatten().filter(|status| status.leader != 0).count()))
+    Ok(costs_the_quorum(
+        voters.len(),
+        responses
+            .iter()
+            .flatten()
+            .filter(|status| status.leader != 0)
+            .count(),
+    ))
 }
 
 /// With fewer than three voters no moment is better than this one.
@@ -105,20 +143,33 @@ fn costs_the_quorum(voters: usize, others_well: usize) -> bool {
 }
 
 async fn is_well(layout: &Layout, cluster: &Cluster, process: &ProcessSpec) -> Result<()> {
-    let record = Record::of_running(layout, &process.name).filter(|record| record.runs(&process.binary));
+    let record =
+        Record::of_running(layout, &process.name).filter(|record| record.runs(&process.binary));
     let pid = record.ok_or_else(|| Error::new("it does not run"))?.pid;
     let ports = cluster.ports();
     let listens = |port: u16| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).map(drop);
-    let is_ready = |port: u16| keelson_machine::processes::health::readyz(pid, (Ipv4Addr::LOCALHOST, port).into());
+    let is_ready = |port: u16| {
+        keelson_machine::processes::health::readyz(pid, (Ipv4Addr::LOCALHOST, port).into())
+    };
     let seen = match process.kind() {
         "raftstore" => {
-            let before = cluster.member_names().iter().take_while(|name| *name != process.owner()).count();
-            is_ready(ports.store_health + u16::try_from(before).expect("there are five at most")).await
+            let before = cluster
+                .member_names()
+                .iter()
+                .take_while(|name| *name != process.owner())
+                .count();
+            is_ready(ports.store_health + u16::try_from(before).expect("there are five at most"))
+                .await
         }
-        "apiserver" => api::nodes(&api::client(layout)?).await.map(|_| listens(ports.api_grpc))?,
+        "apiserver" => api::nodes(&api::client(layout)?)
+            .await
+            .map(|_| listens(ports.api_grpc))?,
         "controllers" => listens(ports.controllers),
         "scheduler" => listens(ports.scheduler),
-        "containerd" => std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner())).map(drop),
+        "containerd" => {
+            std::os::unix::net::UnixStream::connect(layout.containerd_socket(process.owner()))
+                .map(drop)
+        }
         "gateway" => is_ready(ports.gateway_health).await,
         keelson_mesh::PROCESS => is_ready(ports.tunnel_health).await,
         "nodeproxy" => is_ready(ports.proxy_health).await,
@@ -133,10 +184,19 @@ mod tests {
 
     #[test]
     fn a_member_waits_while_the_others_are_no_quorum() {
-        for (voters, others_well, waits) in
-            [(1, 0, false), (2, 1, false), (3, 2, false), (3, 1, true), (4, 2, true), (5, 3, false)]
-        {
-            assert_eq!(costs_the_quorum(voters, others_well), waits, "{others_well} of {voters}");
+        for (voters, others_well, waits) in [
+            (1, 0, false),
+            (2, 1, false),
+            (3, 2, false),
+            (3, 1, true),
+            (4, 2, true),
+            (5, 3, false),
+        ] {
+            assert_eq!(
+                costs_the_quorum(voters, others_well),
+                waits,
+                "{others_well} of {voters}"
+            );
         }
     }
 }

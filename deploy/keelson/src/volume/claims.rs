@@ -43,18 +43,34 @@ pub struct Bound {
 
 impl Bound {
     pub async fn read(client: &Client, key: &ObjectKey) -> Result<Bound> {
-        let (claims, volumes) =
-            (client.namespaced::<PersistentVolumeClaim>(&key.namespace), client.all::<PersistentVolume>());
-        let Some(claim) = retried("read the claim", async || claims.find(&key.name).await).await? else {
-            return Err(Error::new(format!("the claim {key} was not found")).hint("`keelson volumes` lists the claims"));
+        let (claims, volumes) = (
+            client.namespaced::<PersistentVolumeClaim>(&key.namespace),
+            client.all::<PersistentVolume>(),
+        );
+        let Some(claim) = retried("read the claim", async || claims.find(&key.name).await).await?
+        else {
+            return Err(Error::new(format!("the claim {key} was not found"))
+                .hint("`keelson volumes` lists the claims"));
         };
         let unbound = || Error::new(format!("the claim {key} has no volume yet"));
         let name = volume_name(&claim).ok_or_else(unbound)?;
         let volume = retried("read the volume", async || volumes.find(name).await).await?;
-        let volume = volume.ok_or_else(|| Error::new(format!("the volume {name} of the claim {key} was not found")))?;
-        let is_bound =
-            bound_claim(&volume).is_some() && claim_of(&volume).is_some_and(|owner| owner.uid == claim.metadata.uid);
-        if is_bound { Ok(Bound { key: key.clone(), claim, volume }) } else { Err(unbound()) }
+        let volume = volume.ok_or_else(|| {
+            Error::new(format!(
+                "the volume {name} of the claim {key} was not found"
+            ))
+        })?;
+        let is_bound = bound_claim(&volume).is_some()
+            && claim_of(&volume).is_some_and(|owner| owner.uid == claim.metadata.uid);
+        if is_bound {
+            Ok(Bound {
+                key: key.clone(),
+                claim,
+                volume,
+            })
+        } else {
+            Err(unbound())
+        }
     }
 
     pub fn claim_annotation(&self, key: &str) -> Option<&str> {
@@ -65,20 +81,33 @@ impl Bound {
 pub async fn unfinished_pods(client: &Client, namespace: &str) -> Result<Vec<Pod>> {
     let unfinished = ListOptions::fields(UNFINISHED);
     let pods = client.namespaced::<Pod>(namespace);
-    Ok(retried("list the pods", async || pods.list(&unfinished).await).await?.items)
+    Ok(
+        retried("list the pods", async || pods.list(&unfinished).await)
+            .await?
+            .items,
+    )
 }
 
 pub fn is_scheduled(pod: &Pod) -> bool {
-    pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
+    pod.spec
+        .as_ref()
+        .is_some_and(|spec| spec.node_name.is_some())
 }
 
 /// Fails if the pod runs, and would not come back after an eviction.
 pub fn require_replaceable(pod: &Pod) -> Result<()> {
-    let has_controller = pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true));
+    let has_controller = pod
+        .metadata
+        .owner_references
+        .iter()
+        .flatten()
+        .any(|owner| owner.controller == Some(true));
     if has_controller || pod.metadata.deletion_timestamp.is_some() || !is_scheduled(pod) {
         return Ok(());
     }
     let name = pod.metadata.name.as_deref().unwrap_or_default();
-    Err(Error::new(format!("nothing was changed, because no controller would replace pod {name}"))
-        .hint("delete it first, or give it up with --force"))
+    Err(Error::new(format!(
+        "nothing was changed, because no controller would replace pod {name}"
+    ))
+    .hint("delete it first, or give it up with --force"))
 }

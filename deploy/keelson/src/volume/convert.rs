@@ -43,19 +43,26 @@ pub async fn command(layout: &Layout, client: &Client, options: &Options) -> Res
         return cancel(client, &bound).await;
     }
     if image_mode(&bound.volume).is_some() {
-        say!("{key} is a sized volume already, of the class {}.", class_of_volume(&bound.volume));
+        say!(
+            "{key} is a sized volume already, of the class {}.",
+            class_of_volume(&bound.volume)
+        );
         return Ok(());
     }
-    if !matches!(operation::under_way(&bound), Some(Action::Convert { class, .. }) if class == options.class) {
+    if !matches!(operation::under_way(&bound), Some(Action::Convert { class, .. }) if class == options.class)
+    {
         request(layout, client, &bound, options).await?;
     }
     say!("Converting {key}.");
     let has_ended = |now: &Bound| {
-        image_mode(&now.volume).is_none() || class_of_claim(&now.claim) == Some(class_of_volume(&now.volume))
+        image_mode(&now.volume).is_none()
+            || class_of_claim(&now.claim) == Some(class_of_volume(&now.volume))
     };
     let ended = operation::follow(client, &key, has_ended).await?;
     if image_mode(&ended.volume).is_none() {
-        let failure = ended.claim_annotation(OPERATION_FAILURE).unwrap_or("the conversion was cancelled");
+        let failure = ended
+            .claim_annotation(OPERATION_FAILURE)
+            .unwrap_or("the conversion was cancelled");
         return Err(Error::tried(format!("convert {key}"), failure)
             .hint("its directory is as it was; remove the cause and try again"));
     }
@@ -67,36 +74,75 @@ pub async fn command(layout: &Layout, client: &Client, options: &Options) -> Res
 }
 
 async fn request(layout: &Layout, client: &Client, bound: &Bound, options: &Options) -> Result<()> {
-    let (key, name) = (&bound.key, bound.volume.metadata.name.as_deref().unwrap_or_default());
-    let node = node_of(&bound.volume)
-        .ok_or_else(|| Error::new(format!("{key} is not a directory of the built-in provisioner")))?;
+    let (key, name) = (
+        &bound.key,
+        bound.volume.metadata.name.as_deref().unwrap_or_default(),
+    );
+    let node = node_of(&bound.volume).ok_or_else(|| {
+        Error::new(format!(
+            "{key} is not a directory of the built-in provisioner"
+        ))
+    })?;
     require_class(client, &options.class).await?;
     operation::check(client, bound, Activity::Convert, options.force).await?;
-    let capacity = Mode::Filesystem.capacity_for(storage::request(&bound.claim).value().max(0).unsigned_abs());
-    if let Some(used) = used_bytes(layout, node, name).await.filter(|used| *used > capacity) {
-        return Err(Error::new(format!("{key} has {} of data, and would hold only {}", size(used), size(capacity)))
-            .hint("raise the claim's spec.resources.requests.storage first"));
+    let capacity =
+        Mode::Filesystem.capacity_for(storage::request(&bound.claim).value().max(0).unsigned_abs());
+    if let Some(used) = used_bytes(layout, node, name)
+        .await
+        .filter(|used| *used > capacity)
+    {
+        return Err(Error::new(format!(
+            "{key} has {} of data, and would hold only {}",
+            size(used),
+            size(capacity)
+        ))
+        .hint("raise the claim's spec.resources.requests.storage first"));
     }
     let remedy = "remove the cause, or first take it elsewhere with `keelson volume move`";
-    keelson_machine::volume_room::require(client, node, name, Shape { mode: Mode::Filesystem, capacity }, remedy)
-        .await?;
+    keelson_machine::volume_room::require(
+        client,
+        node,
+        name,
+        Shape {
+            mode: Mode::Filesystem,
+            capacity,
+        },
+        remedy,
+    )
+    .await?;
     if bound.claim_annotation(OPERATION_FAILURE).is_some() {
         operation::annotate_claim(client, bound, json!({OPERATION_FAILURE: null})).await?;
     }
-    let action = Action::Convert { class: options.class.clone(), capacity };
-    let operation = Operation { id: format!("{:016x}", rand::random::<u64>()), action };
+    let action = Action::Convert {
+        class: options.class.clone(),
+        capacity,
+    };
+    let operation = Operation {
+        id: format!("{:016x}", rand::random::<u64>()),
+        action,
+    };
     // The write is conditional, so it fails if a move has been requested since the check.
-    in_time("request the conversion", TIMEOUT, annotate(client, &bound.volume, json!({OPERATION: operation})))
-        .await
-        .map(drop)
+    in_time(
+        "request the conversion",
+        TIMEOUT,
+        annotate(client, &bound.volume, json!({OPERATION: operation})),
+    )
+    .await
+    .map(drop)
 }
 
 async fn require_class(client: &Client, name: &str) -> Result<()> {
     let classes = client.all::<StorageClass>();
     match retried("read the StorageClass", async || classes.find(name).await).await? {
         Some(class) if class.provisioner == sized::PROVISIONER => Ok(()),
-        Some(class) => Err(Error::new(format!("the StorageClass {name} has the provisioner {}", class.provisioner))
-            .hint(format!("with --class, name one that has {}", sized::PROVISIONER))),
+        Some(class) => Err(Error::new(format!(
+            "the StorageClass {name} has the provisioner {}",
+            class.provisioner
+        ))
+        .hint(format!(
+            "with --class, name one that has {}",
+            sized::PROVISIONER
+        ))),
         None => {
             let class = json!({
                 "apiVersion": "storage.k8s.io/v1",
@@ -106,23 +152,34 @@ async fn require_class(client: &Client, name: &str) -> Result<()> {
                 "volumeBindingMode": "WaitForFirstConsumer",
                 "allowVolumeExpansion": true,
             });
-            Err(Error::new(format!("the cluster has no StorageClass {name}"))
-                .hint(format!("create it: echo {} | kubectl create -f -", quoted(class.to_string()))))
+            Err(
+                Error::new(format!("the cluster has no StorageClass {name}")).hint(format!(
+                    "create it: echo {} | kubectl create -f -",
+                    quoted(class.to_string())
+                )),
+            )
         }
     }
 }
 
-/// Returns the volume's size by its node's last measurement, if there is one. Checking it spares the pods a stop for a copy that
-/// cannot succeed.
+/// Returns the volume's size by its node's last measurement, if there is one. Checking it spares
+/// the pods a stop for a copy that cannot succeed.
 async fn used_bytes(layout: &Layout, node: &str, volume: &str) -> Option<u64> {
-    volumes::used_bytes(&as_admin(layout).await.ok()?, node).await.remove(volume)
+    volumes::used_bytes(&as_admin(layout).await.ok()?, node)
+        .await
+        .remove(volume)
 }
 
 async fn cancel(client: &Client, bound: &Bound) -> Result<()> {
     if !matches!(operation::under_way(bound), Some(Action::Convert { .. })) {
         return Err(Error::new("the volume is not being converted"));
     }
-    in_time("cancel the conversion", TIMEOUT, annotate(client, &bound.volume, json!({OPERATION: null}))).await?;
+    in_time(
+        "cancel the conversion",
+        TIMEOUT,
+        annotate(client, &bound.volume, json!({OPERATION: null})),
+    )
+    .await?;
     say!("The conversion is given up, and the volume stays a directory.");
     Ok(())
 }

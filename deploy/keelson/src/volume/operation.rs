@@ -1,4 +1,5 @@
-//! What a rollback and a conversion have in common: each is an [operation](keelson_volumes::image::Operation), for which the claim's pods must end.
+//! What a rollback and a conversion have in common: each is an
+//! [operation](keelson_volumes::image::Operation), for which the claim's pods must end.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use keelson_client::local_volumes::{annotation_patch, state_of};
@@ -15,31 +16,71 @@ use super::moves::claims_of;
 
 /// Returns what the volume's present operation does.
 pub fn under_way(bound: &Bound) -> Option<Action> {
-    state_of(&bound.volume).image.operation.map(|operation| operation.action)
+    state_of(&bound.volume)
+        .image
+        .operation
+        .map(|operation| operation.action)
 }
 
 /// Fails if the activity cannot begin now or, without `force`, if a pod would not come back.
 pub async fn check(client: &Client, bound: &Bound, activity: Activity, force: bool) -> Result<()> {
     let key = &bound.key;
-    if bound.claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod") {
-        return Err(Error::new(format!("{key} is an ephemeral volume, and would end with its pod")));
+    if bound
+        .claim
+        .metadata
+        .owner_references
+        .iter()
+        .flatten()
+        .any(|owner| owner.kind == "Pod")
+    {
+        return Err(Error::new(format!(
+            "{key} is an ephemeral volume, and would end with its pod"
+        )));
     }
-    let requested = bound.claim_annotation(ROLL_BACK_TO).map(|_| State::Busy(Activity::RollBack, Phase::Requested));
-    if let Some(state) = state_of(&bound.volume).may_begin(activity).err().or(requested) {
-        return Err(Error::new(format!("{key} is {state}")).hint("wait until `keelson volumes` shows it as Bound"));
+    let requested = bound
+        .claim_annotation(ROLL_BACK_TO)
+        .map(|_| State::Busy(Activity::RollBack, Phase::Requested));
+    if let Some(state) = state_of(&bound.volume)
+        .may_begin(activity)
+        .err()
+        .or(requested)
+    {
+        return Err(Error::new(format!("{key} is {state}"))
+            .hint("wait until `keelson volumes` shows it as Bound"));
     }
-    if force { Ok(()) } else { pods_using(client, key).await?.iter().try_for_each(require_replaceable) }
+    if force {
+        Ok(())
+    } else {
+        pods_using(client, key)
+            .await?
+            .iter()
+            .try_for_each(require_replaceable)
+    }
 }
 
 /// Sets annotations of the claim, unless it has changed since it was read. Null removes one.
 pub async fn annotate_claim(client: &Client, bound: &Bound, annotations: Value) -> Result<()> {
-    let patch = Patch::Merge(annotation_patch(bound.claim.metadata.resource_version.as_deref(), annotations));
+    let patch = Patch::Merge(annotation_patch(
+        bound.claim.metadata.resource_version.as_deref(),
+        annotations,
+    ));
     let claims = client.namespaced::<PersistentVolumeClaim>(&bound.key.namespace);
-    in_time("annotate the claim", TIMEOUT, claims.patch(&bound.key.name, &patch)).await.map(drop)
+    in_time(
+        "annotate the claim",
+        TIMEOUT,
+        claims.patch(&bound.key.name, &patch),
+    )
+    .await
+    .map(drop)
 }
 
-/// Prints the progress until the volume has no operation and `has_ended` holds. Returns the objects as they are then.
-pub async fn follow(client: &Client, key: &ObjectKey, has_ended: impl Fn(&Bound) -> bool) -> Result<Bound> {
+/// Prints the progress until the volume has no operation and `has_ended` holds. Returns the objects
+/// as they are then.
+pub async fn follow(
+    client: &Client,
+    key: &ObjectKey,
+    has_ended: impl Fn(&Bound) -> bool,
+) -> Result<Bound> {
     say!("It goes on if you interrupt this command, and the claim's events say what it waits for.");
     let mut shown = String::new();
     loop {
@@ -50,7 +91,12 @@ pub async fn follow(client: &Client, key: &ObjectKey, has_ended: impl Fn(&Bound)
             return Bound::read(client, key).await;
         }
         let state = state_of(&bound.volume).image;
-        let pods = Vec::from_iter(pods_using(client, key).await?.into_iter().filter_map(|pod| pod.metadata.name));
+        let pods = Vec::from_iter(
+            pods_using(client, key)
+                .await?
+                .into_iter()
+                .filter_map(|pod| pod.metadata.name),
+        );
         let progress = if state.operation.is_none() || state.outcome().is_some() {
             "waiting for the controller".to_owned()
         } else if pods.is_empty() {

@@ -36,7 +36,9 @@ pub struct Options {
 pub async fn command(layout: &Layout, client: &Client, options: &Options) -> Result<()> {
     let key = options.claim.key();
     let bound = Bound::read(client, &key).await?;
-    let Some(to) = options.to.as_deref() else { return cancel(client, &bound).await };
+    let Some(to) = options.to.as_deref() else {
+        return cancel(client, &bound).await;
+    };
     let is_resumed = bound.claim_annotation(ROLL_BACK_TO) == Some(to);
     let mut earlier = Vec::new();
     if !is_resumed {
@@ -44,20 +46,32 @@ pub async fn command(layout: &Layout, client: &Client, options: &Options) -> Res
         request(client, &bound, to, options).await?;
     }
     say!("Rolling {key} back to {to}.");
-    let ended = operation::follow(client, &key, |now| now.claim_annotation(ROLL_BACK_TO).is_none()).await?;
+    let ended = operation::follow(client, &key, |now| {
+        now.claim_annotation(ROLL_BACK_TO).is_none()
+    })
+    .await?;
     if let Some(failure) = ended.claim_annotation(OPERATION_FAILURE) {
-        return Err(Error::tried(format!("roll {key} back"), failure).hint("remove the cause and try again"));
+        return Err(Error::tried(format!("roll {key} back"), failure)
+            .hint("remove the cause and try again"));
     }
     let [before, after] = [&bound, &ended].map(|it| state_of(&it.volume).image.report.outcome);
     if before == after && !is_resumed {
         return Err(Error::new("the rollback was cancelled"));
     }
     say!("Rolled {key} back to {to}.");
-    match discarded(layout, &ended).await?.iter().rfind(|id| !earlier.contains(id)) {
+    match discarded(layout, &ended)
+        .await?
+        .iter()
+        .rfind(|id| !earlier.contains(id))
+    {
         Some(id) => {
-            say!("The later writes stay in the retired copy {id} for a day, unless its disk runs short of room.")
+            say!(
+                "The later writes stay in the retired copy {id} for a day, unless its disk runs short of room."
+            )
         }
-        None => say!("Its node lists no copy of the later writes: it keeps one only if its disk has room."),
+        None => say!(
+            "Its node lists no copy of the later writes: it keeps one only if its disk has room."
+        ),
     }
     Ok(())
 }
@@ -76,16 +90,24 @@ async fn request(client: &Client, bound: &Bound, to: &str, options: &Options) ->
     operation::check(client, bound, Activity::RollBack, options.force).await?;
     let status = snapshot::read(client, &key.namespace, to).await?.status;
     if status.ready_to_use != Some(true) {
-        return Err(
-            Error::new(format!("the snapshot {to} is not ready")).hint("`kubectl describe volumesnapshot` says why")
-        );
+        return Err(Error::new(format!("the snapshot {to} is not ready"))
+            .hint("`kubectl describe volumesnapshot` says why"));
     }
-    let taken = status.creation_time.map_or("the snapshot".to_owned(), |time| format!("{:.0}", time.0));
-    let question = format!("All that was written to {key} after {taken} will be lost. Roll it back?");
-    let advice =
-        format!("to keep the present data too, first type `keelson volume snapshot {key}`; --yes does not ask");
+    let taken = status
+        .creation_time
+        .map_or("the snapshot".to_owned(), |time| format!("{:.0}", time.0));
+    let question =
+        format!("All that was written to {key} after {taken} will be lost. Roll it back?");
+    let advice = format!(
+        "to keep the present data too, first type `keelson volume snapshot {key}`; --yes does not ask"
+    );
     prompt::require_consent(options.yes, &question).map_err(|error| error.hint(advice))?;
-    operation::annotate_claim(client, bound, json!({ROLL_BACK_TO: to, OPERATION_FAILURE: null})).await
+    operation::annotate_claim(
+        client,
+        bound,
+        json!({ROLL_BACK_TO: to, OPERATION_FAILURE: null}),
+    )
+    .await
 }
 
 async fn cancel(client: &Client, bound: &Bound) -> Result<()> {

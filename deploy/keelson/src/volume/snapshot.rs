@@ -25,29 +25,45 @@ pub struct Options {
     /// The namespace of the pod, and of claims whose names have none
     #[arg(short, long, default_value = "default")]
     namespace: String,
-    /// The snapshot's name; several are called NAME-CLAIM [default: the claim's name and the time in UTC]
+    /// The snapshot's name; several are called NAME-CLAIM [default: the claim's name and the time
+    /// in UTC]
     #[arg(long)]
     name: Option<String>,
 }
 
 pub async fn command(client: &Client, options: &Options) -> Result<()> {
     let claims = named_claims(client, options).await?;
-    let namespace = &claims.first().ok_or_else(|| Error::new("the pod has no PersistentVolumeClaims"))?.namespace;
+    let namespace = &claims
+        .first()
+        .ok_or_else(|| Error::new("the pod has no PersistentVolumeClaims"))?
+        .namespace;
     let mut nodes = BTreeSet::new();
     for key in &claims {
         let bound = Bound::read(client, key).await?;
         require_sized(&bound)?;
         nodes.extend(node_of(&bound.volume).map(str::to_owned));
     }
-    if nodes.len() > 1 || claims.len() > MAX_TOGETHER || claims.iter().any(|key| key.namespace != *namespace) {
-        let what =
-            format!("only up to {MAX_TOGETHER} claims of one namespace and one node can have snapshots of one instant");
-        return Err(Error::new(what).hint("take them by separate commands; `keelson volumes` shows the nodes"));
+    if nodes.len() > 1
+        || claims.len() > MAX_TOGETHER
+        || claims.iter().any(|key| key.namespace != *namespace)
+    {
+        let what = format!(
+            "only up to {MAX_TOGETHER} claims of one namespace and one node can have snapshots of one instant"
+        );
+        return Err(Error::new(what)
+            .hint("take them by separate commands; `keelson volumes` shows the nodes"));
     }
     let snapshots = plan(&claims, options.name.as_deref(), Timestamp::now());
     create_all(client, namespace, &snapshots).await?;
-    say!("Taking {} snapshot(s). That goes on if you interrupt this command.", snapshots.len());
-    let mut pending = Vec::from_iter(snapshots.into_iter().filter_map(|snapshot| snapshot.metadata.name));
+    say!(
+        "Taking {} snapshot(s). That goes on if you interrupt this command.",
+        snapshots.len()
+    );
+    let mut pending = Vec::from_iter(
+        snapshots
+            .into_iter()
+            .filter_map(|snapshot| snapshot.metadata.name),
+    );
     while !pending.is_empty() {
         tokio::time::sleep(POLL).await;
         // Each round reads all of them, because they may be waiting for one that has failed.
@@ -74,11 +90,22 @@ async fn named_claims(client: &Client, options: &Options) -> Result<BTreeSet<Obj
             claims.insert(parse_key(typed, &options.namespace));
             continue;
         };
-        let pod = in_time("read the pod", TIMEOUT, client.namespaced::<Pod>(&options.namespace).get(name)).await?;
-        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        claims.extend(
-            volumes.filter_map(|volume| Some(ObjectKey::new(&options.namespace, &claim_behind(name, volume)?))),
-        );
+        let pod = in_time(
+            "read the pod",
+            TIMEOUT,
+            client.namespaced::<Pod>(&options.namespace).get(name),
+        )
+        .await?;
+        let volumes = pod
+            .spec
+            .iter()
+            .flat_map(|spec| spec.volumes.iter().flatten());
+        claims.extend(volumes.filter_map(|volume| {
+            Some(ObjectKey::new(
+                &options.namespace,
+                &claim_behind(name, volume)?,
+            ))
+        }));
     }
     Ok(claims)
 }
@@ -90,10 +117,15 @@ fn plan(claims: &BTreeSet<ObjectKey>, name: Option<&str>, now: Timestamp) -> Vec
         Some(name) => format!("{name}-{}", claim.name),
         None => format!("{}-{}", claim.name, now.strftime("%Y%m%d-%H%M%S")),
     }));
-    let annotations = (claims.len() > 1).then(|| BTreeMap::from([(TOGETHER.to_owned(), names.join(","))]));
+    let annotations =
+        (claims.len() > 1).then(|| BTreeMap::from([(TOGETHER.to_owned(), names.join(","))]));
     let mut snapshots = Vec::new();
     for (claim, name) in claims.iter().zip(names) {
-        let metadata = ObjectMeta { name: Some(name), annotations: annotations.clone(), ..ObjectMeta::default() };
+        let metadata = ObjectMeta {
+            name: Some(name),
+            annotations: annotations.clone(),
+            ..ObjectMeta::default()
+        };
         let mut snapshot = VolumeSnapshot::new(metadata);
         snapshot.spec.source.persistent_volume_claim_name = Some(claim.name.to_string());
         snapshots.push(snapshot);
@@ -104,16 +136,36 @@ fn plan(claims: &BTreeSet<ObjectKey>, name: Option<&str>, now: Timestamp) -> Vec
 /// Creates all snapshots or none, because a part of a group would wait for the rest forever.
 async fn create_all(client: &Client, namespace: &str, snapshots: &[VolumeSnapshot]) -> Result<()> {
     let api = client.namespaced::<VolumeSnapshot>(namespace);
-    // This also waits for the kind, which is defined a moment after the cluster's first sized volume.
-    let present = retried("list the VolumeSnapshots", async || api.list(&ListOptions::default()).await).await?.items;
-    let names = Vec::from_iter(snapshots.iter().filter_map(|snapshot| snapshot.metadata.name.as_deref()));
-    if let Some(taken) = present.iter().filter_map(|it| it.metadata.name.as_deref()).find(|name| names.contains(name)) {
-        return Err(Error::new(format!("the snapshot {taken} exists already")).hint("give another --name"));
+    // This also waits for the kind, which is defined a moment after the cluster's first sized
+    // volume.
+    let present = retried("list the VolumeSnapshots", async || {
+        api.list(&ListOptions::default()).await
+    })
+    .await?
+    .items;
+    let names = Vec::from_iter(
+        snapshots
+            .iter()
+            .filter_map(|snapshot| snapshot.metadata.name.as_deref()),
+    );
+    if let Some(taken) = present
+        .iter()
+        .filter_map(|it| it.metadata.name.as_deref())
+        .find(|name| names.contains(name))
+    {
+        return Err(
+            Error::new(format!("the snapshot {taken} exists already")).hint("give another --name")
+        );
     }
     for (index, snapshot) in snapshots.iter().enumerate() {
-        if let Err(error) = in_time("create a VolumeSnapshot", TIMEOUT, api.create(snapshot)).await {
+        if let Err(error) = in_time("create a VolumeSnapshot", TIMEOUT, api.create(snapshot)).await
+        {
             for created in &names[..index] {
-                if api.delete(created, &DeleteOptions::default()).await.is_err() {
+                if api
+                    .delete(created, &DeleteOptions::default())
+                    .await
+                    .is_err()
+                {
                     say!("Delete the VolumeSnapshot {created}, which will never be ready.");
                 }
             }
@@ -124,33 +176,51 @@ async fn create_all(client: &Client, namespace: &str, snapshots: &[VolumeSnapsho
 }
 
 pub(super) fn require_sized(Bound { key, volume, .. }: &Bound) -> Result<()> {
-    let error = Error::new(format!("{key} is not a sized volume, and Keelson has snapshots only of those"));
+    let error = Error::new(format!(
+        "{key} is not a sized volume, and Keelson has snapshots only of those"
+    ));
     match (image_mode(volume), node_of(volume)) {
         (Some(_), _) => Ok(()),
-        (None, Some(_)) => Err(error.hint(format!("convert it first: keelson volume convert {key}"))),
+        (None, Some(_)) => {
+            Err(error.hint(format!("convert it first: keelson volume convert {key}")))
+        }
         (None, None) => Err(error.hint("use the snapshots of its own driver")),
     }
 }
 
 pub(super) async fn read(client: &Client, namespace: &str, name: &str) -> Result<VolumeSnapshot> {
     let api = client.namespaced::<VolumeSnapshot>(namespace);
-    retried("read the snapshot", async || api.find(name).await).await?.ok_or_else(|| {
-        Error::new(format!("the snapshot {namespace}/{name} was not found"))
-            .hint(format!("`kubectl get volumesnapshots -n {namespace}` lists them"))
-    })
+    retried("read the snapshot", async || api.find(name).await)
+        .await?
+        .ok_or_else(|| {
+            Error::new(format!("the snapshot {namespace}/{name} was not found")).hint(format!(
+                "`kubectl get volumesnapshots -n {namespace}` lists them"
+            ))
+        })
 }
 
 /// Describes each snapshot whose data is on the node.
 pub async fn on_node(client: &Client, node: &str) -> Result<Vec<String>> {
-    let contents =
-        match client.all::<VolumeSnapshotContent>().list(&ListOptions::labels(format!("{NODE}={node}"))).await {
-            // A cluster that has never had a sized volume lacks the kind.
-            Err(error) if error.is_not_found() => Vec::new(),
-            listed => listed.map_err(|error| Error::tried("list the snapshots", error))?.items,
-        };
-    let staying = contents.into_iter().filter(|content| content.metadata.deletion_timestamp.is_none());
+    let contents = match client
+        .all::<VolumeSnapshotContent>()
+        .list(&ListOptions::labels(format!("{NODE}={node}")))
+        .await
+    {
+        // A cluster that has never had a sized volume lacks the kind.
+        Err(error) if error.is_not_found() => Vec::new(),
+        listed => {
+            listed
+                .map_err(|error| Error::tried("list the snapshots", error))?
+                .items
+        }
+    };
+    let staying = contents
+        .into_iter()
+        .filter(|content| content.metadata.deletion_timestamp.is_none());
     let snapshots = staying.map(|content| content.spec.volume_snapshot_ref);
-    Ok(snapshots.filter_map(|it| Some(format!("snapshot {}/{}", it.namespace?, it.name?))).collect())
+    Ok(snapshots
+        .filter_map(|it| Some(format!("snapshot {}/{}", it.namespace?, it.name?)))
+        .collect())
 }
 
 #[cfg(test)]
@@ -164,11 +234,22 @@ mod tests {
             (&["a"], None, "a-19700101-000000"),
             (&["b", "a", "b"], Some("s"), "s-a,s-b"),
         ] {
-            let claims = claims.iter().map(|claim| parse_key(claim, "shop")).collect();
+            let claims = claims
+                .iter()
+                .map(|claim| parse_key(claim, "shop"))
+                .collect();
             let snapshots = plan(&claims, name, Timestamp::UNIX_EPOCH);
-            assert_eq!(Vec::from_iter(snapshots.iter().filter_map(|it| it.metadata.name.clone())).join(","), expected);
+            assert_eq!(
+                Vec::from_iter(snapshots.iter().filter_map(|it| it.metadata.name.clone()))
+                    .join(","),
+                expected
+            );
             for snapshot in &snapshots {
-                let together = snapshot.metadata.annotations.as_ref().map(|all| all[TOGETHER].as_str());
+                let together = snapshot
+                    .metadata
+                    .annotations
+                    .as_ref()
+                    .map(|all| all[TOGETHER].as_str());
                 assert_eq!(together, (snapshots.len() > 1).then_some(expected));
             }
         }

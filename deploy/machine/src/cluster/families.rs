@@ -1,4 +1,5 @@
-//! Lists with one address or range of each IP family, as flags and `cluster.json` write them: `A` or `A,B`.
+//! Lists with one address or range of each IP family, as flags and `cluster.json` write them: `A`
+//! or `A,B`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -37,13 +38,23 @@ pub struct PerFamily<T> {
 
 impl<T: OfFamily> PerFamily<T> {
     pub const fn one(first: T) -> Self {
-        Self { first, second: None }
+        Self {
+            first,
+            second: None,
+        }
     }
 
     pub fn parse(text: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Self, String> {
-        match text.split(',').map(|item| parse(item.trim())).collect::<Result<Vec<T>, _>>()?[..] {
+        match text
+            .split(',')
+            .map(|item| parse(item.trim()))
+            .collect::<Result<Vec<T>, _>>()?[..]
+        {
             [first] => Ok(Self::one(first)),
-            [first, second] if first.family() != second.family() => Ok(Self { first, second: Some(second) }),
+            [first, second] if first.family() != second.family() => Ok(Self {
+                first,
+                second: Some(second),
+            }),
             _ => Err("expected at most one of IPv4 and one of IPv6".to_owned()),
         }
     }
@@ -57,7 +68,10 @@ impl<T: OfFamily> PerFamily<T> {
     }
 
     pub fn map<U>(self, convert: impl Fn(T) -> U) -> PerFamily<U> {
-        PerFamily { first: convert(self.first), second: self.second.map(convert) }
+        PerFamily {
+            first: convert(self.first),
+            second: self.second.map(convert),
+        }
     }
 
     pub fn families(self) -> PerFamily<Family> {
@@ -68,7 +82,9 @@ impl<T: OfFamily> PerFamily<T> {
 impl<T: fmt::Display> fmt::Display for PerFamily<T> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.first)?;
-        self.second.iter().try_for_each(|second| write!(formatter, ",{second}"))
+        self.second
+            .iter()
+            .try_for_each(|second| write!(formatter, ",{second}"))
     }
 }
 
@@ -78,9 +94,15 @@ mod tests {
 
     #[test]
     fn a_list_has_one_item_of_each_family_at_most() {
-        let parse = |text| PerFamily::parse(text, |item| item.parse::<IpAddr>().map_err(|error| error.to_string()));
+        let parse = |text| {
+            PerFamily::parse(text, |item| {
+                item.parse::<IpAddr>().map_err(|error| error.to_string())
+            })
+        };
         assert_eq!(
-            parse("2001:DB8::1, 192.0.2.1").map(|list| list.to_string()).as_deref(),
+            parse("2001:DB8::1, 192.0.2.1")
+                .map(|list| list.to_string())
+                .as_deref(),
             Ok("2001:db8::1,192.0.2.1")
         );
         for text in ["", "192.0.2.1,", "192.0.2.1,192.0.2.2", "::1,192.0.2.1,::2"] {

@@ -1,13 +1,20 @@
-//! Where a cluster's files lie on this machine. With `--root DIR` all of it lies below DIR, so that several clusters
-//! live side by side.
+//! Where a cluster's files lie on this machine. With `--root DIR` all of it lies below DIR, so that
+//! several clusters live side by side.
 
 use std::path::{Path, PathBuf};
 
 use keelson_process::identity::TlsFiles;
 
 /// The binaries that lie beside `keelson`.
-pub const COMPONENTS: [&str; 7] =
-    ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent", "nodeproxy", "cni-bridge"];
+pub const COMPONENTS: [&str; 7] = [
+    "raftstore",
+    "apiserver",
+    "controllers",
+    "scheduler",
+    "nodeagent",
+    "nodeproxy",
+    "cni-bridge",
+];
 
 /// Where `ip netns` has its namespaces, whatever the root.
 pub const NAMESPACES: &str = "/run/netns";
@@ -16,10 +23,16 @@ pub fn namespace_file(name: &str) -> PathBuf {
     Path::new(NAMESPACES).join(name)
 }
 
-/// A component in a directory of binaries. `cargo install` puts them among everybody else's, under longer names.
+/// A component in a directory of binaries. `cargo install` puts them among everybody else's, under
+/// longer names.
 pub fn binary(binaries: &Path, component: &str) -> PathBuf {
-    let is_shared = !binaries.join("raftstore").exists() && binaries.join("keelson-raftstore").exists();
-    binaries.join(if is_shared { format!("keelson-{component}") } else { component.to_owned() })
+    let is_shared =
+        !binaries.join("raftstore").exists() && binaries.join("keelson-raftstore").exists();
+    binaries.join(if is_shared {
+        format!("keelson-{component}")
+    } else {
+        component.to_owned()
+    })
 }
 
 /// The directories of one cluster.
@@ -59,7 +72,11 @@ impl Layout {
     /// The one of the two that is read.
     pub fn main_config_file(&self) -> PathBuf {
         let other = self.config_file_as_yml();
-        if !self.config_file().exists() && other.exists() { other } else { self.config_file() }
+        if !self.config_file().exists() && other.exists() {
+            other
+        } else {
+            self.config_file()
+        }
     }
 
     /// This machine's copy of the settings that the cluster shares.
@@ -67,7 +84,8 @@ impl Layout {
         self.configuration().join("cluster-settings")
     }
 
-    /// Where the files that flags name are kept under their digests, for the way back from an edit that does not work.
+    /// Where the files that flags name are kept under their digests, for the way back from an edit
+    /// that does not work.
     pub fn last_good(&self) -> PathBuf {
         self.configuration().join("last-good")
     }
@@ -83,7 +101,11 @@ impl Layout {
 
     /// An identity's certificate and key, with the cluster's CA.
     pub fn identity(&self, name: &str) -> TlsFiles {
-        TlsFiles::new(self.pki_file("ca", "crt"), self.pki_file(name, "crt"), self.pki_file(name, "key"))
+        TlsFiles::new(
+            self.pki_file("ca", "crt"),
+            self.pki_file(name, "crt"),
+            self.pki_file(name, "key"),
+        )
     }
 
     /// The EncryptionConfiguration that `keelson keys` keeps for the API server.
@@ -148,7 +170,8 @@ impl Layout {
         self.logs().join(format!("{process}.log"))
     }
 
-    /// The pods' logs, where log collectors expect them. Nodes share it: no two pods have one name there.
+    /// The pods' logs, where log collectors expect them. Nodes share it: no two pods have one name
+    /// there.
     pub fn pod_logs(&self) -> PathBuf {
         self.root.join("var/log/pods")
     }
@@ -177,25 +200,33 @@ impl Layout {
     }
 
     pub fn process_record(&self, process: &str) -> PathBuf {
-        self.runtime().join("processes").join(format!("{process}.json"))
+        self.runtime()
+            .join("processes")
+            .join(format!("{process}.json"))
     }
 
     /// Where a process counts the restarts of its actors.
     pub fn actors(&self, process: &str) -> PathBuf {
-        self.runtime().join("processes").join(format!("{process}.actors"))
+        self.runtime()
+            .join("processes")
+            .join(format!("{process}.actors"))
     }
 
     /// Where the supervisor notes that a process hangs or has hung.
     pub fn hangs(&self, process: &str) -> PathBuf {
-        self.runtime().join("processes").join(format!("{process}.hangs"))
+        self.runtime()
+            .join("processes")
+            .join(format!("{process}.hangs"))
     }
 
-    /// Where a process tells whether it makes progress. It is not beside the record, because a socket's path must be short.
+    /// Where a process tells whether it makes progress. It is not beside the record, because a
+    /// socket's path must be short.
     pub fn liveness_socket(&self, process: &str) -> PathBuf {
         self.runtime().join(format!("{process}.live"))
     }
 
-    /// Where the API server passes on queries about machines. It finds this socket beside that of its liveness.
+    /// Where the API server passes on queries about machines. It finds this socket beside that of
+    /// its liveness.
     pub fn query_socket(&self) -> PathBuf {
         self.runtime().join("supervisor.query")
     }

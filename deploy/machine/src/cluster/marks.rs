@@ -12,7 +12,8 @@ pub const REMOVED: &str = "keelson.dev/removed";
 
 #[derive(Clone, Copy)]
 pub enum Mark {
-    /// It has only some of the files of the cluster that it joins. `up` would make a second cluster with the same CA of them.
+    /// It has only some of the files of the cluster that it joins. `up` would make a second cluster
+    /// with the same CA of them.
     Joining,
     Removed,
     /// `keelson import` is on its way here or back, so objects or volumes may be missing.
@@ -41,7 +42,11 @@ impl Mark {
     }
 
     pub fn refuse(self, layout: &Layout) -> Result<()> {
-        if self.is_set(layout) { Err(self.rejection()) } else { Ok(()) }
+        if self.is_set(layout) {
+            Err(self.rejection())
+        } else {
+            Ok(())
+        }
     }
 
     pub fn rejection(self) -> Error {

@@ -1,4 +1,5 @@
-//! What a machine knows of its cluster: the settings, and the paths, ports and addresses that follow from them.
+//! What a machine knows of its cluster: the settings, and the paths, ports and addresses that
+//! follow from them.
 
 mod families;
 mod followed;

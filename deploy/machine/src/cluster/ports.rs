@@ -1,5 +1,5 @@
-//! The ports of a cluster, which follow from its slot: upstream's well-known ones for the first cluster of a machine, and a block of
-//! a hundred for each further one.
+//! The ports of a cluster, which follow from its slot: upstream's well-known ones for the first
+//! cluster of a machine, and a block of a hundred for each further one.
 
 /// The ports of one cluster on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,15 +47,31 @@ impl Ports {
 
     /// The port that slot 0 has, or else the one at this offset in the slot's block.
     pub fn in_slot(slot: u8, usual: u16, offset: u16) -> u16 {
-        if slot == 0 { usual } else { 21_000 + u16::from(slot) * 100 + offset }
+        if slot == 0 {
+            usual
+        } else {
+            21_000 + u16::from(slot) * 100 + offset
+        }
     }
 
     pub fn of_server(&self) -> Vec<u16> {
-        vec![self.api, self.api_grpc, self.controllers, self.scheduler, self.store_client, self.store_peer]
+        vec![
+            self.api,
+            self.api_grpc,
+            self.controllers,
+            self.scheduler,
+            self.store_client,
+            self.store_peer,
+        ]
     }
 
     pub fn of_node(&self) -> Vec<u16> {
-        vec![self.node, self.node_health, self.proxy_health, self.gateway_health]
+        vec![
+            self.node,
+            self.node_health,
+            self.proxy_health,
+            self.gateway_health,
+        ]
     }
 }
 
@@ -68,8 +84,20 @@ mod tests {
         let ports_of = |slot| {
             let ports = Ports::of(slot);
             let members = |first| (first..first + 9).collect::<Vec<u16>>();
-            let mut all = vec![ports.api, ports.api_grpc, ports.join, ports.controllers, ports.scheduler];
-            all.extend([ports.certificates, ports.node, ports.node_health, ports.proxy_health, ports.gateway_health]);
+            let mut all = vec![
+                ports.api,
+                ports.api_grpc,
+                ports.join,
+                ports.controllers,
+                ports.scheduler,
+            ];
+            all.extend([
+                ports.certificates,
+                ports.node,
+                ports.node_health,
+                ports.proxy_health,
+                ports.gateway_health,
+            ]);
             all.push(ports.tunnel_health);
             for first in [ports.store_client, ports.store_peer, ports.store_health] {
                 all.extend(members(first));

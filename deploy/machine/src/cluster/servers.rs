@@ -1,5 +1,5 @@
-//! The cluster's other servers, as this machine last heard of them. With them it finds the cluster again after a restart, even if
-//! the one that it joined through is long gone.
+//! The cluster's other servers, as this machine last heard of them. With them it finds the cluster
+//! again after a restart, even if the one that it joined through is long gone.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -22,14 +22,23 @@ impl Server {
     /// `keelson` gives no server that port.
     pub fn at(socket: SocketAddr) -> Option<Server> {
         (0..=u8::MAX)
-            .map(|slot| Server { address: socket.ip(), slot })
+            .map(|slot| Server {
+                address: socket.ip(),
+                slot,
+            })
             .find(|server| server.ports().api == socket.port())
     }
 
     /// This machine, if it is a server.
     pub fn own(cluster: &Cluster) -> Option<Server> {
-        let address = cluster.advertise_address.or(cluster.address).filter(|_| cluster.is_server())?;
-        Some(Server { address, slot: cluster.slot })
+        let address = cluster
+            .advertise_address
+            .or(cluster.address)
+            .filter(|_| cluster.is_server())?;
+        Some(Server {
+            address,
+            slot: cluster.slot,
+        })
     }
 
     pub fn ports(&self) -> Ports {
@@ -55,12 +64,19 @@ fn read(layout: &Layout) -> Result<Vec<Remembered>> {
 
 /// None if the file is missing or damaged: the supervisor writes it anew.
 pub fn known(layout: &Layout) -> Vec<Server> {
-    read(layout).unwrap_or_default().into_iter().map(|remembered| remembered.server).collect()
+    read(layout)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|remembered| remembered.server)
+        .collect()
 }
 
 /// Servers of an earlier incarnation never take the place of those of a later one.
 pub fn remember(layout: &Layout, servers: &[Server], incarnation: u64) -> Result<()> {
-    match read(layout)?.iter().any(|remembered| remembered.incarnation > incarnation) {
+    match read(layout)?
+        .iter()
+        .any(|remembered| remembered.incarnation > incarnation)
+    {
         true => Ok(()),
         false => replace(layout, servers, incarnation),
     }
@@ -68,8 +84,18 @@ pub fn remember(layout: &Layout, servers: &[Server], incarnation: u64) -> Result
 
 /// Whatever was known before.
 pub fn replace(layout: &Layout, servers: &[Server], incarnation: u64) -> Result<()> {
-    let all: Vec<Remembered> = servers.iter().map(|&server| Remembered { server, incarnation }).collect();
-    files::write(&file(layout), &serde_json::to_vec(&all).expect("servers are always JSON"), 0o600)
+    let all: Vec<Remembered> = servers
+        .iter()
+        .map(|&server| Remembered {
+            server,
+            incarnation,
+        })
+        .collect();
+    files::write(
+        &file(layout),
+        &serde_json::to_vec(&all).expect("servers are always JSON"),
+        0o600,
+    )
 }
 
 #[cfg(test)]
@@ -82,7 +108,10 @@ mod tests {
         let layout = Layout::new(root.path());
         files::directory(&layout.configuration(), 0o700)?;
         std::os::unix::fs::symlink(file(&layout), file(&layout)).expect("a link to itself");
-        assert!(remember(&layout, &[], 0).is_err_and(|error| error.to_string().starts_with("cannot read")));
+        assert!(
+            remember(&layout, &[], 0)
+                .is_err_and(|error| error.to_string().starts_with("cannot read"))
+        );
         files::remove(&file(&layout))?;
         remember(&layout, &[], 0)
     }

@@ -17,7 +17,8 @@ use super::ranges::Ranges;
 use super::{Layout, PerFamily, Ports};
 use crate::files;
 
-/// The version of `cluster.json`; a newer one is refused. An earlier release would run an encrypted node unencrypted.
+/// The version of `cluster.json`; a newer one is refused. An earlier release would run an encrypted
+/// node unencrypted.
 const FORMAT: u32 = 6;
 const WITNESS_FORMAT: u32 = 5;
 /// The format for an unencrypted trial or later incarnation. A witness does not use it, since an
@@ -52,7 +53,8 @@ pub struct Cluster {
     /// incarnation is kept by `keelson_membership::incarnation`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub incarnation: u64,
-    /// Made by `keelson restore --trial`: only a store and an API server, cut off from every network.
+    /// Made by `keelson restore --trial`: only a store and an API server, cut off from every
+    /// network.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trial: bool,
     /// The machine has a voter of the store, and neither a node nor a control plane.
@@ -93,7 +95,8 @@ pub struct Cluster {
     /// Further names and addresses in the API server's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tls_sans: Vec<String>,
-    /// The user's flags for components that are in force, from the configuration file and from `--flag`.
+    /// The user's flags for components that are in force, from the configuration file and from
+    /// `--flag`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extra_flags: Flags,
     /// None if an earlier release wrote this file last.
@@ -102,10 +105,12 @@ pub struct Cluster {
     /// What worked before a change that has not been seen to work yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_good: Option<LastGood>,
-    /// Whether the API server writes an audit log, as that of every server does once `keelson up` has run.
+    /// Whether the API server writes an audit log, as that of every server does once `keelson up`
+    /// has run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_audit_log: bool,
-    /// Whether the nodes reserve memory for Keelson. `keelson up` sets it on every machine but a witness.
+    /// Whether the nodes reserve memory for Keelson. `keelson up` sets it on every machine but a
+    /// witness.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserves_memory: bool,
     #[serde(default, skip_serializing_if = "Ranges::is_default")]
@@ -169,7 +174,8 @@ pub struct Joined {
     pub node: String,
     /// The gRPC listener of the API server by which it joined.
     pub api: String,
-    /// If it is a server or a witness: the members of the store that were there before its own. A worker runs nothing but the node.
+    /// If it is a server or a witness: the members of the store that were there before its own. A
+    /// worker runs nothing but the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<Member>>,
 }
@@ -184,16 +190,31 @@ pub struct Member {
 
 impl Cluster {
     pub fn new(slot: u8, network: Network, nodes: u8, members: u8, binaries: PathBuf) -> Self {
-        Self { format: FIRST_FORMAT, slot, network, nodes, members, binaries, reserves_memory: true, ..Self::default() }
+        Self {
+            format: FIRST_FORMAT,
+            slot,
+            network,
+            nodes,
+            members,
+            binaries,
+            reserves_memory: true,
+            ..Self::default()
+        }
     }
 
     /// The cluster that was made here before, if any.
     pub fn load(layout: &Layout) -> Result<Option<Self>> {
         let path = layout.cluster_file();
-        let parse = |path: &std::path::Path| Ok(serde_json::from_slice::<Self>(&keelson_files::read_editable(path)?)?);
+        let parse = |path: &std::path::Path| {
+            Ok(serde_json::from_slice::<Self>(
+                &keelson_files::read_editable(path)?,
+            )?)
+        };
         let cluster = match examine::<_, std::io::Error>(|| parse(&path)) {
             Ok(cluster) => cluster,
-            Err(Failure::Inconclusive(error)) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(Failure::Inconclusive(error)) if error.kind() == ErrorKind::NotFound => {
+                return Ok(None);
+            }
             Err(Failure::Damaged(error)) => {
                 let copy = Self::copy_file(layout);
                 let (from, to) = (quoted(copy.display()), quoted(path.display()));
@@ -201,14 +222,23 @@ impl Cluster {
                     Ok(_) => format!("put back what keelson last wrote: cp {from} {to}"),
                     Err(_) => "take it from a backup".to_owned(),
                 };
-                return Err(Error::new(format!("{} is damaged: {error}", path.display()))
-                    .hint(format!("{remedy}; or if you have edited it, add an empty line to its end")));
+                return Err(
+                    Error::new(format!("{} is damaged: {error}", path.display())).hint(format!(
+                        "{remedy}; or if you have edited it, add an empty line to its end"
+                    )),
+                );
             }
             Err(Failure::Inconclusive(error)) => return Err(Error::file("read", &path, error)),
         };
         if cluster.format > FORMAT {
-            let what = format!("{} was written by a newer keelson (format {})", path.display(), cluster.format);
-            return Err(Error::new(what).hint("use the keelson that made this cluster, or a newer one"));
+            let what = format!(
+                "{} was written by a newer keelson (format {})",
+                path.display(),
+                cluster.format
+            );
+            return Err(
+                Error::new(what).hint("use the keelson that made this cluster, or a newer one")
+            );
         }
         Ok(Some(cluster))
     }
@@ -220,19 +250,33 @@ impl Cluster {
 
     /// The same with another hint.
     pub fn demand_or(layout: &Layout, hint: &str) -> Result<Self> {
-        let none = || Error::new(format!("there is no cluster below {}", layout.root().display())).hint(hint);
+        let none = || {
+            Error::new(format!(
+                "there is no cluster below {}",
+                layout.root().display()
+            ))
+            .hint(hint)
+        };
         Self::load(layout)?.ok_or_else(none)
     }
 
     /// For commands that only a server takes. `hint` says where to type them.
     pub fn require_server(&self, hint: &str) -> Result<()> {
         self.refuse_witness(hint)?;
-        if self.is_server() { Ok(()) } else { Err(Error::new("this machine is a worker").hint(hint)) }
+        if self.is_server() {
+            Ok(())
+        } else {
+            Err(Error::new("this machine is a worker").hint(hint))
+        }
     }
 
     /// For commands that need a node, the API or the cluster's keys.
     pub fn refuse_witness(&self, hint: &str) -> Result<()> {
-        if self.is_witness { Err(Error::new("this machine is a witness").hint(hint)) } else { Ok(()) }
+        if self.is_witness {
+            Err(Error::new("this machine is a witness").hint(hint))
+        } else {
+            Ok(())
+        }
     }
 
     pub fn save(&self, layout: &Layout) -> Result<()> {
@@ -250,7 +294,11 @@ impl Cluster {
             }
             _ => IPV4_FORMAT,
         };
-        let text = serde_json::to_vec_pretty(&Self { format, ..self.clone() }).expect("a cluster is always JSON");
+        let text = serde_json::to_vec_pretty(&Self {
+            format,
+            ..self.clone()
+        })
+        .expect("a cluster is always JSON");
         files::write(&layout.cluster_file(), &text, 0o600)?;
         // On a full disk the cluster starts without it.
         let _ = files::write(&Self::copy_file(layout), &text, 0o600);
@@ -268,7 +316,10 @@ impl Cluster {
 
     /// Returns the node name, if the machine is a single node with a name of its own.
     fn own_name(&self) -> Option<&String> {
-        self.joined.as_ref().map(|joined| &joined.node).or(self.node_name.as_ref())
+        self.joined
+            .as_ref()
+            .map(|joined| &joined.node)
+            .or(self.node_name.as_ref())
     }
 
     /// The name of the machine's first node, or of the witness.
@@ -278,7 +329,11 @@ impl Cluster {
 
     /// The name of the certificate and key files with which the machine proves who it is.
     pub fn identity_name(&self) -> String {
-        if self.is_witness { "raftstore".to_owned() } else { self.machine_name() }
+        if self.is_witness {
+            "raftstore".to_owned()
+        } else {
+            self.machine_name()
+        }
     }
 
     /// A witness has none.
@@ -286,7 +341,9 @@ impl Cluster {
         match self.own_name() {
             _ if self.is_witness => Vec::new(),
             Some(name) => vec![name.clone()],
-            None => (1..=self.nodes).map(|number| format!("node-{number}")).collect(),
+            None => (1..=self.nodes)
+                .map(|number| format!("node-{number}"))
+                .collect(),
         }
     }
 
@@ -297,7 +354,9 @@ impl Cluster {
 
     /// Whether the machine has a member of the store, as servers and witnesses do.
     pub fn has_store(&self) -> bool {
-        self.joined.as_ref().is_none_or(|joined| joined.members.is_some())
+        self.joined
+            .as_ref()
+            .is_none_or(|joined| joined.members.is_some())
     }
 
     /// Whether the node's address exists only inside the encrypted network.
@@ -306,7 +365,8 @@ impl Cluster {
         self.networking.encryption.is_some() && self.address.is_some_and(is_overlay)
     }
 
-    /// Whether the agent filters who reaches its pods. In an encrypted network, the tunnel does that.
+    /// Whether the agent filters who reaches its pods. In an encrypted network, the tunnel does
+    /// that.
     pub fn drops_strangers(&self) -> bool {
         let has_own_network = self.network == Network::Host && self.networking.has(Part::Cni);
         has_own_network && !self.is_witness && !self.networking.is_encrypted()
@@ -314,7 +374,9 @@ impl Cluster {
 
     /// An autonomous worker starts its pods from its offline cache while no server responds.
     pub fn is_autonomous(&self) -> bool {
-        self.settings.as_ref().is_some_and(|settings| settings.autonomous)
+        self.settings
+            .as_ref()
+            .is_some_and(|settings| settings.autonomous)
     }
 
     /// Whether the cluster can have no server but this machine.
@@ -327,45 +389,76 @@ impl Cluster {
     pub fn member_names(&self) -> Vec<String> {
         match self.own_name() {
             Some(name) => (0..self.members).map(|_| name.clone()).collect(),
-            None => (1..=self.members).map(|number| format!("member-{number}")).collect(),
+            None => (1..=self.members)
+                .map(|number| format!("member-{number}"))
+                .collect(),
         }
     }
 
-    /// After the machine's first node or member has got another name than it had `before`. Flags for processes that are gone go too.
+    /// After the machine's first node or member has got another name than it had `before`. Flags
+    /// for processes that are gone go too.
     pub fn rename_flags(&mut self, before: &Cluster) {
         let renamed = |component: &str| {
-            let Some((kind, owner)) = component.split_once('-') else { return Some(component.to_owned()) };
-            let names =
-                |cluster: &Cluster| if kind == "raftstore" { cluster.member_names() } else { cluster.node_names() };
+            let Some((kind, owner)) = component.split_once('-') else {
+                return Some(component.to_owned());
+            };
+            let names = |cluster: &Cluster| {
+                if kind == "raftstore" {
+                    cluster.member_names()
+                } else {
+                    cluster.node_names()
+                }
+            };
             let index = names(before).iter().position(|name| name == owner)?;
             Some(format!("{kind}-{}", names(self).get(index)?))
         };
         let rename = |flags: &Flags| -> Flags {
-            flags.iter().filter_map(|(component, own)| Some((renamed(component)?, own.clone()))).collect()
+            flags
+                .iter()
+                .filter_map(|(component, own)| Some((renamed(component)?, own.clone())))
+                .collect()
         };
-        let (flags, given) =
-            (rename(&self.extra_flags), self.settings.as_ref().map(|settings| rename(&settings.given)));
+        let (flags, given) = (
+            rename(&self.extra_flags),
+            self.settings
+                .as_ref()
+                .map(|settings| rename(&settings.given)),
+        );
         (self.extra_flags, self.last_good) = (flags, None);
-        self.settings.iter_mut().zip(given).for_each(|(settings, given)| settings.given = given);
+        self.settings
+            .iter_mut()
+            .zip(given)
+            .for_each(|(settings, given)| settings.given = given);
     }
 
     /// Where clients on this machine reach the store's member of this number, from 0.
     pub fn client_url(&self, index: u8) -> String {
-        url(IpAddr::from(Ipv4Addr::LOCALHOST), self.ports().store_client + u16::from(index))
+        url(
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            self.ports().store_client + u16::from(index),
+        )
     }
 
     /// Where clients on all machines with members of the store reach it.
     pub fn advertised_client_url(&self, index: u8) -> String {
-        url(self.store_address(), self.ports().store_client + u16::from(index))
+        url(
+            self.store_address(),
+            self.ports().store_client + u16::from(index),
+        )
     }
 
     /// Where the other members reach it.
     pub fn peer_url(&self, index: u8) -> String {
-        url(self.store_address(), self.ports().store_peer + u16::from(index))
+        url(
+            self.store_address(),
+            self.ports().store_peer + u16::from(index),
+        )
     }
 
     fn store_address(&self) -> IpAddr {
-        self.address.filter(|_| self.open_store).unwrap_or(IpAddr::from(Ipv4Addr::LOCALHOST))
+        self.address
+            .filter(|_| self.open_store)
+            .unwrap_or(IpAddr::from(Ipv4Addr::LOCALHOST))
     }
 
     /// See [`founders`](Self::founders).
@@ -405,12 +498,18 @@ impl Cluster {
 
     /// The inverse of [`Self::namespace`].
     pub(crate) fn node_of_namespace(namespace: &str) -> &str {
-        namespace.split_once('-').map_or(namespace, |(_, node)| node)
+        namespace
+            .split_once('-')
+            .map_or(namespace, |(_, node)| node)
     }
 
-    /// The families on the nodes' bridge. With IPv6 alone, IPv4 is there as a way out, such as to registries.
+    /// The families on the nodes' bridge. With IPv6 alone, IPv4 is there as a way out, such as to
+    /// registries.
     pub fn bridge_families(&self) -> PerFamily<Family> {
-        PerFamily { first: Family::V4, second: self.ranges.has(Family::V6).then_some(Family::V6) }
+        PerFamily {
+            first: Family::V4,
+            second: self.ranges.has(Family::V6).then_some(Family::V6),
+        }
     }
 
     /// The machine's own address on the nodes' bridge, with the length of the bridge's network.
@@ -420,16 +519,30 @@ impl Cluster {
 
     /// A node's address on the bridge; `index` counts from 0.
     pub fn node_address(&self, family: Family, index: usize) -> IpNet {
-        self.on_bridge(family, u8::try_from(index + 10).expect("there are fewer than 200 nodes"))
+        self.on_bridge(
+            family,
+            u8::try_from(index + 10).expect("there are fewer than 200 nodes"),
+        )
     }
 
     /// 172.29.SLOT.HOST/24, or with the same digits fd00:172:29:SLOT::HOST/64.
     fn on_bridge(&self, family: Family, host: u8) -> IpNet {
-        let digits = |number: u8| u16::from_str_radix(&number.to_string(), 16).expect("three digits fit");
+        let digits =
+            |number: u8| u16::from_str_radix(&number.to_string(), 16).expect("three digits fit");
         match family {
             Family::V4 => IpNet::new_assert(Ipv4Addr::new(172, 29, self.slot, host).into(), 24),
             Family::V6 => IpNet::new_assert(
-                Ipv6Addr::new(0xfd00, 0x172, 0x29, digits(self.slot), 0, 0, 0, digits(host)).into(),
+                Ipv6Addr::new(
+                    0xfd00,
+                    0x172,
+                    0x29,
+                    digits(self.slot),
+                    0,
+                    0,
+                    0,
+                    digits(host),
+                )
+                .into(),
                 64,
             ),
         }
@@ -442,12 +555,16 @@ impl Cluster {
 
     /// Returns the addresses by which a node in a network namespace is known.
     pub fn node_addresses(&self, index: usize) -> PerFamily<IpAddr> {
-        self.ranges.pods.families().map(|family| self.node_address(family, index).addr())
+        self.ranges
+            .pods
+            .families()
+            .map(|family| self.node_address(family, index).addr())
     }
 
     /// What the cluster's listeners for other machines are bound to.
     pub fn any_address(&self) -> IpAddr {
-        let has_ipv6 = self.ranges.has(Family::V6) || self.virtual_ip.is_some_and(|address| address.is_ipv6());
+        let has_ipv6 =
+            self.ranges.has(Family::V6) || self.virtual_ip.is_some_and(|address| address.is_ipv6());
         if has_ipv6 { Family::V6 } else { Family::V4 }.unspecified()
     }
 
@@ -469,7 +586,10 @@ mod tests {
     fn a_file_from_before_address_and_domain_could_be_chosen_is_read() {
         let old = r#"{"format":1,"slot":0,"network":"host","nodes":1,"members":1,"binaries":"/opt/keelson"}"#;
         let cluster: Cluster = serde_json::from_str(old).expect("readable");
-        assert_eq!((cluster.dns_address(), cluster.domain()), (IpAddr::from([10, 96, 0, 10]), DOMAIN));
+        assert_eq!(
+            (cluster.dns_address(), cluster.domain()),
+            (IpAddr::from([10, 96, 0, 10]), DOMAIN)
+        );
         assert!(!cluster.reserves_memory);
     }
 }

@@ -1,4 +1,5 @@
-//! Reads keys and settings so that a read that fails is taken neither for damage nor for a missing file.
+//! Reads keys and settings so that a read that fails is taken neither for damage nor for a missing
+//! file.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -21,7 +22,9 @@ pub fn read_checked<T>(file: &Path, read: impl Fn(&Path) -> io::Result<T>) -> Ch
         Failure::Inconclusive(error) if error.kind() != ErrorKind::NotFound => {
             Fault::Unreadable(Error::file("read", file, error))
         }
-        Failure::Damaged(error) | Failure::Inconclusive(error) => Fault::Damaged(file.to_owned(), error.to_string()),
+        Failure::Damaged(error) | Failure::Inconclusive(error) => {
+            Fault::Damaged(file.to_owned(), error.to_string())
+        }
     })
 }
 
@@ -42,7 +45,9 @@ pub fn if_intact<T>(file: &Path, how: impl Fn(&Path) -> io::Result<T>) -> Result
 
 /// For JSON that the supervisor writes anew if it is missing or damaged.
 pub fn json_or_default<T: Default + serde::de::DeserializeOwned>(file: &Path) -> Result<T> {
-    Ok(if_intact(file, keelson_files::read)?.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default())
+    Ok(if_intact(file, keelson_files::read)?
+        .and_then(|json| serde_json::from_slice(&json).ok())
+        .unwrap_or_default())
 }
 
 /// Reads again after a read error that may pass.
@@ -50,7 +55,8 @@ pub fn retried<T>(read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     examine(read).map_err(|(Failure::Damaged(error) | Failure::Inconclusive(error))| error)
 }
 
-/// Unlike [`Path::exists`], it does not take an error for the file's absence. For whoever makes a key if there is none.
+/// Unlike [`Path::exists`], it does not take an error for the file's absence. For whoever makes a
+/// key if there is none.
 pub fn exists(file: &Path) -> Result<bool> {
     retried(|| file.try_exists()).map_err(|error| Error::file("read", file, error))
 }

@@ -1,7 +1,8 @@
 //! Encryption by a passphrase, of any length of data.
 //!
-//! A header (magic, rounds, salt) is followed by chunks under ChaCha20-Poly1305, whose key comes from PBKDF2-HMAC-SHA256. A chunk's
-//! nonce is its number, and the last chunk alone is shorter than the others, so none can be moved or left off unnoticed.
+//! A header (magic, rounds, salt) is followed by chunks under ChaCha20-Poly1305, whose key comes
+//! from PBKDF2-HMAC-SHA256. A chunk's nonce is its number, and the last chunk alone is shorter than
+//! the others, so none can be moved or left off unnoticed.
 
 use std::io::{self, Read, Write};
 use std::num::NonZeroU32;
@@ -17,13 +18,24 @@ const HEADER: usize = 36;
 const CHUNK: usize = 64 << 10;
 const TAG: usize = 16;
 
-pub fn seal(mut input: impl Read, mut output: impl Write, secret: &str, rounds: u32) -> io::Result<()> {
-    let header = [&MAGIC[..], &rounds.to_be_bytes(), &rand::random::<[u8; 16]>()].concat();
+pub fn seal(
+    mut input: impl Read,
+    mut output: impl Write,
+    secret: &str,
+    rounds: u32,
+) -> io::Result<()> {
+    let header = [
+        &MAGIC[..],
+        &rounds.to_be_bytes(),
+        &rand::random::<[u8; 16]>(),
+    ]
+    .concat();
     let key = key(&header, secret).ok_or_else(refused)?;
     output.write_all(&header)?;
     for number in 0.. {
         let mut chunk = take(&mut input, CHUNK)?;
-        key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut chunk).map_err(io::Error::other)?;
+        key.seal_in_place_append_tag(nonce(number), Aad::empty(), &mut chunk)
+            .map_err(io::Error::other)?;
         output.write_all(&chunk)?;
         if chunk.len() < CHUNK + TAG {
             break;
@@ -37,7 +49,9 @@ pub fn open(mut input: impl Read, mut output: impl Write, secret: &str) -> io::R
     let key = key(&take(&mut input, HEADER)?, secret).ok_or_else(refused)?;
     for number in 0.. {
         let mut chunk = take(&mut input, CHUNK + TAG)?;
-        let plain = key.open_in_place(nonce(number), Aad::empty(), &mut chunk).map_err(|_| refused())?;
+        let plain = key
+            .open_in_place(nonce(number), Aad::empty(), &mut chunk)
+            .map_err(|_| refused())?;
         output.write_all(plain)?;
         if plain.len() < CHUNK {
             break;
@@ -58,10 +72,19 @@ fn take(input: &mut impl Read, most: usize) -> io::Result<Vec<u8>> {
 
 fn key(header: &[u8], secret: &str) -> Option<LessSafeKey> {
     let (rounds, salt) = header.strip_prefix(MAGIC)?.split_first_chunk()?;
-    let rounds = NonZeroU32::new(u32::from_be_bytes(*rounds)).filter(|rounds| rounds.get() <= MAX_ROUNDS)?;
+    let rounds =
+        NonZeroU32::new(u32::from_be_bytes(*rounds)).filter(|rounds| rounds.get() <= MAX_ROUNDS)?;
     let mut key = [0; 32];
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, secret.as_bytes(), &mut key);
-    UnboundKey::new(&CHACHA20_POLY1305, &key).ok().map(LessSafeKey::new)
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        rounds,
+        salt,
+        secret.as_bytes(),
+        &mut key,
+    );
+    UnboundKey::new(&CHACHA20_POLY1305, &key)
+        .ok()
+        .map(LessSafeKey::new)
 }
 
 fn nonce(number: u64) -> Nonce {
@@ -87,11 +110,19 @@ mod tests {
             assert!(opened == plain, "{length}");
             assert!(open(&sealed[..], io::sink(), "wrong").is_err());
             let between_chunks = (HEADER..sealed.len()).step_by(CHUNK + TAG);
-            for offset in between_chunks.chain((0..20).map(|_| chance.random_range(0..sealed.len()))) {
-                assert!(open(&sealed[..offset], io::sink(), "right").is_err(), "{length} cut at {offset}");
+            for offset in
+                between_chunks.chain((0..20).map(|_| chance.random_range(0..sealed.len())))
+            {
+                assert!(
+                    open(&sealed[..offset], io::sink(), "right").is_err(),
+                    "{length} cut at {offset}"
+                );
                 let mut changed = sealed.clone();
                 changed[offset] ^= 1;
-                assert!(open(&changed[..], io::sink(), "right").is_err(), "{length} changed at {offset}");
+                assert!(
+                    open(&changed[..], io::sink(), "right").is_err(),
+                    "{length} changed at {offset}"
+                );
             }
         }
     }

@@ -1,4 +1,5 @@
-//! IP forwarding, without which pods reach only their own node. `sysctl --system` switches it off on a hardened machine.
+//! IP forwarding, without which pods reach only their own node. `sysctl --system` switches it off
+//! on a hardened machine.
 
 use keelson_formats::family::Family;
 use keelson_terminal::{Error, Result};
@@ -6,7 +7,11 @@ use keelson_terminal::{Error, Result};
 use crate::cluster::Cluster;
 
 fn setting(family: Family) -> &'static str {
-    if family == Family::V4 { "net.ipv4.ip_forward" } else { "net.ipv6.conf.all.forwarding" }
+    if family == Family::V4 {
+        "net.ipv4.ip_forward"
+    } else {
+        "net.ipv6.conf.all.forwarding"
+    }
 }
 
 fn file(family: Family) -> String {
@@ -24,7 +29,9 @@ pub fn enable(family: Family) -> Result<()> {
 
 /// The cluster's families in which the machine does not forward.
 pub fn switched_off(cluster: &Cluster) -> impl Iterator<Item = Family> {
-    let is_off = |family: &Family| std::fs::read_to_string(file(*family)).is_ok_and(|value| value.trim() == "0");
+    let is_off = |family: &Family| {
+        std::fs::read_to_string(file(*family)).is_ok_and(|value| value.trim() == "0")
+    };
     cluster.bridge_families().iter().filter(is_off)
 }
 

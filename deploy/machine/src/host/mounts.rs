@@ -1,8 +1,10 @@
-//! What is mounted in Keelson's directories. A mount is either an administrator's disk, or was made for a pod.
+//! What is mounted in Keelson's directories. A mount is either an administrator's disk, or was made
+//! for a pod.
 //!
 //! `mv` and `rm -r` go through mounts, so none that was made for a pod outlives `keelson down`.
 //!
-//! Where a mount lies tells which it is, because `down` must find them after a crash, also those that drivers and pods have made.
+//! Where a mount lies tells which it is, because `down` must find them after a crash, also those
+//! that drivers and pods have made.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,21 +19,32 @@ use crate::files;
 
 const NFS_UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What an agent creates in its directory.
-const OF_THE_AGENT: [&str; 7] =
-    ["pods", "plugins", "volumes", "runtime", "plugins_registry", "device-plugins", "pod-resources"];
+const OF_THE_AGENT: [&str; 7] = [
+    "pods",
+    "plugins",
+    "volumes",
+    "runtime",
+    "plugins_registry",
+    "device-plugins",
+    "pod-resources",
+];
 
 /// All mounts, the oldest first.
 pub struct Table(Vec<Mount>);
 
 impl Table {
     pub fn read() -> Result<Table> {
-        mounts::read().map(Table).map_err(|error| Error::file("read", Path::new(mounts::TABLE), error))
+        mounts::read()
+            .map(Table)
+            .map_err(|error| Error::file("read", Path::new(mounts::TABLE), error))
     }
 
     /// Returns the mounts at a directory and below it.
     pub fn within(&self, directory: &Path) -> impl Iterator<Item = &Mount> {
         let directory = real(directory);
-        self.0.iter().filter(move |mount| mount.point.starts_with(&directory))
+        self.0
+            .iter()
+            .filter(move |mount| mount.point.starts_with(&directory))
     }
 
     /// The one that a path lies on.
@@ -48,32 +61,54 @@ impl Table {
 
     /// Its files are still at that path when it has been unmounted.
     pub fn is_bound_to_itself(&self, mount: &Mount) -> bool {
-        self.covered_by(mount).is_some_and(|(device, root)| device == mount.device && root == mount.root)
+        self.covered_by(mount)
+            .is_some_and(|(device, root)| device == mount.device && root == mount.root)
     }
 
     /// Returns the mounts that the agents, containerd, CSI drivers and pods have made.
     pub fn of_pods(&self, layout: &Layout) -> Vec<&Mount> {
         let below = |directory: PathBuf, depth: usize| {
             let depth = real(&directory).iter().count() + depth;
-            self.within(&directory).filter(|mount| mount.point.iter().count() >= depth).collect::<Vec<_>>()
+            self.within(&directory)
+                .filter(|mount| mount.point.iter().count() >= depth)
+                .collect::<Vec<_>>()
         };
         let mut found = Vec::new();
         // Somebody may have deleted either of a node's directories.
-        let nodes = [layout.state().join("nodes"), layout.runtime()].map(|directory| files::names(&directory));
+        let nodes = [layout.state().join("nodes"), layout.runtime()]
+            .map(|directory| files::names(&directory));
         for node in BTreeSet::from_iter(nodes.concat()) {
             let agent = layout.node_state(&node).join("agent");
             found.extend(below(layout.node_runtime(&node), 2));
-            found.extend(below(layout.node_state(&node).join("containerd/tmpmounts"), 1));
+            found.extend(below(
+                layout.node_state(&node).join("containerd/tmpmounts"),
+                1,
+            ));
             // Each may be a link, and a volume may have a disk of its own.
-            let own = OF_THE_AGENT.map(|name| (agent.join(name), if name == "volumes" { 2 } else { 1 }));
-            found.extend(own.iter().flat_map(|(directory, depth)| below(directory.clone(), *depth)));
+            let own =
+                OF_THE_AGENT.map(|name| (agent.join(name), if name == "volumes" { 2 } else { 1 }));
+            found.extend(
+                own.iter()
+                    .flat_map(|(directory, depth)| below(directory.clone(), *depth)),
+            );
             let own = own.map(|(directory, _)| real(&directory));
-            let is_elsewhere = |mount: &&Mount| !own.iter().any(|directory| mount.point.starts_with(directory));
+            let is_elsewhere = |mount: &&Mount| {
+                !own.iter()
+                    .any(|directory| mount.point.starts_with(directory))
+            };
             found.extend(below(agent.clone(), 1).into_iter().filter(is_elsewhere));
-            // The agent binds its directory to itself to share it with pods. A disk below would go with that mount.
-            if below(agent.clone(), 1).iter().all(|mount| found.contains(mount)) {
+            // The agent binds its directory to itself to share it with pods. A disk below would go
+            // with that mount.
+            if below(agent.clone(), 1)
+                .iter()
+                .all(|mount| found.contains(mount))
+            {
                 let agent = real(&agent);
-                found.extend(self.0.iter().filter(|mount| mount.point == agent && self.is_bound_to_itself(mount)));
+                found.extend(
+                    self.0
+                        .iter()
+                        .filter(|mount| mount.point == agent && self.is_bound_to_itself(mount)),
+                );
             }
         }
         found
@@ -82,12 +117,18 @@ impl Table {
     /// Returns the mounts in `chosen` that are not nested in another chosen mount, and their copies
     /// where a parent directory is bind-mounted a second time.
     fn outermost<'a>(&'a self, chosen: &[&Mount]) -> Vec<&'a Mount> {
-        let outermost = chosen.iter().filter(|mount| !chosen.iter().any(|other| other.id == mount.parent));
-        let outermost: Vec<_> = outermost.map(|mount| (*mount, self.covered_by(mount))).collect();
+        let outermost = chosen
+            .iter()
+            .filter(|mount| !chosen.iter().any(|other| other.id == mount.parent));
+        let outermost: Vec<_> = outermost
+            .map(|mount| (*mount, self.covered_by(mount)))
+            .collect();
         let is_alike = |mount: &&Mount| {
             outermost.iter().any(|(one, covered)| {
                 one.id == mount.id
-                    || (one.device == mount.device && one.root == mount.root && *covered == self.covered_by(mount))
+                    || (one.device == mount.device
+                        && one.root == mount.root
+                        && *covered == self.covered_by(mount))
             })
         };
         self.0.iter().filter(is_alike).collect()
@@ -100,16 +141,30 @@ pub fn unmount(choose: impl for<'a> Fn(&'a Table) -> Vec<&'a Mount>) -> Result<(
         let table = Table::read()?;
         let (mut failures, mut has_progressed) = (Vec::new(), false);
         let outermost = table.outermost(&choose(&table));
-        // A mount may have brought along the mounts below its source. Unmounting these copies must not propagate to the originals.
-        for outer in outermost.iter().filter(|outer| table.0.iter().any(|inner| inner.parent == outer.id)) {
-            let _ =
-                mount(None::<&str>, &outer.point, None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>);
+        // A mount may have brought along the mounts below its source. Unmounting these copies must
+        // not propagate to the originals.
+        for outer in outermost
+            .iter()
+            .filter(|outer| table.0.iter().any(|inner| inner.parent == outer.id))
+        {
+            let _ = mount(
+                None::<&str>,
+                &outer.point,
+                None::<&str>,
+                MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+                None::<&str>,
+            );
         }
         for outer in outermost.iter().rev() {
-            match umount2(&outer.point, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
+            match umount2(
+                &outer.point,
+                MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW,
+            ) {
                 Ok(()) => has_progressed = true,
                 // Another process may be at the same work, as on a machine that is being removed.
-                Err(_) if Table::read()?.0.iter().all(|mount| mount.id != outer.id) => has_progressed = true,
+                Err(_) if Table::read()?.0.iter().all(|mount| mount.id != outer.id) => {
+                    has_progressed = true
+                }
                 Err(error) => failures.push(format!("{}: {error}", outer.point.display())),
             }
         }
@@ -127,22 +182,34 @@ pub fn unmount(choose: impl for<'a> Fn(&'a Table) -> Vec<&'a Mount>) -> Result<(
     }
 }
 
-/// Cuts a node off from the shared volumes that it has mounted, and then stops those that it serves.
+/// Cuts a node off from the shared volumes that it has mounted, and then stops those that it
+/// serves.
 ///
-/// Pods that have ended have written everything. The others wait for a server that may never respond, and only this lets them end.
+/// Pods that have ended have written everything. The others wait for a server that may never
+/// respond, and only this lets them end.
 pub fn end_sharing(node_runtime: &Path) -> Result<()> {
     let directory = node_runtime.join("nfs");
-    for client in Table::read()?.within(&directory).filter(|mount| mount.file_system == "nfs4") {
-        // From Linux 6.5 on, this fails all later requests too. A forced unmount fails only those that are under way.
+    for client in Table::read()?
+        .within(&directory)
+        .filter(|mount| mount.file_system == "nfs4")
+    {
+        // From Linux 6.5 on, this fails all later requests too. A forced unmount fails only those
+        // that are under way.
         let _ = keelson_files::overwrite(format!("/sys/fs/nfs/{}/shutdown", client.device), "1");
         let (point, (done, finished)) = (client.point.clone(), std::sync::mpsc::channel());
         // An older kernel takes the mount away at once, and then waits for the server for minutes.
-        std::thread::spawn(move || done.send(umount2(&point, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH)));
+        std::thread::spawn(move || {
+            done.send(umount2(&point, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH))
+        });
         let _ = finished.recv_timeout(NFS_UNMOUNT_TIMEOUT);
     }
-    for server in Table::read()?.within(&directory).filter(|mount| mount.file_system == "nfsd") {
+    for server in Table::read()?
+        .within(&directory)
+        .filter(|mount| mount.file_system == "nfsd")
+    {
         let threads = server.point.join("threads");
-        keelson_files::overwrite(&threads, "0\n").map_err(|error| Error::file("write", &threads, error))?;
+        keelson_files::overwrite(&threads, "0\n")
+            .map_err(|error| Error::file("write", &threads, error))?;
     }
     Ok(())
 }
@@ -159,7 +226,14 @@ mod tests {
 
     fn mounted(layout: &Layout) -> Vec<String> {
         let (table, root) = (Table::read().expect("read"), real(layout.root()));
-        let below = |mount: &Mount| mount.point.strip_prefix(&root).expect("below").display().to_string();
+        let below = |mount: &Mount| {
+            mount
+                .point
+                .strip_prefix(&root)
+                .expect("below")
+                .display()
+                .to_string()
+        };
         table.within(&root).skip(1).map(below).collect()
     }
 
@@ -177,7 +251,10 @@ mod tests {
                 disk $two/of-a-driver; disk run/keelson/two/shm/1; disk run/keelson/two/shm/1"#,
             );
             unmount(|table| table.of_pods(layout)).expect("unmounted");
-            assert_eq!(mounted(layout), ["var/lib/keelson", "tank/inner", "elsewhere/volumes/pv"]);
+            assert_eq!(
+                mounted(layout),
+                ["var/lib/keelson", "tank/inner", "elsewhere/volumes/pv"]
+            );
         });
     }
 

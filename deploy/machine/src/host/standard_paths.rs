@@ -1,5 +1,6 @@
-//! Gives back the paths that a node's agent has taken for add-ons, such as `/var/lib/kubelet`. They are shared with other programs, so
-//! only what is the same file as one in the node's runtime directory goes, and nothing is deleted through a mount.
+//! Gives back the paths that a node's agent has taken for add-ons, such as `/var/lib/kubelet`. They
+//! are shared with other programs, so only what is the same file as one in the node's runtime
+//! directory goes, and nothing is deleted through a mount.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -10,9 +11,12 @@ use super::mounts;
 use crate::cluster::{Layout, namespace_file};
 use crate::files;
 
-/// The name of the link that the agent makes to its own directory, the path, and what leads to that directory from there.
-const DIRECTORIES: [(&str, &str, &str); 2] =
-    [("kubelet", "var/lib/kubelet", ".keelson"), ("cni", "etc/cni/net.d", ".")];
+/// The name of the link that the agent makes to its own directory, the path, and what leads to that
+/// directory from there.
+const DIRECTORIES: [(&str, &str, &str); 2] = [
+    ("kubelet", "var/lib/kubelet", ".keelson"),
+    ("cni", "etc/cni/net.d", "."),
+];
 const SOCKETS: [&str; 2] = ["run/containerd/containerd.sock", "run/keelson/cri/cri.sock"];
 
 /// No agent may run.
@@ -76,9 +80,13 @@ mod tests {
     fn what_others_have_there_stays() {
         in_a_namespace(|layout, shell| {
             shell(NODE);
-            shell("mount -t tmpfs none var/lib/kubelet; touch var/lib/kubelet/pods run/containerd/containerd.sock");
+            shell(
+                "mount -t tmpfs none var/lib/kubelet; touch var/lib/kubelet/pods run/containerd/containerd.sock",
+            );
             release(layout).expect("released");
-            shell("[ -f var/lib/kubelet/pods -a -f run/containerd/containerd.sock -a -d etc/cni/net.d ]");
+            shell(
+                "[ -f var/lib/kubelet/pods -a -f run/containerd/containerd.sock -a -d etc/cni/net.d ]",
+            );
         });
     }
 }

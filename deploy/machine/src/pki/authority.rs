@@ -1,4 +1,5 @@
-//! The certificate authority of a cluster: one key, kept beside what it signs, readable by root only.
+//! The certificate authority of a cluster: one key, kept beside what it signs, readable by root
+//! only.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,8 +7,8 @@ use keelson_process::identity::incarnation::URI_PREFIX;
 use keelson_process::identity::revocation;
 use keelson_terminal::{Error, Result};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
 };
 
 use super::{Certificate, Pair, Pairs};
@@ -60,7 +61,10 @@ impl Subject {
 
 /// Returns the ID of the admission, if these are the names in a witness's certificate.
 pub fn witness_admission<'a>(common_name: &str, organizations: &'a [String]) -> Option<&'a str> {
-    organizations.first().filter(|_| common_name == MEMBER)?.strip_prefix(WITNESS_PREFIX)
+    organizations
+        .first()
+        .filter(|_| common_name == MEMBER)?
+        .strip_prefix(WITNESS_PREFIX)
 }
 
 pub struct Authority {
@@ -85,13 +89,22 @@ impl Authority {
         };
         let pair = pairs.read("ca")?;
         let key = KeyPair::from_pem(&pair.key).map_err(|error| damaged(&error))?;
-        let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|error| damaged(&error))?;
-        let (certificate, now) = (Certificate::read(pairs.layout, "ca")?, jiff::Timestamp::now());
+        let issuer =
+            Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(|error| damaged(&error))?;
+        let (certificate, now) = (
+            Certificate::read(pairs.layout, "ca")?,
+            jiff::Timestamp::now(),
+        );
         if now < certificate.begins {
-            return Err(Error::new(format!("the clock says {now:.0}, which is before the cluster's CA was made"))
-                .hint("set the clock, and let it follow a time server"));
+            return Err(Error::new(format!(
+                "the clock says {now:.0}, which is before the cluster's CA was made"
+            ))
+            .hint("set the clock, and let it follow a time server"));
         }
-        Ok(Self { issuer, certificate })
+        Ok(Self {
+            issuer,
+            certificate,
+        })
     }
 
     /// A new CA, with a name that no other has.
@@ -99,60 +112,110 @@ impl Authority {
         let failed = |error: rcgen::Error| Error::tried("make the cluster's CA", error);
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let mut parameters = CertificateParams::default();
-        parameters.distinguished_name.push(DnType::CommonName, format!("keelson-ca-{:08x}", rand::random::<u32>()));
+        parameters.distinguished_name.push(
+            DnType::CommonName,
+            format!("keelson-ca-{:08x}", rand::random::<u32>()),
+        );
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        parameters.key_usages =
-            vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
+        parameters.key_usages = vec![
+            KeyUsagePurpose::KeyCertSign,
+            KeyUsagePurpose::CrlSign,
+            KeyUsagePurpose::DigitalSignature,
+        ];
         set_validity(&mut parameters, AUTHORITY_DAYS);
-        Ok(Pair { certificate: parameters.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() })
+        Ok(Pair {
+            certificate: parameters.self_signed(&key).map_err(failed)?.pem(),
+            key: key.serialize_pem(),
+        })
     }
 
     /// Whether `<name>.crt` and `<name>.key` are there for the subject, and need no renewal.
-    pub(super) fn has_issued(&self, layout: &Layout, name: &str, subject: &Subject) -> Result<bool> {
+    pub(super) fn has_issued(
+        &self,
+        layout: &Layout,
+        name: &str,
+        subject: &Subject,
+    ) -> Result<bool> {
         let read = |extension| {
             let file = layout.pki_file(name, extension);
             files::if_intact(&file, |file| keelson_formats::text::read_bytes(file))
         };
-        let certificate =
-            read("crt")?.and_then(|pem| Certificate::all(&String::from_utf8_lossy(&pem)).into_iter().next());
-        Ok(read("subject")?.is_some_and(|old| old == format!("{subject:?}").as_bytes())
-            && files::exists(&layout.pki_file(name, "key"))?
-            && certificate.is_some_and(|old| old.is_fresh(&self.certificate, jiff::Timestamp::now())))
+        let certificate = read("crt")?.and_then(|pem| {
+            Certificate::all(&String::from_utf8_lossy(&pem))
+                .into_iter()
+                .next()
+        });
+        Ok(
+            read("subject")?.is_some_and(|old| old == format!("{subject:?}").as_bytes())
+                && files::exists(&layout.pki_file(name, "key"))?
+                && certificate
+                    .is_some_and(|old| old.is_fresh(&self.certificate, jiff::Timestamp::now())),
+        )
     }
 
     pub(super) fn issue(&self, pairs: &Pairs, name: &str, subject: &Subject) -> Result<()> {
         let SigningRequest { key, pem } = SigningRequest::new(name)?;
-        pairs.write(name, &Pair { certificate: self.sign(&pem, subject)?, key })?;
+        pairs.write(
+            name,
+            &Pair {
+                certificate: self.sign(&pem, subject)?,
+                key,
+            },
+        )?;
         tracing::info!(name, "issued a certificate");
-        files::write(&pairs.layout.pki_file(name, "subject"), format!("{subject:?}").as_bytes(), 0o644)
+        files::write(
+            &pairs.layout.pki_file(name, "subject"),
+            format!("{subject:?}").as_bytes(),
+            0o644,
+        )
     }
 
-    /// A certificate for a key that stays where it was made. Of the request nothing counts but the key.
+    /// A certificate for a key that stays where it was made. Of the request nothing counts but the
+    /// key.
     pub fn sign(&self, request: &str, subject: &Subject) -> Result<String> {
         self.sign_with_serial(request, subject, revocation::serial_number(rand::random()))
     }
 
-    /// Signs a renewal of a certificate in DER form. It counts as issued when its predecessor was, so that a revocation covers it
-    /// even if a restored cluster learns of that only after the renewal.
-    pub fn sign_renewal(&self, request: &str, subject: &Subject, predecessor: &[u8]) -> Result<String> {
+    /// Signs a renewal of a certificate in DER form. It counts as issued when its predecessor was,
+    /// so that a revocation covers it even if a restored cluster learns of that only after the
+    /// renewal.
+    pub fn sign_renewal(
+        &self,
+        request: &str,
+        subject: &Subject,
+        predecessor: &[u8],
+    ) -> Result<String> {
         let parsed = x509_parser::parse_x509_certificate(predecessor).ok();
-        let serial = parsed.as_ref().map(|(_, certificate)| certificate.raw_serial());
+        let serial = parsed
+            .as_ref()
+            .map(|(_, certificate)| certificate.raw_serial());
         let dated = serial.filter(|serial| revocation::issued_at(serial).is_some());
         let Some((issue, _random)) = dated.and_then(<[u8]>::split_last_chunk::<8>) else {
             return self.sign(request, subject);
         };
-        self.sign_with_serial(request, subject, [issue, &rand::random::<[u8; 8]>()].concat())
+        self.sign_with_serial(
+            request,
+            subject,
+            [issue, &rand::random::<[u8; 8]>()].concat(),
+        )
     }
 
-    fn sign_with_serial(&self, request: &str, subject: &Subject, serial: Vec<u8>) -> Result<String> {
+    fn sign_with_serial(
+        &self,
+        request: &str,
+        subject: &Subject,
+        serial: Vec<u8>,
+    ) -> Result<String> {
         if subject.organizations.len() > 2 {
             return Err(
-                Error::new("a certificate made here names two groups at most").hint("bind further roles to the user")
+                Error::new("a certificate made here names two groups at most")
+                    .hint("bind further roles to the user"),
             );
         }
         let failed = |error| cannot_sign(subject, error);
         let request = CertificateSigningRequestParams::from_pem(request).map_err(failed)?;
-        let signed = parameters(subject, serial).and_then(|own| own.signed_by(&request.public_key, &self.issuer));
+        let signed = parameters(subject, serial)
+            .and_then(|own| own.signed_by(&request.public_key, &self.issuer));
         Ok(signed.map_err(failed)?.pem())
     }
 }
@@ -160,15 +223,21 @@ impl Authority {
 /// Checks the CA of an unpacked backup, whatever the clock says. Returns the one that signs.
 pub fn verify(backup: &Layout) -> Result<Certificate> {
     let damaged = |why: &dyn std::fmt::Display| Error::new(format!("the CA is damaged: {why}"));
-    let pair = Pairs::lock(backup)?.read("ca").map_err(|error| damaged(&error))?;
-    let key = KeyPair::from_pem(&pair.key).map_err(|error| damaged(&format_args!("ca.key: {error}")))?;
-    let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes()).map_err(|error| damaged(&error))?;
+    let pair = Pairs::lock(backup)?
+        .read("ca")
+        .map_err(|error| damaged(&error))?;
+    let key =
+        KeyPair::from_pem(&pair.key).map_err(|error| damaged(&format_args!("ca.key: {error}")))?;
+    let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes())
+        .map_err(|error| damaged(&error))?;
     let signer = pem.parse_x509().map_err(|error| damaged(&error))?;
     if signer.public_key().raw != key.subject_public_key_info() {
         return Err(damaged(&"ca.key is not the key of ca.crt"));
     }
     if signer.subject() == signer.issuer() {
-        signer.verify_signature(None).map_err(|error| damaged(&format_args!("ca.crt: {error}")))?;
+        signer
+            .verify_signature(None)
+            .map_err(|error| damaged(&format_args!("ca.crt: {error}")))?;
     }
     Certificate::read(backup, "ca")
 }
@@ -187,37 +256,60 @@ impl SigningRequest {
             let mut parameters = CertificateParams::default();
             parameters.distinguished_name.push(DnType::CommonName, name);
             let pem = parameters.serialize_request(&key)?.pem()?;
-            Ok(SigningRequest { key: key.serialize_pem(), pem })
+            Ok(SigningRequest {
+                key: key.serialize_pem(),
+                pem,
+            })
         };
         made().map_err(|error: rcgen::Error| Error::tried("make a key", error))
     }
 }
 
 fn cannot_sign(subject: &Subject, error: rcgen::Error) -> Error {
-    Error::tried(format!("sign a certificate for {}", subject.common_name), error)
+    Error::tried(
+        format!("sign a certificate for {}", subject.common_name),
+        error,
+    )
 }
 
 fn parameters(subject: &Subject, serial: Vec<u8>) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::default();
-    parameters.distinguished_name.push(DnType::CommonName, &subject.common_name);
+    parameters
+        .distinguished_name
+        .push(DnType::CommonName, &subject.common_name);
     // The library keeps one value for each type of name, and has two ways to say "organization".
-    let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
+    let types = [
+        DnType::OrganizationName,
+        DnType::CustomDnType(vec![2, 5, 4, 10]),
+    ];
     for (kind, organization) in types.into_iter().zip(&subject.organizations) {
         parameters.distinguished_name.push(kind, organization);
     }
     if witness_admission(&subject.common_name, &subject.organizations).is_some() {
-        // API servers authenticate nobody by a certificate with an empty UID, even if they know nothing of witnesses.
-        parameters.distinguished_name.push(DnType::CustomDnType(UID_OID.to_vec()), "");
+        // API servers authenticate nobody by a certificate with an empty UID, even if they know
+        // nothing of witnesses.
+        parameters
+            .distinguished_name
+            .push(DnType::CustomDnType(UID_OID.to_vec()), "");
     }
     for name in &subject.dns_names {
-        parameters.subject_alt_names.push(SanType::DnsName(name.as_str().try_into()?));
+        parameters
+            .subject_alt_names
+            .push(SanType::DnsName(name.as_str().try_into()?));
     }
-    parameters.subject_alt_names.extend(subject.addresses.iter().copied().map(SanType::IpAddress));
+    parameters
+        .subject_alt_names
+        .extend(subject.addresses.iter().copied().map(SanType::IpAddress));
     if subject.incarnation > 0 {
-        parameters.subject_alt_names.push(SanType::URI(format!("{URI_PREFIX}{}", subject.incarnation).try_into()?));
+        parameters.subject_alt_names.push(SanType::URI(
+            format!("{URI_PREFIX}{}", subject.incarnation).try_into()?,
+        ));
     }
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+    parameters.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ClientAuth,
+        ExtendedKeyUsagePurpose::ServerAuth,
+    ];
     // Strict verifiers, such as Python's, demand it.
     parameters.use_authority_key_identifier_extension = true;
     parameters.serial_number = Some(serial.into());
@@ -255,13 +347,19 @@ mod tests {
     #[test]
     fn no_group_is_dropped_from_a_certificate() -> Result<()> {
         let root = tempfile::tempdir().expect("a directory");
-        let (authority, request) = (Authority::ensure(&Layout::new(root.path()))?, SigningRequest::new("a")?);
+        let (authority, request) = (
+            Authority::ensure(&Layout::new(root.path()))?,
+            SigningRequest::new("a")?,
+        );
         let mut subject = Subject::of_node("a", [192, 0, 2, 1].into());
         subject.organizations.push("second".to_owned());
         let (_, signed) =
-            x509_parser::pem::parse_x509_pem(authority.sign(&request.pem, &subject)?.as_bytes()).expect("PEM");
+            x509_parser::pem::parse_x509_pem(authority.sign(&request.pem, &subject)?.as_bytes())
+                .expect("PEM");
         assert_eq!(
-            Identity::of_certificate(&signed.contents).expect("an identity").organizations,
+            Identity::of_certificate(&signed.contents)
+                .expect("an identity")
+                .organizations,
             subject.organizations
         );
         subject.organizations.push("third".to_owned());

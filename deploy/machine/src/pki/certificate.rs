@@ -35,37 +35,50 @@ impl Certificate {
 
     /// All that can be read of a text in PEM.
     pub fn all(pem: &str) -> Vec<Self> {
-        Pem::iter_from_buffer(pem.as_bytes()).map_while(|block| Self::of_der(&block.ok()?.contents)).collect()
+        Pem::iter_from_buffer(pem.as_bytes())
+            .map_while(|block| Self::of_der(&block.ok()?.contents))
+            .collect()
     }
 
     /// The first in `<name>.crt`. Of the CAs that is the one that signs.
     pub fn read(layout: &Layout, name: &str) -> Result<Self> {
         let file = layout.pki_file(name, "crt");
         let first = Self::all(&files::text(&file)?).into_iter().next();
-        first
-            .ok_or_else(|| Error::new(format!("{} holds no certificate", file.display())).hint("take it from a backup"))
+        first.ok_or_else(|| {
+            Error::new(format!("{} holds no certificate", file.display()))
+                .hint("take it from a backup")
+        })
     }
 
     pub fn of_der(der: &[u8]) -> Option<Self> {
         let (_, certificate) = parse_x509_certificate(der).ok()?;
         let [name, issuer] = [certificate.subject(), certificate.issuer()].map(|name| {
-            name.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
+            name.iter_common_name()
+                .next()
+                .and_then(|name| name.as_str().ok())
+                .unwrap_or_default()
+                .to_owned()
         });
         let names = certificate.subject_alternative_name().ok()?;
-        let addresses = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match *name {
-            GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d])),
-            GeneralName::IPAddress(bytes) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
-            _ => None,
-        });
+        let addresses = names
+            .iter()
+            .flat_map(|names| &names.value.general_names)
+            .filter_map(|name| match *name {
+                GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d])),
+                GeneralName::IPAddress(bytes) => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+                _ => None,
+            });
         let begins = Timestamp::from_second(certificate.validity().not_before.timestamp()).ok()?;
         Some(Self {
             name,
             issuer,
             addresses: addresses.collect(),
             begins,
-            issued_at: revocation::issued_at(certificate.raw_serial()).unwrap_or(begins.as_millisecond()),
+            issued_at: revocation::issued_at(certificate.raw_serial())
+                .unwrap_or(begins.as_millisecond()),
             key_sha256: hex::encode(Sha256::digest(certificate.public_key().raw)),
-            incarnation: Component::of_certificate(der).map_or(0, |component| component.incarnation),
+            incarnation: Component::of_certificate(der)
+                .map_or(0, |component| component.incarnation),
             ends: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
         })
     }
@@ -88,8 +101,16 @@ mod tests {
     #[test]
     fn a_certificate_is_fresh_in_the_first_half_of_its_life_and_under_its_own_ca() {
         let at = |second| Timestamp::from_second(second).expect("a time");
-        let ca = |name: &str| Certificate { name: name.to_owned(), ..Certificate::default() };
-        let certificate = Certificate { issuer: "old".to_owned(), begins: at(100), ends: at(200), ..ca("leaf") };
+        let ca = |name: &str| Certificate {
+            name: name.to_owned(),
+            ..Certificate::default()
+        };
+        let certificate = Certificate {
+            issuer: "old".to_owned(),
+            begins: at(100),
+            ends: at(200),
+            ..ca("leaf")
+        };
         let fresh = [99, 100, 149, 150, 999].map(|now| certificate.is_fresh(&ca("old"), at(now)));
         assert_eq!(fresh, [false, true, true, false, false]);
         assert!(!certificate.is_fresh(&ca("new"), at(100)));

@@ -13,20 +13,36 @@ pub const ADMINISTRATOR: &str = "kubernetes-admin";
 
 /// What the files of a server's own certificates are called, without the extension.
 pub fn file_names(cluster: &Cluster) -> Vec<String> {
-    table(cluster, &[]).into_iter().map(|(name, _)| name).collect()
+    table(cluster, &[])
+        .into_iter()
+        .map(|(name, _)| name)
+        .collect()
 }
 
 /// Returns the DNS names by which all clients know the API server. Nothing else may have a
 /// certificate for one of them.
 pub fn api_names(cluster: &Cluster) -> Vec<String> {
     let whole = format!("kubernetes.default.svc.{}", cluster.domain());
-    let [local, name, of_namespace, of_services] =
-        ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(str::to_owned);
-    let given = cluster.tls_sans.iter().filter(|name| name.parse::<IpAddr>().is_err()).cloned();
-    [local, name, of_namespace, of_services, whole].into_iter().chain(given).collect()
+    let [local, name, of_namespace, of_services] = [
+        "localhost",
+        "kubernetes",
+        "kubernetes.default",
+        "kubernetes.default.svc",
+    ]
+    .map(str::to_owned);
+    let given = cluster
+        .tls_sans
+        .iter()
+        .filter(|name| name.parse::<IpAddr>().is_err())
+        .cloned();
+    [local, name, of_namespace, of_services, whole]
+        .into_iter()
+        .chain(given)
+        .collect()
 }
 
-/// Makes what is missing: the CA, every component's certificate and the key that signs service-account tokens.
+/// Makes what is missing: the CA, every component's certificate and the key that signs
+/// service-account tokens.
 pub fn ensure(layout: &Layout, cluster: &Cluster, host_addresses: &[IpAddr]) -> Result<()> {
     Authority::ensure(layout)?;
     renew(&Pairs::lock(layout)?, cluster, host_addresses, false)?;
@@ -58,9 +74,23 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         ..subject
     };
     let mut api_addresses = vec![local[0], cluster.ranges.api_address()];
-    api_addresses.extend(cluster.bridge_families().iter().map(|family| cluster.gateway(family).addr()));
-    let given: Vec<IpAddr> = cluster.tls_sans.iter().filter_map(|name| name.parse().ok()).collect();
-    for address in host_addresses.iter().chain(&cluster.advertise_address).chain(&cluster.virtual_ip).chain(&given) {
+    api_addresses.extend(
+        cluster
+            .bridge_families()
+            .iter()
+            .map(|family| cluster.gateway(family).addr()),
+    );
+    let given: Vec<IpAddr> = cluster
+        .tls_sans
+        .iter()
+        .filter_map(|name| name.parse().ok())
+        .collect();
+    for address in host_addresses
+        .iter()
+        .chain(&cluster.advertise_address)
+        .chain(&cluster.virtual_ip)
+        .chain(&given)
+    {
         if !api_addresses.contains(address) {
             api_addresses.push(*address);
         }
@@ -71,17 +101,43 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
         store_addresses.extend(host_addresses.iter().chain(&cluster.advertise_address));
     }
     let mut table = vec![
-        ("admin".to_owned(), Subject { incarnation: 0, ..client(ADMINISTRATOR, Some("system:masters")) }),
-        ("operator".to_owned(), client("keelson:operator", Some("system:masters"))),
+        (
+            "admin".to_owned(),
+            Subject {
+                incarnation: 0,
+                ..client(ADMINISTRATOR, Some("system:masters"))
+            },
+        ),
+        (
+            "operator".to_owned(),
+            client("keelson:operator", Some("system:masters")),
+        ),
         (
             "apiserver".to_owned(),
-            served(client("keelson:apiserver", Some("keelson:apiservers")), &api_names(cluster), &api_addresses),
+            served(
+                client("keelson:apiserver", Some("keelson:apiservers")),
+                &api_names(cluster),
+                &api_addresses,
+            ),
         ),
         // Extension API servers believe of users what the owner of this one says.
         ("front-proxy".to_owned(), client("front-proxy-client", None)),
-        ("controllers".to_owned(), served(client("system:kube-controller-manager", None), &here, &local)),
-        ("scheduler".to_owned(), served(client("system:kube-scheduler", None), &here, &local)),
-        ("raftstore".to_owned(), served(client("keelson:raftstore", None), &here, &store_addresses)),
+        (
+            "controllers".to_owned(),
+            served(
+                client("system:kube-controller-manager", None),
+                &here,
+                &local,
+            ),
+        ),
+        (
+            "scheduler".to_owned(),
+            served(client("system:kube-scheduler", None), &here, &local),
+        ),
+        (
+            "raftstore".to_owned(),
+            served(client("keelson:raftstore", None), &here, &store_addresses),
+        ),
     ];
     for (index, node) in cluster.node_names().into_iter().enumerate() {
         let mut addresses = local.to_vec();
@@ -90,7 +146,10 @@ fn table(cluster: &Cluster, host_addresses: &[IpAddr]) -> Vec<(String, Subject)>
             Network::Namespaces => addresses.extend(cluster.node_addresses(index).iter()),
         }
         let subject = client(&format!("system:node:{node}"), Some("system:nodes"));
-        table.push((node.clone(), served(subject, std::slice::from_ref(&node), &addresses)));
+        table.push((
+            node.clone(),
+            served(subject, std::slice::from_ref(&node), &addresses),
+        ));
     }
     table
 }
@@ -105,7 +164,10 @@ fn ensure_signing_key(layout: &Layout) -> Result<()> {
     if !files::exists(&private)? {
         files::write(
             &private,
-            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?.serialize_pem().as_bytes(),
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                .map_err(failed)?
+                .serialize_pem()
+                .as_bytes(),
             0o600,
         )?;
     }

@@ -16,7 +16,8 @@ pub struct Pair {
     pub key: String,
 }
 
-/// The right to read and write pairs. Not to be held while anything is awaited: the supervisor has one thread.
+/// The right to read and write pairs. Not to be held while anything is awaited: the supervisor has
+/// one thread.
 pub struct Pairs<'a> {
     pub(super) layout: &'a Layout,
     _lock: Flock<File>,
@@ -26,8 +27,14 @@ impl<'a> Pairs<'a> {
     /// Finishes what was cut short.
     pub fn lock(layout: &'a Layout) -> Result<Self> {
         files::directory(&layout.pki(), 0o700)?;
-        let pairs = Self { layout, _lock: files::lock(&layout.pki())? };
-        for name in files::names(&layout.pki()).iter().filter_map(|file| file.strip_suffix(".next-crt")) {
+        let pairs = Self {
+            layout,
+            _lock: files::lock(&layout.pki())?,
+        };
+        for name in files::names(&layout.pki())
+            .iter()
+            .filter_map(|file| file.strip_suffix(".next-crt"))
+        {
             pairs.finish(name)?;
         }
         Ok(pairs)
@@ -35,13 +42,24 @@ impl<'a> Pairs<'a> {
 
     pub fn read(&self, name: &str) -> Result<Pair> {
         let text = |extension| files::text(&self.layout.pki_file(name, extension));
-        Ok(Pair { certificate: text("crt")?, key: text("key")? })
+        Ok(Pair {
+            certificate: text("crt")?,
+            key: text("key")?,
+        })
     }
 
     pub fn write(&self, name: &str, pair: &Pair) -> Result<()> {
-        files::write(&self.layout.pki_file(name, "next-key"), pair.key.as_bytes(), 0o600)?;
+        files::write(
+            &self.layout.pki_file(name, "next-key"),
+            pair.key.as_bytes(),
+            0o600,
+        )?;
         // With this file the change counts.
-        files::write(&self.layout.pki_file(name, "next-crt"), pair.certificate.as_bytes(), 0o644)?;
+        files::write(
+            &self.layout.pki_file(name, "next-crt"),
+            pair.certificate.as_bytes(),
+            0o644,
+        )?;
         self.finish(name)
     }
 
@@ -60,17 +78,23 @@ mod tests {
 
     #[test]
     fn a_change_that_was_cut_short_leaves_the_old_pair_or_the_new() {
-        let table: [(&[&str], &str); 3] =
-            [(&["next-key"], "old"), (&["next-key", "next-crt"], "new"), (&["key", "next-crt"], "new")];
+        let table: [(&[&str], &str); 3] = [
+            (&["next-key"], "old"),
+            (&["next-key", "next-crt"], "new"),
+            (&["key", "next-crt"], "new"),
+        ];
         for (written, expected) in table {
             let root = tempfile::tempdir().expect("a directory");
             let layout = Layout::new(root.path());
             for (extensions, text) in [(&["key", "crt"][..], b"old"), (written, b"new")] {
                 for extension in extensions {
-                    files::write(&layout.pki_file("a.example", extension), text, 0o600).expect("written");
+                    files::write(&layout.pki_file("a.example", extension), text, 0o600)
+                        .expect("written");
                 }
             }
-            let pair = Pairs::lock(&layout).and_then(|pairs| pairs.read("a.example")).expect("a pair");
+            let pair = Pairs::lock(&layout)
+                .and_then(|pairs| pairs.read("a.example"))
+                .expect("a pair");
             assert_eq!([pair.certificate, pair.key], [expected; 2], "{written:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! One containerd a node: its own root, state, sockets and runc state, so that several live side by side.
+//! One containerd a node: its own root, state, sockets and runc state, so that several live side by
+//! side.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,9 @@ pub const CONTENT: &str = "io.containerd.content.v1.content";
 pub const OVERLAYFS: &str = "io.containerd.snapshotter.v1.overlayfs";
 
 pub fn configuration_file(layout: &Layout, node: &str) -> PathBuf {
-    layout.configuration().join(format!("containerd-{node}.toml"))
+    layout
+        .configuration()
+        .join(format!("containerd-{node}.toml"))
 }
 
 /// Its databases, blobs and snapshots.
@@ -21,7 +24,8 @@ pub fn root(layout: &Layout, node: &str) -> PathBuf {
     layout.node_state(node).join("containerd")
 }
 
-/// Writes the daemon's configuration. The node agent drives containerd itself, so its CRI is off, which saves memory.
+/// Writes the daemon's configuration. The node agent drives containerd itself, so its CRI is off,
+/// which saves memory.
 pub fn write_configuration(layout: &Layout, node: &str) -> Result<()> {
     let state = layout.node_state(node);
     let runtime = layout.node_runtime(node);

@@ -13,7 +13,10 @@ pub struct Flags<'a> {
 
 impl<'a> Flags<'a> {
     pub fn new(layout: &'a Layout) -> Self {
-        Self { layout, list: Vec::new() }
+        Self {
+            layout,
+            list: Vec::new(),
+        }
     }
 
     pub fn set(mut self, name: &str, value: impl std::fmt::Display) -> Self {
@@ -22,7 +25,9 @@ impl<'a> Flags<'a> {
     }
 
     pub fn optional(self, name: &str, value: Option<impl std::fmt::Display>) -> Self {
-        value.into_iter().fold(self, |flags, value| flags.set(name, value))
+        value
+            .into_iter()
+            .fold(self, |flags, value| flags.set(name, value))
     }
 
     pub fn path(self, name: &str, path: PathBuf) -> Self {
@@ -30,7 +35,10 @@ impl<'a> Flags<'a> {
     }
 
     pub fn certificate(self, certificate_flag: &str, key_flag: &str, identity: &str) -> Self {
-        let (certificate, key) = (self.layout.pki_file(identity, "crt"), self.layout.pki_file(identity, "key"));
+        let (certificate, key) = (
+            self.layout.pki_file(identity, "crt"),
+            self.layout.pki_file(identity, "key"),
+        );
         self.path(certificate_flag, certificate).path(key_flag, key)
     }
 
@@ -43,9 +51,9 @@ impl<'a> Flags<'a> {
     pub fn encryption(self) -> Self {
         let file = self.layout.encryption_config();
         match file.exists() {
-            true => {
-                self.path("encryption-provider-config", file).set("encryption-provider-config-automatic-reload", true)
-            }
+            true => self
+                .path("encryption-provider-config", file)
+                .set("encryption-provider-config-automatic-reload", true),
             false => self,
         }
     }
@@ -54,7 +62,14 @@ impl<'a> Flags<'a> {
     pub fn process(self, cluster: &Cluster, name: &str, stage: Stage) -> ProcessSpec {
         let (kind, _) = name.split_once('-').unwrap_or((name, ""));
         let (binary, name) = (binary(&cluster.binaries, kind), name.to_owned());
-        ProcessSpec { name, binary, arguments: self.list, namespace: None, stage, inputs: Inputs::default() }
+        ProcessSpec {
+            name,
+            binary,
+            arguments: self.list,
+            namespace: None,
+            stage,
+            inputs: Inputs::default(),
+        }
     }
 
     pub fn traces(self, process: &str) -> Self {

@@ -10,8 +10,15 @@ pub fn is_installed(cluster: &Cluster) -> bool {
 }
 
 pub fn runs_on(cluster: &Cluster, node: &str) -> bool {
-    let flags = cluster.extra_flags.get(&format!("{NAME}-{node}")).or_else(|| cluster.extra_flags.get(NAME));
-    let enabled = flags.into_iter().flatten().rev().find_map(|flag| flag.strip_prefix("--enabled="));
+    let flags = cluster
+        .extra_flags
+        .get(&format!("{NAME}-{node}"))
+        .or_else(|| cluster.extra_flags.get(NAME));
+    let enabled = flags
+        .into_iter()
+        .flatten()
+        .rev()
+        .find_map(|flag| flag.strip_prefix("--enabled="));
     enabled != Some("false") && cluster.networking.has(Part::Gateway) && is_installed(cluster)
 }
 
@@ -25,14 +32,22 @@ mod tests {
     fn it_is_planned_where_it_is_installed_and_not_switched_off() {
         let binaries = tempfile::tempdir().expect("a directory");
         let mut cluster = Cluster::new(1, Network::Namespaces, 2, 1, binaries.path().to_owned());
-        let facts = Facts { host_address: [192, 0, 2, 1].into(), containerd: "containerd".into() };
+        let facts = Facts {
+            host_address: [192, 0, 2, 1].into(),
+            containerd: "containerd".into(),
+        };
         let planned = |cluster: &Cluster| -> Vec<String> {
             let all = plan::processes(cluster, &Layout::new("/tmp/x"), &facts);
-            all.into_iter().filter(|process| process.is(NAME)).map(|process| process.name).collect()
+            all.into_iter()
+                .filter(|process| process.is(NAME))
+                .map(|process| process.name)
+                .collect()
         };
         assert!(planned(&cluster).is_empty());
         std::fs::write(binaries.path().join(NAME), "").expect("a file");
-        cluster.extra_flags.insert("gateway-node-2".into(), vec!["--enabled=false".into()]);
+        cluster
+            .extra_flags
+            .insert("gateway-node-2".into(), vec!["--enabled=false".into()]);
         assert_eq!(planned(&cluster), ["gateway-node-1"]);
         cluster.extra_flags.clear();
         assert_eq!(planned(&cluster).len(), 2);

@@ -43,13 +43,16 @@ impl Inputs {
     pub fn revision(&self) -> String {
         match *self == Self::default() {
             true => String::new(),
-            false => hex::encode(Sha256::digest(serde_json::json!([self.environment, self.digests]).to_string())),
+            false => hex::encode(Sha256::digest(
+                serde_json::json!([self.environment, self.digests]).to_string(),
+            )),
         }
     }
 }
 
 impl ProcessSpec {
-    /// Whether a name means this process: its own, or that of its kind (`nodeagent` for `nodeagent-node-1`).
+    /// Whether a name means this process: its own, or that of its kind (`nodeagent` for
+    /// `nodeagent-node-1`).
     pub fn is(&self, name: &str) -> bool {
         self.name == name || self.kind() == name
     }
@@ -79,14 +82,19 @@ pub fn host_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
 
 /// The same, and its address of a second family.
 pub fn host_addresses(cluster: &Cluster, facts: &Facts) -> Vec<IpAddr> {
-    [host_address(cluster, facts)].into_iter().chain(cluster.second_address).collect()
+    [host_address(cluster, facts)]
+        .into_iter()
+        .chain(cluster.second_address)
+        .collect()
 }
 
 /// The address under which nodes and people reach the API server.
 pub fn api_address(cluster: &Cluster, facts: &Facts) -> IpAddr {
     match cluster.network {
         _ if cluster.is_trial => cluster.ranges.primary().loopback(),
-        Network::Host => cluster.advertise_address.unwrap_or_else(|| host_address(cluster, facts)),
+        Network::Host => cluster
+            .advertise_address
+            .unwrap_or_else(|| host_address(cluster, facts)),
         Network::Namespaces => cluster.api_on_bridge(),
     }
 }

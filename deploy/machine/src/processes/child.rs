@@ -29,32 +29,49 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts a process in a session of its own, with its output appended to its log, and records it.
-    pub fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Self> {
+    /// Starts a process in a session of its own, with its output appended to its log, and records
+    /// it.
+    pub fn start(
+        layout: &Layout,
+        spec: &ProcessSpec,
+        restarts: u32,
+        sockets: Option<&SocketStore>,
+    ) -> Result<Self> {
         let (log, errors) = supervisor::open_log(layout, &spec.name)?;
         let namespace = match &spec.namespace {
             Some(name) => {
                 let path = namespace_file(name);
-                let file = std::fs::File::open(&path).map_err(|error| Error::file("open", &path, error))?;
+                let file = std::fs::File::open(&path)
+                    .map_err(|error| Error::file("open", &path, error))?;
                 Some((file, Cluster::node_of_namespace(name).to_owned()))
             }
             None => None,
         };
         let mut command = Command::new(&spec.binary);
-        let sockets = sockets.map(|store| store.as_fd().try_clone_to_owned()).transpose();
+        let sockets = sockets
+            .map(|store| store.as_fd().try_clone_to_owned())
+            .transpose();
         let sockets = sockets.map_err(|error| Error::file("start", &spec.binary, error))?;
-        command.args(&spec.arguments).stdin(sockets.map_or_else(Stdio::null, Stdio::from)).stdout(log).stderr(errors);
+        command
+            .args(&spec.arguments)
+            .stdin(sockets.map_or_else(Stdio::null, Stdio::from))
+            .stdout(log)
+            .stderr(errors);
         let actors = layout.actors(&spec.name);
         files::remove(&actors)?;
         command.env(keelson_process::supervision::ACTORS_FILE, actors);
-        command.env(keelson_process::liveness::SOCKET, layout.liveness_socket(&spec.name));
+        command.env(
+            keelson_process::liveness::SOCKET,
+            layout.liveness_socket(&spec.name),
+        );
         for (name, value) in &spec.inputs.environment {
-            // Proxy variables have two spellings, and the shell that started the supervisor may have had the other one.
+            // Proxy variables have two spellings, and the shell that started the supervisor may
+            // have had the other one.
             command.env(name, value).env(name.to_lowercase(), value);
         }
         let starts_containers = spec.is("containerd");
-        // SAFETY: between fork and exec the closure makes only system calls and touches no memory that other threads may
-        // have left in an odd state.
+        // SAFETY: between fork and exec the closure makes only system calls and touches no memory
+        // that other threads may have left in an odd state.
         unsafe {
             command.pre_exec(move || {
                 setsid()?;
@@ -72,12 +89,18 @@ impl Child {
                 Ok(())
             });
         }
-        let mut record = Record { revision: spec.inputs.revision(), ..Record::of_a_start(command_of(spec), restarts) };
+        let mut record = Record {
+            revision: spec.inputs.revision(),
+            ..Record::of_a_start(command_of(spec), restarts)
+        };
         record.save(layout, &spec.name)?;
-        let child = command.spawn().map_err(|error| Error::file("start", &spec.binary, error))?;
+        let child = command
+            .spawn()
+            .map_err(|error| Error::file("start", &spec.binary, error))?;
         record.pid = i32::try_from(child.id()).expect("the kernel's pids are positive");
-        let saved =
-            start_time(record.pid).map_err(|error| Error::tried("read its start time", error)).and_then(|time| {
+        let saved = start_time(record.pid)
+            .map_err(|error| Error::tried("read its start time", error))
+            .and_then(|time| {
                 // Gone already: then no record is right, and the pidfd tells of the end.
                 record.start_time = time.unwrap_or(0);
                 record.save(layout, &spec.name)
@@ -92,9 +115,10 @@ impl Child {
     /// Takes up a process that runs from before.
     pub fn adopt(layout: &Layout, spec: &ProcessSpec) -> Presence<(Self, Record)> {
         match Record::find(layout, &spec.name) {
-            Presence::Running(record) => {
-                Self::open(record.pid).map_or_else(Presence::Unknown, |child| Presence::Running((child, record)))
-            }
+            Presence::Running(record) => Self::open(record.pid)
+                .map_or_else(Presence::Unknown, |child| {
+                    Presence::Running((child, record))
+                }),
             Presence::Gone => Presence::Gone,
             Presence::Unknown(error) => Presence::Unknown(error),
         }
@@ -104,10 +128,11 @@ impl Child {
         self.pid.as_raw()
     }
 
-    /// Whether it may run on. One of another binary is left to `up`, which replaces those one after the other.
+    /// Whether it may run on. One of another binary is left to `up`, which replaces those one after
+    /// the other.
     pub fn fits(record: &Record, spec: &ProcessSpec) -> bool {
-        let is_as_planned =
-            record.command.get(1..) == Some(&spec.arguments[..]) && record.revision == spec.inputs.revision();
+        let is_as_planned = record.command.get(1..) == Some(&spec.arguments[..])
+            && record.revision == spec.inputs.revision();
         is_as_planned || !record.runs(&spec.binary)
     }
 
@@ -116,7 +141,10 @@ impl Child {
         let descriptor = unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_open, pid, 0) };
         let descriptor = i32::try_from(descriptor).unwrap_or(-1);
         if descriptor < 0 {
-            return Err(Error::tried(format!("watch process {pid}"), std::io::Error::last_os_error()));
+            return Err(Error::tried(
+                format!("watch process {pid}"),
+                std::io::Error::last_os_error(),
+            ));
         }
         // SAFETY: the descriptor was made one line above and belongs to nobody else.
         let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
@@ -124,13 +152,23 @@ impl Child {
         let descriptor = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }
             .map_err(std::io::Error::from)
             .map_err(|error| Error::tried(format!("watch process {pid}"), error))?;
-        Ok(Self { pid: Pid::from_raw(pid), descriptor })
+        Ok(Self {
+            pid: Pid::from_raw(pid),
+            descriptor,
+        })
     }
 
     /// The store that an earlier supervisor has given it as standard input.
     pub fn socket_store(&self) -> Option<SocketStore> {
         // SAFETY: pidfd_getfd takes three integers and returns a new descriptor or an error.
-        let copy = unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_getfd, self.descriptor.as_raw_fd(), 0, 0) };
+        let copy = unsafe {
+            nix::libc::syscall(
+                nix::libc::SYS_pidfd_getfd,
+                self.descriptor.as_raw_fd(),
+                0,
+                0,
+            )
+        };
         let copy = i32::try_from(copy).ok().filter(|copy| *copy >= 0)?;
         // SAFETY: the descriptor was just made and belongs to nobody else.
         SocketStore::from_descriptor(unsafe { OwnedFd::from_raw_fd(copy) })
@@ -177,21 +215,41 @@ impl Child {
     /// Sends a signal through the pidfd, because the PID of an adopted process can be reused as
     /// soon as the process has ended.
     fn signal(&self, signal: Signal) {
-        let (descriptor, no_info) = (self.descriptor.as_raw_fd(), std::ptr::null::<nix::libc::siginfo_t>());
+        let (descriptor, no_info) = (
+            self.descriptor.as_raw_fd(),
+            std::ptr::null::<nix::libc::siginfo_t>(),
+        );
         // SAFETY: the descriptor is open, and the call reads no memory.
-        unsafe { nix::libc::syscall(nix::libc::SYS_pidfd_send_signal, descriptor, signal as i32, no_info, 0) };
+        unsafe {
+            nix::libc::syscall(
+                nix::libc::SYS_pidfd_send_signal,
+                descriptor,
+                signal as i32,
+                no_info,
+                0,
+            )
+        };
     }
 }
 
-/// Drops the CPU affinity that the process has inherited, such as from `CPUAffinity=` or `isolcpus`. Its cpuset still applies.
+/// Drops the CPU affinity that the process has inherited, such as from `CPUAffinity=` or
+/// `isolcpus`. Its cpuset still applies.
 ///
-/// Since Linux 6.2 a process keeps its affinity when it enters a container's cgroup, and runc resets it only since 1.2.7 and 1.3.1.
-/// Containers and their exec sessions would otherwise run on the host's CPUs alone.
+/// Since Linux 6.2 a process keeps its affinity when it enters a container's cgroup, and runc
+/// resets it only since 1.2.7 and 1.3.1. Containers and their exec sessions would otherwise run on
+/// the host's CPUs alone.
 fn allow_all_cpus() {
     // The kernel supports at most 8,192 CPUs, and ignores the bits of those that it lacks.
     let all = [u64::MAX; 128];
     // SAFETY: the kernel reads at most the given number of bytes.
-    unsafe { nix::libc::syscall(nix::libc::SYS_sched_setaffinity, 0, size_of_val(&all), all.as_ptr()) };
+    unsafe {
+        nix::libc::syscall(
+            nix::libc::SYS_sched_setaffinity,
+            0,
+            size_of_val(&all),
+            all.as_ptr(),
+        )
+    };
 }
 
 fn command_of(spec: &ProcessSpec) -> Vec<String> {

@@ -30,7 +30,10 @@ async fn running(layout: &Layout, process: &ProcessSpec) -> Option<(Child, Recor
 
 /// Ends a process that runs another binary than it should; the supervisor starts the right one.
 pub async fn end_if_outdated(layout: &Layout, process: &ProcessSpec) {
-    if let Some((child, _)) = running(layout, process).await.filter(|(_, record)| !record.runs(&process.binary)) {
+    if let Some((child, _)) = running(layout, process)
+        .await
+        .filter(|(_, record)| !record.runs(&process.binary))
+    {
         child.stop(GRACE).await;
     }
 }

@@ -26,33 +26,51 @@ pub async fn probe(layout: &Layout, spec: &ProcessSpec) -> Result<Record, String
     }
     let process = Process::new(spec.name.clone(), spec.arguments.iter().map(String::as_str));
     let ready = match process.kind() {
-        "containerd" => UnixStream::connect(layout.containerd_socket(spec.owner())).await.map(drop),
+        "containerd" => UnixStream::connect(layout.containerd_socket(spec.owner()))
+            .await
+            .map(drop),
         // Whether it has a quorum is not up to this machine.
         "raftstore" => Ok(()),
         "nodeagent" | "nodeproxy" | "gateway" | keelson_mesh::PROCESS => {
-            readyz(record.pid, process.address("healthz-bind-address", "healthz-port")).await
+            readyz(
+                record.pid,
+                process.address("healthz-bind-address", "healthz-port"),
+            )
+            .await
         }
-        _ => connect(record.pid, process.address("bind-address", "secure-port")).await.map(drop),
+        _ => connect(record.pid, process.address("bind-address", "secure-port"))
+            .await
+            .map(drop),
     };
-    ready.map(|()| record).map_err(|error| format!("it is not ready: {error}"))
+    ready
+        .map(|()| record)
+        .map_err(|error| format!("it is not ready: {error}"))
 }
 
 /// Asks for `/readyz` in the network namespace of a process. The error names the checks that fail.
 pub async fn readyz(pid: i32, address: SocketAddr) -> io::Result<()> {
-    let Some(stream) = connect(pid, address).await? else { return Ok(()) };
+    let Some(stream) = connect(pid, address).await? else {
+        return Ok(());
+    };
     let asking = async {
         let response = keelson_process::send_get(stream, "localhost", "/readyz").await?;
         if response.status() == 200 {
             return Ok(());
         }
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(io::Error::other)?;
         let report = String::from_utf8_lossy(&body.to_bytes()).into_owned();
-        Err(io::Error::other(Vec::from_iter(report.lines().filter_map(|line| line.strip_prefix("[-]"))).join(", ")))
+        Err(io::Error::other(
+            Vec::from_iter(report.lines().filter_map(|line| line.strip_prefix("[-]"))).join(", "),
+        ))
     };
     tokio::time::timeout(TIMEOUT, asking).await?
 }
 
-/// Connects in the network namespace of a process. Returns `None` if the user has turned the listener off.
+/// Connects in the network namespace of a process. Returns `None` if the user has turned the
+/// listener off.
 async fn connect(pid: i32, address: SocketAddr) -> io::Result<Option<TcpStream>> {
     if address.port() == 0 {
         return Ok(None);
@@ -61,7 +79,10 @@ async fn connect(pid: i32, address: SocketAddr) -> io::Result<Option<TcpStream>>
     // The thread enters that namespace, so it must never be given other work.
     std::thread::spawn(move || {
         let connect = || {
-            setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
+            setns(
+                File::open(format!("/proc/{pid}/ns/net"))?,
+                CloneFlags::CLONE_NEWNET,
+            )?;
             std::net::TcpStream::connect_timeout(&address, TIMEOUT)
         };
         sender.send(connect())

@@ -25,7 +25,8 @@ pub enum Presence<Found> {
 pub struct Record {
     /// 0 while the process is being started.
     pub pid: i32,
-    /// Field 22 of /proc/<pid>/stat: clock ticks since boot, which no later process of the same pid has.
+    /// Field 22 of /proc/<pid>/stat: clock ticks since boot, which no later process of the same pid
+    /// has.
     pub start_time: u64,
     /// Unix seconds.
     pub started_at: i64,
@@ -43,16 +44,27 @@ pub struct Record {
 }
 
 impl Record {
-    /// What is written down before a process is started, so that it is found even if its supervisor dies right then.
+    /// What is written down before a process is started, so that it is found even if its supervisor
+    /// dies right then.
     pub fn of_a_start(command: Vec<String>, restarts: u32) -> Self {
         let binary = command.first().and_then(|binary| origin(Path::new(binary)));
-        Self { started_at: jiff::Timestamp::now().as_second(), restarts, command, binary, ..Self::default() }
+        Self {
+            started_at: jiff::Timestamp::now().as_second(),
+            restarts,
+            command,
+            binary,
+            ..Self::default()
+        }
     }
 
     pub fn of_this_process() -> Self {
         let pid = i32::try_from(std::process::id()).expect("the kernel's pids are positive");
         let start_time = start_time(pid).ok().flatten().unwrap_or(0);
-        Self { pid, start_time, ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0) }
+        Self {
+            pid,
+            start_time,
+            ..Self::of_a_start(vec!["/proc/self/exe".to_owned()], 0)
+        }
     }
 
     /// Whether it was started from the file that has this name now, and by this release.
@@ -68,10 +80,15 @@ impl Record {
     /// Returns the names of all processes that have a record.
     pub fn names(layout: &Layout) -> Vec<String> {
         let files = files::names(&layout.runtime().join("processes"));
-        files.iter().filter_map(|file| file.strip_suffix(".json")).map(str::to_owned).collect()
+        files
+            .iter()
+            .filter_map(|file| file.strip_suffix(".json"))
+            .map(str::to_owned)
+            .collect()
     }
 
-    /// The record of a process that is known to run. Whoever acts on a process's absence needs [`Self::find`].
+    /// The record of a process that is known to run. Whoever acts on a process's absence needs
+    /// [`Self::find`].
     pub fn of_running(layout: &Layout, process: &str) -> Option<Self> {
         Self::search(layout, process).ok().flatten()
     }
@@ -80,20 +97,29 @@ impl Record {
         match Self::search(layout, process) {
             Ok(Some(record)) => Presence::Running(record),
             Ok(None) => Presence::Gone,
-            Err(error) => Presence::Unknown(Error::tried(format!("tell whether {process} runs"), error)),
+            Err(error) => {
+                Presence::Unknown(Error::tried(format!("tell whether {process} runs"), error))
+            }
         }
     }
 
     fn search(layout: &Layout, process: &str) -> io::Result<Option<Self>> {
         let json = read_if_present(&layout.process_record(process))?.unwrap_or_default();
-        // A record is replaced in one step. Only a power cut leaves a part of one, and no process outlives that.
-        let Ok(mut record) = serde_json::from_slice::<Self>(&json) else { return Ok(None) };
+        // A record is replaced in one step. Only a power cut leaves a part of one, and no process
+        // outlives that.
+        let Ok(mut record) = serde_json::from_slice::<Self>(&json) else {
+            return Ok(None);
+        };
         if record.pid == 0 {
-            let Some(pid) = pid_of(&record.command)? else { return Ok(None) };
+            let Some(pid) = pid_of(&record.command)? else {
+                return Ok(None);
+            };
             (record.pid, record.start_time) = (pid, start_time(pid)?.unwrap_or(0));
         }
         // The clock may have been set back since.
-        record.started_at = record.started_at.min(latest_start(record.start_time).unwrap_or(i64::MAX));
+        record.started_at = record
+            .started_at
+            .min(latest_start(record.start_time).unwrap_or(i64::MAX));
         Ok((start_time(record.pid)? == Some(record.start_time)).then_some(record))
     }
 
@@ -107,13 +133,19 @@ impl Record {
     }
 }
 
-/// Returns the [stamp](files::stamp) of a binary's file, and for one of Keelson's also this release.
+/// Returns the [stamp](files::stamp) of a binary's file, and for one of Keelson's also this
+/// release.
 ///
-/// A release knows only its own arguments for the components. The job of a rollout runs on while it installs another release, and must
-/// take that one's processes for those of another binary, whose arguments it does not compare.
+/// A release knows only its own arguments for the components. The job of a rollout runs on while it
+/// installs another release, and must take that one's processes for those of another binary, whose
+/// arguments it does not compare.
 fn origin(binary: &Path) -> Option<String> {
     let stamp = files::stamp(binary)?;
-    Some(if binary.ends_with("containerd") { stamp } else { format!("{stamp} {}", version::text()) })
+    Some(if binary.ends_with("containerd") {
+        stamp
+    } else {
+        format!("{stamp} {}", version::text())
+    })
 }
 
 /// The kernel's start time of a process, or None if all of its threads have ended.
@@ -126,9 +158,13 @@ fn start_time_in(stat: &str) -> Option<u64> {
     // The command in parentheses may hold anything; fields are counted after it.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let (state, threads, start_time) = (fields.next()?, fields.nth(16)?, fields.nth(1)?);
-    // A killed process shows as a zombie at once, while another of its threads may still be in a write to a disk.
-    // While its parent reaps it, it shows as dead, or with no thread.
-    if matches!((state, threads), ("Z" | "X", "1") | (_, "0")) { None } else { start_time.parse().ok() }
+    // A killed process shows as a zombie at once, while another of its threads may still be in a
+    // write to a disk. While its parent reaps it, it shows as dead, or with no thread.
+    if matches!((state, threads), ("Z" | "X", "1") | (_, "0")) {
+        None
+    } else {
+        start_time.parse().ok()
+    }
 }
 
 fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -142,29 +178,46 @@ fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
 fn latest_start(start_time: u64) -> Option<i64> {
     const TICKS_A_SECOND: u64 = 100;
     let stat = std::fs::read_to_string("/proc/stat").ok()?;
-    let boot: u64 = stat.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
+    let boot: u64 = stat
+        .lines()
+        .find_map(|line| line.strip_prefix("btime "))?
+        .parse()
+        .ok()?;
     // Both are rounded down.
     i64::try_from(boot + start_time / TICKS_A_SECOND + 2).ok()
 }
 
-/// How often a process is looked for, while some process is so young that its command does not show yet.
+/// How often a process is looked for, while some process is so young that its command does not show
+/// yet.
 const SCANS: u32 = 200;
 const BETWEEN_SCANS: Duration = Duration::from_millis(5);
 
 /// The process that was started with exactly this binary and these arguments.
 fn pid_of(command: &[String]) -> io::Result<Option<i32>> {
-    let wanted: Vec<u8> = command.iter().flat_map(|word| word.bytes().chain([0])).collect();
+    let wanted: Vec<u8> = command
+        .iter()
+        .flat_map(|word| word.bytes().chain([0]))
+        .collect();
     for _ in 0..SCANS {
         let mut one_is_young = false;
         for entry in std::fs::read_dir("/proc")?.flatten() {
-            let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            let Some(found) = read_if_present(&entry.path().join("cmdline"))? else { continue };
+            let Some(pid) = entry
+                .file_name()
+                .to_str()
+                .and_then(|name| name.parse().ok())
+            else {
+                continue;
+            };
+            let Some(found) = read_if_present(&entry.path().join("cmdline"))? else {
+                continue;
+            };
             if found == wanted {
                 return Ok(Some(pid));
             }
-            // The kernel lets go of the starter, and of its files, a moment before it shows the new binary's arguments.
-            // Its own threads and what has ended have no binary.
-            one_is_young |= found.is_empty() && std::fs::read_link(entry.path().join("exe")).is_ok();
+            // The kernel lets go of the starter, and of its files, a moment before it shows the new
+            // binary's arguments. Its own threads and what has ended have no binary.
+            one_is_young |=
+                found.is_empty() && std::fs::read_link(entry.path().join("exe")).is_ok();
         }
         if !one_is_young {
             break;
@@ -180,10 +233,14 @@ mod tests {
 
     #[test]
     fn a_zombie_is_gone_only_with_its_last_thread() {
-        let stat =
-            |(state, threads)| format!("7 (a) b) {state} 1 7 7 0 -1 4228108 9 0 0 0 3 1 0 0 20 0 {threads} 0 4711 0 0");
+        let stat = |(state, threads)| {
+            format!("7 (a) b) {state} 1 7 7 0 -1 4228108 9 0 0 0 3 1 0 0 20 0 {threads} 0 4711 0 0")
+        };
         let stages = [("Z", 2), ("Z", 1), ("X", 1), ("Z", 0), ("X", 0)];
-        assert_eq!(stages.map(|stage| start_time_in(&stat(stage))), [Some(4711), None, None, None, None]);
+        assert_eq!(
+            stages.map(|stage| start_time_in(&stat(stage))),
+            [Some(4711), None, None, None, None]
+        );
     }
 
     #[test]
@@ -192,7 +249,10 @@ mod tests {
         let layout = Layout::new(root.path());
         assert!(matches!(Record::find(&layout, "agent"), Presence::Gone));
         std::fs::create_dir_all(layout.process_record("agent")).expect("a directory");
-        assert!(matches!(Record::find(&layout, "agent"), Presence::Unknown(_)));
+        assert!(matches!(
+            Record::find(&layout, "agent"),
+            Presence::Unknown(_)
+        ));
     }
 
     #[test]
@@ -200,33 +260,69 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let (layout, record) = (Layout::new(root.path()), Record::of_this_process());
         let tomorrow = record.started_at + 86_400;
-        Record { started_at: tomorrow, ..record }.save(&layout, "agent").expect("a record");
-        assert!(Record::of_running(&layout, "agent").expect("it runs").started_at < tomorrow - 80_000);
+        Record {
+            started_at: tomorrow,
+            ..record
+        }
+        .save(&layout, "agent")
+        .expect("a record");
+        assert!(
+            Record::of_running(&layout, "agent")
+                .expect("it runs")
+                .started_at
+                < tomorrow - 80_000
+        );
     }
 
     #[test]
     fn this_process_is_alive_and_a_reused_pid_is_not() {
         let pid = i32::try_from(std::process::id()).expect("a pid");
         let start_time = start_time(pid).expect("readable").expect("a start time");
-        let record = Record { pid, start_time, ..Record::of_a_start(Vec::new(), 0) };
+        let record = Record {
+            pid,
+            start_time,
+            ..Record::of_a_start(Vec::new(), 0)
+        };
         assert!(record.is_alive());
-        assert!(!Record { start_time: start_time + 1, ..record }.is_alive());
+        assert!(
+            !Record {
+                start_time: start_time + 1,
+                ..record
+            }
+            .is_alive()
+        );
     }
 
     #[test]
     fn a_process_is_found_whose_supervisor_died_while_it_started_it() {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
-        // Waits for a word until its input is closed. The last argument is no other's, as a member's data directory is.
-        let command = ["sh", "-c", "read word", &root.path().display().to_string()].map(str::to_owned);
-        Record::of_a_start(command.to_vec(), 3).save(&layout, "member").expect("a record");
-        assert_eq!(Record::of_running(&layout, "member"), None, "nothing was started yet");
-        // Again and again, since the kernel shows a new binary's arguments a moment after the start has succeeded.
+        // Waits for a word until its input is closed. The last argument is no other's, as a
+        // member's data directory is.
+        let command =
+            ["sh", "-c", "read word", &root.path().display().to_string()].map(str::to_owned);
+        Record::of_a_start(command.to_vec(), 3)
+            .save(&layout, "member")
+            .expect("a record");
+        assert_eq!(
+            Record::of_running(&layout, "member"),
+            None,
+            "nothing was started yet"
+        );
+        // Again and again, since the kernel shows a new binary's arguments a moment after the start
+        // has succeeded.
         for _ in 0..50 {
             let mut shell = std::process::Command::new(&command[0]);
-            let mut child = shell.args(&command[1..]).stdin(std::process::Stdio::piped()).spawn().expect("a process");
+            let mut child = shell
+                .args(&command[1..])
+                .stdin(std::process::Stdio::piped())
+                .spawn()
+                .expect("a process");
             let found = Record::of_running(&layout, "member").expect("it runs");
-            assert_eq!((found.pid, found.restarts), (i32::try_from(child.id()).expect("a pid"), 3));
+            assert_eq!(
+                (found.pid, found.restarts),
+                (i32::try_from(child.id()).expect("a pid"), 3)
+            );
             drop(child.stdin.take());
             child.wait().expect("it ends");
         }

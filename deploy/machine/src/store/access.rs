@@ -44,8 +44,18 @@ struct Credentials {
 }
 
 impl Credentials {
-    fn read(TlsFiles { ca, certificate, key }: &TlsFiles) -> Result<Self> {
-        Ok(Self { ca: files::read(ca)?, certificate: files::read(certificate)?, key: files::read(key)? })
+    fn read(
+        TlsFiles {
+            ca,
+            certificate,
+            key,
+        }: &TlsFiles,
+    ) -> Result<Self> {
+        Ok(Self {
+            ca: files::read(ca)?,
+            certificate: files::read(certificate)?,
+            key: files::read(key)?,
+        })
     }
 
     fn config(&self) -> ClientTlsConfig {
@@ -68,7 +78,10 @@ pub struct Report {
 
 /// A member that has not started yet is not known to be a witness.
 pub fn is_witness(member: &Member) -> bool {
-    member.client_ur_ls.iter().any(|url| url.starts_with(WITNESS_SCHEME))
+    member
+        .client_ur_ls
+        .iter()
+        .any(|url| url.starts_with(WITNESS_SCHEME))
 }
 
 impl Report {
@@ -77,7 +90,11 @@ impl Report {
     }
 
     pub fn leads(&self) -> bool {
-        self.status.as_ref().is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader))
+        self.status.as_ref().is_ok_and(|status| {
+            status
+                .header
+                .is_some_and(|header| header.member_id == status.leader)
+        })
     }
 }
 
@@ -91,35 +108,90 @@ impl Access {
         }
         let tls = match (&given.cacert, &given.cert, &given.key) {
             (None, None, None) => None,
-            (Some(ca), Some(certificate), Some(key)) => Some(Credentials::read(&TlsFiles::new(ca, certificate, key))?),
-            _ => return Err(Error::new("--cacert, --cert and --key belong together").hint("give all three")),
+            (Some(ca), Some(certificate), Some(key)) => {
+                Some(Credentials::read(&TlsFiles::new(ca, certificate, key))?)
+            }
+            _ => {
+                return Err(
+                    Error::new("--cacert, --cert and --key belong together").hint("give all three")
+                );
+            }
         };
-        let whole = |url: String| if url.contains("://") { url } else { format!("http://{url}") };
-        Ok(Self { endpoints: given.endpoints.into_iter().map(whole).collect(), tls, is_given: true })
+        let whole = |url: String| {
+            if url.contains("://") {
+                url
+            } else {
+                format!("http://{url}")
+            }
+        };
+        Ok(Self {
+            endpoints: given.endpoints.into_iter().map(whole).collect(),
+            tls,
+            is_given: true,
+        })
     }
 
-    /// To the store of this machine's cluster, as the operator. A witness reaches only its own member.
+    /// To the store of this machine's cluster, as the operator. A witness reaches only its own
+    /// member.
     pub fn own(layout: &Layout) -> Result<Self> {
         let hint = "name its directory with --root, or the members of a store with --endpoints";
         let cluster = Cluster::demand_or(layout, hint)?;
         if cluster.is_witness {
-            let tls = Some(Credentials::read(&layout.identity(&cluster.identity_name()))?);
-            return Ok(Self { endpoints: vec![cluster.client_url(0)], tls, is_given: true });
+            let tls = Some(Credentials::read(
+                &layout.identity(&cluster.identity_name()),
+            )?);
+            return Ok(Self {
+                endpoints: vec![cluster.client_url(0)],
+                tls,
+                is_given: true,
+            });
         }
-        let others = servers::known(layout).into_iter().map(|server| url(server.address, server.ports().store_client));
-        let endpoints = (0..cluster.members).map(|index| cluster.client_url(index)).chain(others).collect();
-        Ok(Self { endpoints, tls: Some(Credentials::read(&layout.identity("operator"))?), is_given: false })
+        let others = servers::known(layout)
+            .into_iter()
+            .map(|server| url(server.address, server.ports().store_client));
+        let endpoints = (0..cluster.members)
+            .map(|index| cluster.client_url(index))
+            .chain(others)
+            .collect();
+        Ok(Self {
+            endpoints,
+            tls: Some(Credentials::read(&layout.identity("operator"))?),
+            is_given: false,
+        })
     }
 
-    /// Returns the access to these members for a machine that has the key of their CA in `layout`, but no identity of their
-    /// incarnation. It signs itself an operator's certificate, which is not stored.
-    pub fn with_authority(layout: &Layout, endpoints: Vec<String>, incarnation: u64) -> Result<Self> {
-        let (common_name, organizations) = ("keelson:operator".to_owned(), vec!["system:masters".to_owned()]);
+    /// Returns the access to these members for a machine that has the key of their CA in `layout`,
+    /// but no identity of their incarnation. It signs itself an operator's certificate, which is
+    /// not stored.
+    pub fn with_authority(
+        layout: &Layout,
+        endpoints: Vec<String>,
+        incarnation: u64,
+    ) -> Result<Self> {
+        let (common_name, organizations) = (
+            "keelson:operator".to_owned(),
+            vec!["system:masters".to_owned()],
+        );
         let SigningRequest { key, pem } = SigningRequest::new(&common_name)?;
-        let subject = Subject { common_name, organizations, incarnation, ..Subject::default() };
-        let certificate = Authority::ensure(layout)?.sign(&pem, &subject)?.into_bytes();
+        let subject = Subject {
+            common_name,
+            organizations,
+            incarnation,
+            ..Subject::default()
+        };
+        let certificate = Authority::ensure(layout)?
+            .sign(&pem, &subject)?
+            .into_bytes();
         let ca = files::read(&layout.pki_file("ca", "crt"))?;
-        Ok(Self { endpoints, tls: Some(Credentials { ca, certificate, key: key.into_bytes() }), is_given: true })
+        Ok(Self {
+            endpoints,
+            tls: Some(Credentials {
+                ca,
+                certificate,
+                key: key.into_bytes(),
+            }),
+            is_given: true,
+        })
     }
 
     pub async fn connect(&self, url: &str) -> Result<Channel> {
@@ -132,7 +204,9 @@ impl Access {
             Some(tls) if url.starts_with("https://") => {
                 // tonic would take the brackets of an IPv6 address for a part of the name.
                 let name = without_brackets(endpoint.uri().host().unwrap_or_default()).to_owned();
-                let verifier = Bundle::of_cluster(&tls.ca).map_err(|error| failed(&error))?.server_verifier();
+                let verifier = Bundle::of_cluster(&tls.ca)
+                    .map_err(|error| failed(&error))?
+                    .server_verifier();
                 endpoint
                     .tls_config_with_verifier(tls.config().domain_name(name), verifier)
                     .map_err(|error| failed(&error))?
@@ -142,13 +216,20 @@ impl Access {
         in_time(&format!("reach {url}"), CONNECT, endpoint.connect()).await
     }
 
-    /// Makes a request over the idle connection to `url`, or a new one. A connection is kept only if its request succeeds.
-    async fn request<T, F>(&self, url: &str, send: impl FnOnce(Channel) -> F) -> Result<(Channel, T)>
+    /// Makes a request over the idle connection to `url`, or a new one. A connection is kept only
+    /// if its request succeeds.
+    async fn request<T, F>(
+        &self,
+        url: &str,
+        send: impl FnOnce(Channel) -> F,
+    ) -> Result<(Channel, T)>
     where
         F: Future<Output = Result<T>>,
     {
         let idle = || IDLE.lock().unwrap_or_else(PoisonError::into_inner);
-        let kept = idle().remove(url).filter(|(credentials, _)| *credentials == self.tls);
+        let kept = idle()
+            .remove(url)
+            .filter(|(credentials, _)| *credentials == self.tls);
         let channel = match kept {
             Some((_, channel)) => channel,
             None => self.connect(url).await?,
@@ -187,10 +268,15 @@ impl Access {
                 tokio::time::sleep(STAGGER * index).await;
                 let list = |channel| async move {
                     let listed = async {
-                        let listed = ClusterClient::new(channel).member_list(MemberListRequest { linearizable }).await;
+                        let listed = ClusterClient::new(channel)
+                            .member_list(MemberListRequest { linearizable })
+                            .await;
                         listed.map_err(|status| status.message().to_owned())
                     };
-                    Ok(in_time(&format!("ask {url}"), RESPONSE_TIMEOUT, listed).await?.into_inner().members)
+                    Ok(in_time(&format!("ask {url}"), RESPONSE_TIMEOUT, listed)
+                        .await?
+                        .into_inner()
+                        .members)
                 };
                 self.request(url, list).await
             });
@@ -210,9 +296,17 @@ impl Access {
     /// Returns a report on each member. Reports on the endpoints instead if they were given
     /// explicitly or the members cannot be listed.
     pub async fn reports(&self) -> Vec<Report> {
-        let members = if self.is_given { None } else { self.members().await.ok() };
-        let at = |url: &String| Member { client_ur_ls: vec![url.clone()], ..Member::default() };
-        self.reports_of(members.unwrap_or_else(|| self.endpoints.iter().map(at).collect())).await
+        let members = if self.is_given {
+            None
+        } else {
+            self.members().await.ok()
+        };
+        let at = |url: &String| Member {
+            client_ur_ls: vec![url.clone()],
+            ..Member::default()
+        };
+        self.reports_of(members.unwrap_or_else(|| self.endpoints.iter().map(at).collect()))
+            .await
     }
 
     /// All are asked at once.
@@ -231,31 +325,44 @@ impl Access {
     /// A member by its name or by its id.
     pub async fn member(&self, wanted: &str) -> Result<Member> {
         let members = self.members().await?;
-        let is_wanted = |member: &&Member| member.name == wanted || format!("{:x}", member.id) == wanted;
+        let is_wanted =
+            |member: &&Member| member.name == wanted || format!("{:x}", member.id) == wanted;
         let known: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         let found = members.iter().find(is_wanted).cloned();
         found.ok_or_else(|| {
-            Error::new(format!("the store has no member {wanted}"))
-                .hint(format!("it has {}; `keelson store member list` shows their ids", known.join(", ")))
+            Error::new(format!("the store has no member {wanted}")).hint(format!(
+                "it has {}; `keelson store member list` shows their ids",
+                known.join(", ")
+            ))
         })
     }
 
     pub async fn status(&self, url: &str) -> Result<StatusResponse> {
         let ask = |channel| async move {
             // One that has stopped takes the call and says nothing.
-            let response =
-                tokio::time::timeout(RESPONSE_TIMEOUT, MaintenanceClient::new(channel).status(StatusRequest {})).await;
-            let response = response.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
-            response.map(tonic::Response::into_inner).map_err(|status| refused("ask the member", &status))
+            let response = tokio::time::timeout(
+                RESPONSE_TIMEOUT,
+                MaintenanceClient::new(channel).status(StatusRequest {}),
+            )
+            .await;
+            let response = response
+                .unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("it does not respond")));
+            response
+                .map(tonic::Response::into_inner)
+                .map_err(|status| refused("ask the member", &status))
         };
         Ok(self.request(url, ask).await?.1)
     }
 
-    /// Whether a member takes part in Raft. This asks its peer port, which is the only one that admits a witness.
+    /// Whether a member takes part in Raft. This asks its peer port, which is the only one that
+    /// admits a witness.
     pub async fn takes_part(&self, member: &Member) -> bool {
         let asked = async {
             let channel = self.connect(member.peer_ur_ls.first()?).await.ok()?;
-            RaftClient::new(channel).identify(IdentifyRequest { asker: 0 }).await.ok()
+            RaftClient::new(channel)
+                .identify(IdentifyRequest { asker: 0 })
+                .await
+                .ok()
         };
         matches!(tokio::time::timeout(RESPONSE_TIMEOUT, asked).await, Ok(Some(response)) if !response.get_ref().is_young)
     }
@@ -274,19 +381,43 @@ impl Access {
 pub fn refused(what: &str, status: &tonic::Status) -> Error {
     let error = Error::tried(what, status.message());
     let advice = [
-        ("in sync with leader", "it is still catching up: try again in a moment"),
-        ("not enough started members", "start the members that are down first: the change would cost the quorum"),
+        (
+            "in sync with leader",
+            "it is still catching up: try again in a moment",
+        ),
+        (
+            "not enough started members",
+            "start the members that are down first: the change would cost the quorum",
+        ),
         (
             "no leader",
             "start enough members for a quorum; if they are lost for good, see `keelson store recover --help`",
         ),
-        ("permission denied", "use a certificate whose name is in --client-cert-allowed-cn"),
-        ("required revision has been compacted", "that history is gone already; there is nothing to do"),
-        ("future revision", "`keelson store status` shows the present revision"),
-        ("Peer URLs already exists", "remove the member that has these URLs first: keelson store member remove NAME"),
-        ("can only promote a learner", "it is a voter already; there is nothing to do"),
+        (
+            "permission denied",
+            "use a certificate whose name is in --client-cert-allowed-cn",
+        ),
+        (
+            "required revision has been compacted",
+            "that history is gone already; there is nothing to do",
+        ),
+        (
+            "future revision",
+            "`keelson store status` shows the present revision",
+        ),
+        (
+            "Peer URLs already exists",
+            "remove the member that has these URLs first: keelson store member remove NAME",
+        ),
+        (
+            "can only promote a learner",
+            "it is a voter already; there is nothing to do",
+        ),
     ];
-    match advice.iter().find(|(words, _)| status.message().contains(words)) {
+    match advice
+        .iter()
+        .find(|(words, _)| status.message().contains(words))
+    {
         Some((_, advice)) => error.hint(*advice),
         None => error,
     }
@@ -302,8 +433,15 @@ pub fn of_servers(mut members: Vec<cluster::Member>) -> Vec<cluster::Member> {
 pub async fn members(layout: &Layout) -> Result<Vec<cluster::Member>> {
     let members = Access::own(layout)?.members_now().await?;
     let known = members.into_iter().filter_map(|member| {
-        let (peer_url, client_url) = (member.peer_ur_ls.into_iter().next()?, member.client_ur_ls.into_iter().next()?);
-        Some(cluster::Member { name: member.name, peer_url, client_url })
+        let (peer_url, client_url) = (
+            member.peer_ur_ls.into_iter().next()?,
+            member.client_ur_ls.into_iter().next()?,
+        );
+        Some(cluster::Member {
+            name: member.name,
+            peer_url,
+            client_url,
+        })
     });
     Ok(known.collect())
 }

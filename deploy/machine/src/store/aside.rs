@@ -15,7 +15,11 @@ pub fn member_directories(layout: &Layout) -> Result<Vec<PathBuf>> {
     let (stores, mut found) = (layout.state().join("store"), Vec::new());
     for member in relocate::names(&stores)? {
         let (data, name) = (stores.join(&member), member.to_string_lossy());
-        if !name.starts_with('.') && !name.starts_with(BEFORE) && data.is_dir() && !relocate::names(&data)?.is_empty() {
+        if !name.starts_with('.')
+            && !name.starts_with(BEFORE)
+            && data.is_dir()
+            && !relocate::names(&data)?.is_empty()
+        {
             found.push(data);
         }
     }
@@ -29,7 +33,11 @@ pub fn set_aside(layout: &Layout) -> Result<Option<PathBuf>> {
     let device = |path: PathBuf| path.metadata().map(|found| found.dev()).ok();
     // On its own disk, data is renamed rather than copied.
     let is_apart = stores.is_symlink() || device(stores.clone()) != device(layout.state());
-    let aside = if is_apart { stores.join(name) } else { stores.with_extension(name) };
+    let aside = if is_apart {
+        stores.join(name)
+    } else {
+        stores.with_extension(name)
+    };
     let members = member_directories(layout)?;
     for data in &members {
         files::directory(&aside, 0o700)?;

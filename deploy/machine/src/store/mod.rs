@@ -1,4 +1,5 @@
-//! The Raft store as the supervisor and the commands reach it: over gRPC, and by its members' files.
+//! The Raft store as the supervisor and the commands reach it: over gRPC, and by its members'
+//! files.
 
 mod access;
 mod aside;
@@ -14,4 +15,6 @@ pub use access::{Access, Endpoints, Report, is_witness, members, of_servers, ref
 pub use aside::{member_directories, set_aside};
 pub use pages::each_pair;
 pub use sealed::SealedKey;
-pub use snapshot::{Restore, download, hash_and_revision, raftstore, restore_alone, snapshot_status};
+pub use snapshot::{
+    Restore, download, hash_and_revision, raftstore, restore_alone, snapshot_status,
+};

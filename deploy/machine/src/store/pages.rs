@@ -11,7 +11,8 @@ use tonic::transport::Channel;
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Passes each pair of `range` to `visit`, all at one revision. An error says that `what` has failed.
+/// Passes each pair of `range` to `visit`, all at one revision. An error says that `what` has
+/// failed.
 pub async fn each_pair(
     channel: Channel,
     range: RangeRequest,
@@ -22,7 +23,10 @@ pub async fn each_pair(
     let mut pager = Pager::new(range);
     while let Some(request) = pager.request() {
         let response = in_time(what, PAGE_TIMEOUT, store.range(request)).await?;
-        pager.advance(response.into_inner()).iter().for_each(&mut visit);
+        pager
+            .advance(response.into_inner())
+            .iter()
+            .for_each(&mut visit);
     }
     Ok(())
 }

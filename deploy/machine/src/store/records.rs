@@ -1,4 +1,5 @@
-//! The record that each member of the store keeps outside its data directory: that it has had data, and how a repair is going.
+//! The record that each member of the store keeps outside its data directory: that it has had data,
+//! and how a repair is going.
 
 use std::path::Path;
 
@@ -49,7 +50,8 @@ enum Phase {
     Impossible,
 }
 
-/// A damaged file tells nothing. The member finds that too when it starts, and writes its record anew.
+/// A damaged file tells nothing. The member finds that too when it starts, and writes its record
+/// anew.
 fn read<T: for<'de> Deserialize<'de>>(file: &std::path::Path) -> Option<T> {
     serde_json::from_slice(&keelson_files::read_editable(file).ok()?).ok()
 }
@@ -59,27 +61,40 @@ fn record(layout: &Layout, member: &str) -> Record {
 }
 
 fn repairs(layout: &Layout, cluster: &Cluster) -> impl Iterator<Item = (String, Repair)> {
-    cluster.member_names().into_iter().filter_map(|member| Some((member.clone(), record(layout, &member).repair?)))
+    cluster
+        .member_names()
+        .into_iter()
+        .filter_map(|member| Some((member.clone(), record(layout, &member).repair?)))
 }
 
 /// The ID under which the member took part last. Its directory can be an old copy, or missing.
 pub fn member_id(layout: &Layout, member: &str) -> Option<u64> {
     let of_data: Option<Identity> = read(&layout.store(member).join("member.json"));
     let recorded = record(layout, member).member;
-    let recorded =
-        recorded.filter(|recorded| of_data.as_ref().is_none_or(|data| data.cluster_id == recorded.cluster_id));
+    let recorded = recorded.filter(|recorded| {
+        of_data
+            .as_ref()
+            .is_none_or(|data| data.cluster_id == recorded.cluster_id)
+    });
     recorded.or(of_data).map(|identity| identity.member_id)
 }
 
 /// One for each other member of the store, as this member last knew them.
 pub fn peer_urls(layout: &Layout, member: &str) -> Vec<String> {
-    let others = record(layout, member).member.into_iter().flat_map(|own| own.others);
-    others.filter_map(|peer| peer.urls.into_iter().next()).collect()
+    let others = record(layout, member)
+        .member
+        .into_iter()
+        .flat_map(|own| own.others);
+    others
+        .filter_map(|peer| peer.urls.into_iter().next())
+        .collect()
 }
 
 /// The member changes its ID and gets its vote back by itself then.
 pub fn is_repairing(layout: &Layout, member: &str) -> bool {
-    record(layout, member).repair.is_some_and(|repair| repair.phase != Phase::Done)
+    record(layout, member)
+        .repair
+        .is_some_and(|repair| repair.phase != Phase::Done)
 }
 
 /// Whether a member of this machine has found its data damaged, and has no other member.
@@ -108,17 +123,26 @@ pub fn problems(layout: &Layout, cluster: &Cluster) -> Vec<String> {
 
 /// One line for each member of this machine that has repaired itself lately.
 pub fn notes(layout: &Layout, cluster: &Cluster) -> Vec<String> {
-    let describe = |(member, Repair { phase, cause, since })| {
-        let time =
-            Timestamp::from_second(since).ok().filter(|time| Timestamp::now().duration_since(*time) < REMEMBERED)?;
-        (phase == Phase::Done)
-            .then(|| format!("Store member {member} repaired itself at {time}; check its disk: {cause}."))
+    let describe = |(
+        member,
+        Repair {
+            phase,
+            cause,
+            since,
+        },
+    )| {
+        let time = Timestamp::from_second(since)
+            .ok()
+            .filter(|time| Timestamp::now().duration_since(*time) < REMEMBERED)?;
+        (phase == Phase::Done).then(|| {
+            format!("Store member {member} repaired itself at {time}; check its disk: {cause}.")
+        })
     };
     repairs(layout, cluster).filter_map(describe).collect()
 }
 
-/// For a new cluster, before its `cluster.json` is written. The directory tells it from a cluster of an earlier release, whose members
-/// have kept no record.
+/// For a new cluster, before its `cluster.json` is written. The directory tells it from a cluster
+/// of an earlier release, whose members have kept no record.
 pub fn prepare(layout: &Layout) -> Result<()> {
     files::remove(&layout.member_records())?;
     files::directory(&layout.member_records(), 0o700)
@@ -127,15 +151,23 @@ pub fn prepare(layout: &Layout) -> Result<()> {
 /// Members of an earlier release have no record that would keep them from founding an empty store.
 pub fn refuse_unrecorded_loss(layout: &Layout, cluster: &Cluster) -> Result<()> {
     let has_files = |member: &String| !files::names(&layout.store(member)).is_empty();
-    if !cluster.is_alone() || layout.member_records().exists() || cluster.member_names().iter().any(has_files) {
+    if !cluster.is_alone()
+        || layout.member_records().exists()
+        || cluster.member_names().iter().any(has_files)
+    {
         return Ok(());
     }
-    Err(Error::new(format!("this cluster exists, and {} has no data", layout.state().join("store").display()))
-        .hint("mount its disk, or restore a backup; to start anew instead: keelson down --purge"))
+    Err(Error::new(format!(
+        "this cluster exists, and {} has no data",
+        layout.state().join("store").display()
+    ))
+    .hint("mount its disk, or restore a backup; to start anew instead: keelson down --purge"))
 }
 
 fn identity(file: &Path, field: &str) -> Option<u64> {
-    serde_json::from_slice::<serde_json::Value>(&keelson_files::read_editable(file).ok()?).ok()?[field].as_u64()
+    serde_json::from_slice::<serde_json::Value>(&keelson_files::read_editable(file).ok()?).ok()?
+        [field]
+        .as_u64()
 }
 
 /// The ID of the store that a member's data belongs to.
@@ -146,8 +178,10 @@ pub fn store_id(layout: &Layout, member: &str) -> Option<u64> {
 /// Returns the IDs of this machine's members that have ever started, even if their data is gone.
 pub fn member_ids(layout: &Layout, cluster: &Cluster) -> Vec<u64> {
     let id = |name: &String| {
-        let files =
-            [layout.store(name).join("member.json"), layout.configuration().join(format!("members/{name}.json"))];
+        let files = [
+            layout.store(name).join("member.json"),
+            layout.configuration().join(format!("members/{name}.json")),
+        ];
         files.iter().find_map(|file| identity(file, "member_id"))
     };
     cluster.member_names().iter().filter_map(id).collect()
@@ -155,5 +189,8 @@ pub fn member_ids(layout: &Layout, cluster: &Cluster) -> Vec<u64> {
 
 /// Whether a member of this machine has ever started.
 pub fn has_data(layout: &Layout, cluster: &Cluster) -> bool {
-    cluster.member_names().iter().any(|name| layout.store(name).join("member.json").exists())
+    cluster
+        .member_names()
+        .iter()
+        .any(|name| layout.store(name).join("member.json").exists())
 }

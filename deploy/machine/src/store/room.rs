@@ -1,5 +1,5 @@
-//! A disk that was full. The store raises an alarm then and, like etcd, takes no writes until somebody lifts it: here the supervisor
-//! is that somebody.
+//! A disk that was full. The store raises an alarm then and, like etcd, takes no writes until
+//! somebody lifts it: here the supervisor is that somebody.
 
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +31,9 @@ pub async fn keep(layout: &Layout) {
     let (mut followed, mut since_short) = (Followed::default(), 0);
     loop {
         next_poll(PERIOD).await;
-        let Some(cluster) = followed.current(layout) else { continue };
+        let Some(cluster) = followed.current(layout) else {
+            continue;
+        };
         since_short += 1;
         for (index, member) in (0..).zip(cluster.member_names()) {
             if !has_room(&layout.store(&member)) {
@@ -45,20 +47,34 @@ pub async fn keep(layout: &Layout) {
     }
 }
 
-/// An alarm is likely in the first polls after a start or a short disk. Later it takes a disk that was full only between two polls.
+/// An alarm is likely in the first polls after a start or a short disk. Later it takes a disk that
+/// was full only between two polls.
 fn is_time_to_ask(polls_since_short: u64) -> bool {
     polls_since_short <= SELDOM || polls_since_short.is_multiple_of(SELDOM)
 }
 
-/// The member's own alarm. A store that is over its quota refuses to grow all the same, and raises it again.
+/// The member's own alarm. A store that is over its quota refuses to grow all the same, and raises
+/// it again.
 async fn lift(layout: &Layout, url: &str) -> Result<()> {
     let access = Access::own(layout)?;
     let status = access.status(url).await?;
     let member_id = status.header.map_or(0, |header| header.member_id);
-    if status.errors.iter().any(|alarm| alarm.contains("NOSPACE") && alarm.contains(&member_id.to_string())) {
-        let request =
-            AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm: AlarmType::Nospace.into() };
-        in_time("lift the alarm", TIMEOUT, MaintenanceClient::new(access.connect(url).await?).alarm(request)).await?;
+    if status
+        .errors
+        .iter()
+        .any(|alarm| alarm.contains("NOSPACE") && alarm.contains(&member_id.to_string()))
+    {
+        let request = AlarmRequest {
+            action: AlarmAction::Deactivate.into(),
+            member_id,
+            alarm: AlarmType::Nospace.into(),
+        };
+        in_time(
+            "lift the alarm",
+            TIMEOUT,
+            MaintenanceClient::new(access.connect(url).await?).alarm(request),
+        )
+        .await?;
         tracing::info!(url, "lifted the store's alarm: the disk has room");
     }
     Ok(())

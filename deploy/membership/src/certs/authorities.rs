@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::keys::sealing_secret;
 
-const RECORD: SealedKey = SealedKey { key: "/keelson/authorities", what: "the cluster's CAs" };
+const RECORD: SealedKey = SealedKey {
+    key: "/keelson/authorities",
+    what: "the cluster's CAs",
+};
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub enum Step {
@@ -31,10 +34,14 @@ pub enum Authorities {
 impl Authorities {
     pub fn after(self, step: Step) -> Result<Self> {
         match (self, step) {
-            (Self::One { signer }, Step::Add) => Ok(Self::Added { signer, next: Authority::make()? }),
-            (Self::Added { signer, next }, Step::Switch) => {
-                Ok(Self::Switched { signer: next, former: signer.certificate })
-            }
+            (Self::One { signer }, Step::Add) => Ok(Self::Added {
+                signer,
+                next: Authority::make()?,
+            }),
+            (Self::Added { signer, next }, Step::Switch) => Ok(Self::Switched {
+                signer: next,
+                former: signer.certificate,
+            }),
             (Self::Switched { signer, .. }, Step::Retire) => Ok(Self::One { signer }),
             (state, _) => Err(Error::new("this step is not the next one").hint(state.advice())),
         }
@@ -53,7 +60,8 @@ impl Authorities {
     }
 
     fn signer(&self) -> &Pair {
-        let (Self::One { signer } | Self::Added { signer, .. } | Self::Switched { signer, .. }) = self;
+        let (Self::One { signer } | Self::Added { signer, .. } | Self::Switched { signer, .. }) =
+            self;
         signer
     }
 
@@ -70,7 +78,9 @@ impl Authorities {
 
 /// With the revision at which it was stored.
 pub async fn agreed(layout: &Layout) -> Result<(Authorities, i64)> {
-    let (stored, revision) = RECORD.read::<Authorities>(layout, &sealing_secret(layout)?).await?;
+    let (stored, revision) = RECORD
+        .read::<Authorities>(layout, &sealing_secret(layout)?)
+        .await?;
     let signer = Pairs::lock(layout)?.read("ca")?;
     // A store that went back to an old snapshot must not bring back a CA that was retired.
     let trusted = stored.filter(|stored| signer.certificate.contains(&stored.signer().certificate));
@@ -79,7 +89,10 @@ pub async fn agreed(layout: &Layout) -> Result<(Authorities, i64)> {
 
 /// Stores a step, unless another was taken since `revision`.
 pub async fn agree(layout: &Layout, authorities: &Authorities, revision: i64) -> Result<()> {
-    match RECORD.write(layout, &sealing_secret(layout)?, authorities, revision).await? {
+    match RECORD
+        .write(layout, &sealing_secret(layout)?, authorities, revision)
+        .await?
+    {
         Some(_) => Ok(()),
         None => Err(Error::new("another command is changing the CA").hint("see `keelson certs`")),
     }
@@ -89,8 +102,15 @@ pub async fn agree(layout: &Layout, authorities: &Authorities, revision: i64) ->
 pub async fn follow(layout: &Layout) -> Result<()> {
     let before = Pairs::lock(layout)?.read("ca")?;
     let (authorities, _) = agreed(layout).await?;
-    let wanted = Pair { certificate: authorities.bundle(), key: authorities.signer().key.clone() };
+    let wanted = Pair {
+        certificate: authorities.bundle(),
+        key: authorities.signer().key.clone(),
+    };
     let pairs = Pairs::lock(layout)?;
     // A process that changed the files meanwhile may know a later step, so its change is kept.
-    if wanted != before && pairs.read("ca")? == before { pairs.write("ca", &wanted) } else { Ok(()) }
+    if wanted != before && pairs.read("ca")? == before {
+        pairs.write("ca", &wanted)
+    } else {
+        Ok(())
+    }
 }

@@ -1,4 +1,5 @@
-//! Adds [`surviving`](super::surviving) revocations to a store that runs, and keeps this server's copy of the list current.
+//! Adds [`surviving`](super::surviving) revocations to a store that runs, and keeps this server's
+//! copy of the list current.
 
 use std::time::Duration;
 
@@ -18,15 +19,17 @@ use super::surviving::{merge, own_cluster_id};
 const NODE_PREFIX: &str = "system:node:";
 const RETRY: Duration = Duration::from_millis(500);
 const COPY_PERIOD: Duration = Duration::from_secs(30);
-/// API servers poll the list every second. Until then, a revoked node can replace a WireGuard key that has been removed.
+/// API servers poll the list every second. Until then, a revoked node can replace a WireGuard key
+/// that has been removed.
 const PROPAGATION: Duration = Duration::from_secs(5);
 /// A Node changes with each status report, which can make a compare-and-swap fail.
 const ATTEMPTS: usize = 5;
 
 /// Adds revocations to a store, and returns the names that it lacked.
 ///
-/// A restored Node has the WireGuard key that it had before its revocation, so the keys of all revoked nodes are removed too. A node
-/// that has joined again since its revocation publishes a new one.
+/// A restored Node has the WireGuard key that it had before its revocation, so the keys of all
+/// revoked nodes are removed too. A node that has joined again since its revocation publishes a new
+/// one.
 pub async fn hand_over(access: &Access, entries: &[Entry]) -> Result<Vec<String>> {
     let added = merge(&mut revoked::read_from(access).await?.0, entries);
     if !added.is_empty() {
@@ -39,26 +42,48 @@ pub async fn hand_over(access: &Access, entries: &[Entry]) -> Result<Vec<String>
     if added.iter().any(|name| name.starts_with(NODE_PREFIX)) {
         sleep(PROPAGATION).await;
     }
-    for node in entries.iter().filter_map(|entry| entry.name.strip_prefix(NODE_PREFIX)) {
+    for node in entries
+        .iter()
+        .filter_map(|entry| entry.name.strip_prefix(NODE_PREFIX))
+    {
         remove_wireguard_key(access, node).await?;
     }
     Ok(added)
 }
 
-/// Edits the Node in the store, because peers would get the key from any API server that could be asked to remove it.
+/// Edits the Node in the store, because peers would get the key from any API server that could be
+/// asked to remove it.
 async fn remove_wireguard_key(access: &Access, name: &str) -> Result<()> {
-    let (store_key, what) = (format!("/registry/minions/{name}"), format!("remove the WireGuard key of {name}"));
+    let (store_key, what) = (
+        format!("/registry/minions/{name}"),
+        format!("remove the WireGuard key of {name}"),
+    );
     for _ in 0..ATTEMPTS {
-        let Some((stored, revision)) = key::get_from(access, &store_key, &what, false).await? else { return Ok(()) };
+        let Some((stored, revision)) = key::get_from(access, &store_key, &what, false).await?
+        else {
+            return Ok(());
+        };
         let Ok(mut node) = serde_json::from_slice::<Value>(&stored) else {
-            tracing::warn!(node = name, "the Node is stored encrypted: repeat `keelson certs revoke --node`");
+            tracing::warn!(
+                node = name,
+                "the Node is stored encrypted: repeat `keelson certs revoke --node`"
+            );
             return Ok(());
         };
         if meta::annotation(&node, keelson_mesh::ANNOTATION).is_none() {
             return Ok(());
         }
         meta::remove_annotation(&mut node, keelson_mesh::ANNOTATION);
-        if key::swap_in(access, &store_key, &what, node.to_string().into_bytes(), revision).await?.is_some() {
+        if key::swap_in(
+            access,
+            &store_key,
+            &what,
+            node.to_string().into_bytes(),
+            revision,
+        )
+        .await?
+        .is_some()
+        {
             return Ok(());
         }
     }

@@ -1,4 +1,5 @@
-//! What a machine says of its certificates, in annotations of its Nodes. A witness says it in the registry of witnesses.
+//! What a machine says of its certificates, in annotations of its Nodes. A witness says it in the
+//! registry of witnesses.
 
 use std::time::{Duration, Instant};
 
@@ -28,27 +29,46 @@ pub struct Report {
 }
 
 fn names(bundle: &str) -> String {
-    Certificate::all(bundle).into_iter().map(|ca| ca.name).collect::<Vec<_>>().join(",")
+    Certificate::all(bundle)
+        .into_iter()
+        .map(|ca| ca.name)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// True after a renewal that succeeded.
 pub fn of_this_machine(layout: &Layout, cluster: &Cluster) -> Result<Report> {
-    let ends = Certificate::read(layout, &cluster.identity_name())?.ends.strftime("%F").to_string();
-    Ok(Report { trusts: names(&files::text(&layout.pki_file("ca", "crt"))?), ends })
+    let ends = Certificate::read(layout, &cluster.identity_name())?
+        .ends
+        .strftime("%F")
+        .to_string();
+    Ok(Report {
+        trusts: names(&files::text(&layout.pki_file("ca", "crt"))?),
+        ends,
+    })
 }
 
 /// Returns `None` until the witness has a certificate of the CA that signs now.
 pub(super) fn of_witness(layout: &Layout, cluster: &Cluster) -> Option<(String, String)> {
     let Report { trusts, ends } = of_this_machine(layout, cluster).ok()?;
-    let issuer = Certificate::read(layout, &cluster.identity_name()).ok()?.issuer;
+    let issuer = Certificate::read(layout, &cluster.identity_name())
+        .ok()?
+        .issuer;
     (trusts.split(',').next() == Some(&issuer)).then_some((trusts, ends))
 }
 
 pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result<()> {
     let nodes = api::client(layout)?.all::<Node>();
-    let patch = Patch::Merge(json!({ "metadata": { "annotations": { TRUSTS: report.trusts, ENDS: report.ends } } }));
+    let patch = Patch::Merge(
+        json!({ "metadata": { "annotations": { TRUSTS: report.trusts, ENDS: report.ends } } }),
+    );
     for node in cluster.node_names() {
-        in_time("note the certificates on the node", TIMEOUT, nodes.patch(&node, &patch)).await?;
+        in_time(
+            "note the certificates on the node",
+            TIMEOUT,
+            nodes.patch(&node, &patch),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -56,13 +76,29 @@ pub async fn send(layout: &Layout, cluster: &Cluster, report: &Report) -> Result
 /// Returns the certificate report of each node, with the node's name. On a server, the witnesses
 /// are included.
 pub async fn all(layout: &Layout) -> Result<Vec<(String, Report)>> {
-    let nodes = in_time("ask the cluster", TIMEOUT, api::nodes(&api::client(layout)?)).await?;
+    let nodes = in_time(
+        "ask the cluster",
+        TIMEOUT,
+        api::nodes(&api::client(layout)?),
+    )
+    .await?;
     let report = |node: Node| {
         let mut annotations = node.metadata.annotations.unwrap_or_default();
-        let [trusts, ends] = [TRUSTS, ENDS].map(|key| annotations.remove(key).unwrap_or_else(|| "unknown".to_owned()));
-        (node.metadata.name.unwrap_or_default(), Report { trusts, ends })
+        let [trusts, ends] = [TRUSTS, ENDS].map(|key| {
+            annotations
+                .remove(key)
+                .unwrap_or_else(|| "unknown".to_owned())
+        });
+        (
+            node.metadata.name.unwrap_or_default(),
+            Report { trusts, ends },
+        )
     };
-    Ok(nodes.into_iter().map(report).chain(of_witnesses(layout).await?).collect())
+    Ok(nodes
+        .into_iter()
+        .map(report)
+        .chain(of_witnesses(layout).await?)
+        .collect())
 }
 
 async fn of_witnesses(layout: &Layout) -> Result<Vec<(String, Report)>> {
@@ -74,7 +110,9 @@ async fn of_witnesses(layout: &Layout) -> Result<Vec<(String, Report)>> {
     for witness in registry::all(layout).await? {
         // A machine whose join has failed has no member, and must not hold up a change of the CA.
         if members.iter().any(|member| witness.owns(member)) {
-            let (trusts, ends) = witness.certificates.unwrap_or_else(|| ("unknown".to_owned(), "unknown".to_owned()));
+            let (trusts, ends) = witness
+                .certificates
+                .unwrap_or_else(|| ("unknown".to_owned(), "unknown".to_owned()));
             reports.push((witness.name, Report { trusts, ends }));
         }
     }
@@ -84,7 +122,10 @@ async fn of_witnesses(layout: &Layout) -> Result<Vec<(String, Report)>> {
 pub async fn until_all_have(layout: &Layout, bundle: &str) -> Result<()> {
     let (wanted, started) = (names(bundle), Instant::now());
     loop {
-        let behind = all(layout).await?.into_iter().filter(|(_, report)| report.trusts != wanted);
+        let behind = all(layout)
+            .await?
+            .into_iter()
+            .filter(|(_, report)| report.trusts != wanted);
         let behind: Vec<String> = behind.map(|(node, _)| node).collect();
         if behind.is_empty() {
             return Ok(());

@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy)]
 pub enum RevocationFile {
-    /// The list as this server last saw it. It stands in for a store that is lost, damaged, or moved away.
+    /// The list as this server last saw it. It stands in for a store that is lost, damaged, or
+    /// moved away.
     LastSeen,
-    /// The revocations that a restored or recovered store may lack. The supervisor adds them before it starts an API server.
+    /// The revocations that a restored or recovered store may lack. The supervisor adds them before
+    /// it starts an API server.
     Pending,
 }
 
@@ -37,13 +39,21 @@ impl RevocationFile {
 
     /// Replaces the file with entries of the cluster that has this ID.
     pub(super) fn save(self, layout: &Layout, cluster_id: &str, entries: &[Entry]) -> Result<()> {
-        let content = Content { cluster_id: cluster_id.to_owned(), entries: entries.to_vec() };
-        files::write(&self.path(layout), &serde_json::to_vec(&content).expect("entries are always JSON"), 0o600)
+        let content = Content {
+            cluster_id: cluster_id.to_owned(),
+            entries: entries.to_vec(),
+        };
+        files::write(
+            &self.path(layout),
+            &serde_json::to_vec(&content).expect("entries are always JSON"),
+            0o600,
+        )
     }
 
     /// Returns no entries if the file is missing, damaged, or of another cluster.
     pub(super) fn load(self, layout: &Layout, cluster_id: &str) -> Vec<Entry> {
-        let content = files::json::<Content>(&self.path(layout)).filter(|it| it.cluster_id == cluster_id);
+        let content =
+            files::json::<Content>(&self.path(layout)).filter(|it| it.cluster_id == cluster_id);
         content.map(|it| it.entries).unwrap_or_default()
     }
 

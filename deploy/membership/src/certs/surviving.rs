@@ -1,7 +1,8 @@
 //! The revocations that outlive a restore or a recovery: those of the stores that it replaces.
 //!
-//! A backup lacks the revocations that came after it. Lists are therefore merged, and a revocation in any of them stays. That also
-//! brings back one that was undone in only some of them, which is the safe side.
+//! A backup lacks the revocations that came after it. Lists are therefore merged, and a revocation
+//! in any of them stays. That also brings back one that was undone in only some of them, which is
+//! the safe side.
 
 use std::path::Path;
 
@@ -17,11 +18,15 @@ use super::revoked::CANARY;
 use crate::incarnation::{self, Contacts, Serving, Signed};
 use crate::witness::registry::{self, Witness};
 
-/// Adds the revocations that the list lacks, and returns their names. Of two for the same name and key, the later one covers more.
+/// Adds the revocations that the list lacks, and returns their names. Of two for the same name and
+/// key, the later one covers more.
 pub fn merge(list: &mut Vec<Entry>, others: &[Entry]) -> Vec<String> {
     let mut added = Vec::new();
     for other in others.iter().filter(|other| other.name != CANARY) {
-        match list.iter_mut().find(|own| own.name == other.name && own.key_sha256 == other.key_sha256) {
+        match list
+            .iter_mut()
+            .find(|own| own.name == other.name && own.key_sha256 == other.key_sha256)
+        {
             Some(own) if own.revoked_at >= other.revoked_at => continue,
             Some(own) => own.revoked_at = other.revoked_at,
             None => list.push(other.clone()),
@@ -35,7 +40,11 @@ pub fn merge(list: &mut Vec<Entry>, others: &[Entry]) -> Vec<String> {
 
 /// Reads a list with `raftstore get`, from the source that the flag names.
 fn read_offline<T: DeserializeOwned>(key: &str, flag: &str, source: &Path) -> Result<Vec<T>> {
-    let json = store::raftstore(&["get".to_owned(), key.to_owned(), format!("{flag}={}", source.display())])?;
+    let json = store::raftstore(&[
+        "get".to_owned(),
+        key.to_owned(),
+        format!("{flag}={}", source.display()),
+    ])?;
     if json.trim().is_empty() {
         return Ok(Vec::new());
     }
@@ -46,18 +55,24 @@ pub fn in_snapshot(file: &Path) -> Result<Vec<Entry>> {
     read_offline(STORE_KEY, "--snapshot", file)
 }
 
-/// Returns the ID of this machine's cluster. A witness lacks the secret from which it follows, and has been told it.
+/// Returns the ID of this machine's cluster. A witness lacks the secret from which it follows, and
+/// has been told it.
 pub fn own_cluster_id(layout: &Layout) -> Result<String> {
     incarnation::cluster_id(layout).or_else(|error| Contacts::load(layout).cluster_id.ok_or(error))
 }
 
-/// Returns the revocations that this machine has of the cluster with this ID. Its members must have stopped.
+/// Returns the revocations that this machine has of the cluster with this ID. Its members must have
+/// stopped.
 ///
-/// A store that cannot be read only gets a warning, since that may be why it is replaced. One whose configuration is gone counts as
-/// the cluster's.
+/// A store that cannot be read only gets a warning, since that may be why it is replaced. One whose
+/// configuration is gone counts as the cluster's.
 pub fn on_this_machine(layout: &Layout, cluster_id: &str) -> Result<Vec<Entry>> {
     let is_foreign = incarnation::cluster_id(layout).is_ok_and(|own| own != cluster_id);
-    let members = if is_foreign { Vec::new() } else { store::member_directories(layout)? };
+    let members = if is_foreign {
+        Vec::new()
+    } else {
+        store::member_directories(layout)?
+    };
     let (mut entries, mut failures) = (Vec::new(), Vec::new());
     for file in [RevocationFile::LastSeen, RevocationFile::Pending] {
         merge(&mut entries, &file.load(layout, cluster_id));
@@ -77,9 +92,11 @@ pub fn on_this_machine(layout: &Layout, cluster_id: &str) -> Result<Vec<Entry>> 
     Ok(entries)
 }
 
-/// Returns the revocations of the servers that still run, and of the witnesses that a snapshot names. `keys` has the cluster's keys.
+/// Returns the revocations of the servers that still run, and of the witnesses that a snapshot
+/// names. `keys` has the cluster's keys.
 ///
-/// A machine that does not tell its list only gets a warning, since it may be the reason for the restore.
+/// A machine that does not tell its list only gets a warning, since it may be the reason for the
+/// restore.
 pub async fn on_other_machines(
     keys: &Layout,
     cluster: &Cluster,
@@ -89,11 +106,25 @@ pub async fn on_other_machines(
     let mut machines: Vec<Server> = serving.iter().map(|it| it.server).collect();
     if let Some(snapshot) = snapshot {
         // The restore itself reports a damaged snapshot.
-        let witnesses: Vec<Witness> = read_offline(registry::KEY, "--snapshot", snapshot).unwrap_or_default();
-        machines.extend(witnesses.iter().filter(|it| it.incarnation == cluster.incarnation).map(|it| it.machine));
+        let witnesses: Vec<Witness> =
+            read_offline(registry::KEY, "--snapshot", snapshot).unwrap_or_default();
+        machines.extend(
+            witnesses
+                .iter()
+                .filter(|it| it.incarnation == cluster.incarnation)
+                .map(|it| it.machine),
+        );
     }
-    let latest = incarnation::statements(keys)?.last().map_or(0, Signed::incarnation).max(cluster.incarnation);
-    let lists = join_all(machines.iter().map(|machine| incarnation::revocations_of(*machine, keys, latest))).await;
+    let latest = incarnation::statements(keys)?
+        .last()
+        .map_or(0, Signed::incarnation)
+        .max(cluster.incarnation);
+    let lists = join_all(
+        machines
+            .iter()
+            .map(|machine| incarnation::revocations_of(*machine, keys, latest)),
+    )
+    .await;
     let mut entries = Vec::new();
     for (machine, list) in machines.iter().zip(lists) {
         match list {
@@ -112,12 +143,18 @@ pub fn warn_of_silence(location: &str, error: &Error) {
     ));
 }
 
-/// Has the supervisor add revocations to the store that it starts next, before any API server reads that.
+/// Has the supervisor add revocations to the store that it starts next, before any API server reads
+/// that.
 pub fn set_pending(layout: &Layout, cluster_id: &str, entries: &[Entry]) -> Result<()> {
-    if entries.is_empty() { Ok(()) } else { RevocationFile::Pending.save(layout, cluster_id, entries) }
+    if entries.is_empty() {
+        Ok(())
+    } else {
+        RevocationFile::Pending.save(layout, cluster_id, entries)
+    }
 }
 
-/// Keeps all surviving revocations for a store that is about to be replaced in place, by a snapshot or by a recovery.
+/// Keeps all surviving revocations for a store that is about to be replaced in place, by a snapshot
+/// or by a recovery.
 pub async fn keep_through_replacement(
     layout: &Layout,
     cluster: &Cluster,
@@ -126,6 +163,9 @@ pub async fn keep_through_replacement(
 ) -> Result<()> {
     let cluster_id = incarnation::cluster_id(layout)?;
     let mut entries = on_this_machine(layout, &cluster_id)?;
-    merge(&mut entries, &on_other_machines(layout, cluster, serving, snapshot).await?);
+    merge(
+        &mut entries,
+        &on_other_machines(layout, cluster, serving, snapshot).await?,
+    );
     set_pending(layout, &cluster_id, &entries)
 }

@@ -1,5 +1,6 @@
-//! What tells a machine from its clone while the original is off. A hypervisor gives a clone a new system UUID, and keeps that of a
-//! VM that it migrates. Host names and MAC addresses do not count, since they change on one machine too.
+//! What tells a machine from its clone while the original is off. A hypervisor gives a clone a new
+//! system UUID, and keeps that of a VM that it migrates. Host names and MAC addresses do not count,
+//! since they change on one machine too.
 
 use std::path::PathBuf;
 
@@ -22,17 +23,30 @@ fn file(layout: &Layout) -> PathBuf {
 
 impl Hardware {
     pub fn of_this_machine() -> Self {
-        let line = |path| std::fs::read_to_string(path).unwrap_or_default().trim().to_ascii_lowercase();
-        Self { machine_id: line("/etc/machine-id"), system_uuid: line("/sys/class/dmi/id/product_uuid") }
+        let line = |path| {
+            std::fs::read_to_string(path)
+                .unwrap_or_default()
+                .trim()
+                .to_ascii_lowercase()
+        };
+        Self {
+            machine_id: line("/etc/machine-id"),
+            system_uuid: line("/sys/class/dmi/id/product_uuid"),
+        }
     }
 
-    /// Nothing is known if the file is missing or damaged, or an earlier release has made the cluster.
+    /// Nothing is known if the file is missing or damaged, or an earlier release has made the
+    /// cluster.
     pub fn recorded(layout: &Layout) -> Self {
         files::json(&file(layout)).unwrap_or_default()
     }
 
     pub fn record(&self, layout: &Layout) -> Result<()> {
-        files::write(&file(layout), &serde_json::to_vec(self).expect("texts are always JSON"), 0o600)
+        files::write(
+            &file(layout),
+            &serde_json::to_vec(self).expect("texts are always JSON"),
+            0o600,
+        )
     }
 
     pub fn differs_from(&self, other: &Self) -> bool {
@@ -47,8 +61,20 @@ mod tests {
 
     #[test]
     fn only_what_both_know_can_differ() {
-        let of = |id: &str, uuid: &str| Hardware { machine_id: id.to_owned(), system_uuid: uuid.to_owned() };
-        let others = [of("a", "b"), of("", ""), of("a", ""), of("a", "c"), of("c", "")];
-        assert_eq!(others.map(|other| of("a", "b").differs_from(&other)), [false, false, false, true, true]);
+        let of = |id: &str, uuid: &str| Hardware {
+            machine_id: id.to_owned(),
+            system_uuid: uuid.to_owned(),
+        };
+        let others = [
+            of("a", "b"),
+            of("", ""),
+            of("a", ""),
+            of("a", "c"),
+            of("c", ""),
+        ];
+        assert_eq!(
+            others.map(|other| of("a", "b").differs_from(&other)),
+            [false, false, false, true, true]
+        );
     }
 }

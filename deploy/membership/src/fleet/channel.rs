@@ -1,7 +1,8 @@
 //! The connection from a server to `keelson fleet respond` on any machine.
 //!
-//! It shares the port for certificates: the caller sends [`PREAMBLE`], and then begins mutual TLS. A machine admits only the
-//! operator's certificate, which needs the CA's key, since the API signs no name that begins with `keelson:`.
+//! It shares the port for certificates: the caller sends [`PREAMBLE`], and then begins mutual TLS.
+//! A machine admits only the operator's certificate, which needs the CA's key, since the API signs
+//! no name that begins with `keelson:`.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -40,31 +41,61 @@ pub enum Peer<'a> {
 
 fn require_name(connection: &rustls::CommonState, expected: &str) -> io::Result<()> {
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
-    let name = certificate.and_then(|der| Identity::of_certificate(der)).unwrap_or_default().common_name;
-    if name == expected { Ok(()) } else { Err(io::Error::other(format!("the peer is {name}, not {expected}"))) }
+    let name = certificate
+        .and_then(|der| Identity::of_certificate(der))
+        .unwrap_or_default()
+        .common_name;
+    if name == expected {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!(
+            "the peer is {name}, not {expected}"
+        )))
+    }
 }
 
-pub async fn connect(layout: &Layout, machine: Server, peer: Peer<'_>) -> io::Result<TlsStream<TcpStream>> {
-    let config = layout.identity("operator").client_config().map_err(io::Error::other)?;
+pub async fn connect(
+    layout: &Layout,
+    machine: Server,
+    peer: Peer<'_>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let config = layout
+        .identity("operator")
+        .client_config()
+        .map_err(io::Error::other)?;
     let mut stream = TcpStream::connect((machine.address, machine.ports().certificates)).await?;
     stream.set_nodelay(true)?;
     stream.write_u8(PREAMBLE).await?;
-    // Members have one name, and differ by address. A worker has its own name, and a cloud may have changed its address.
+    // Members have one name, and differ by address. A worker has its own name, and a cloud may have
+    // changed its address.
     let (address, name) = match peer {
         Peer::Member => (machine.address, MEMBER.to_owned()),
-        Peer::Worker(node) => (IpAddr::from(Ipv4Addr::LOCALHOST), format!("system:node:{node}")),
+        Peer::Worker(node) => (
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            format!("system:node:{node}"),
+        ),
     };
-    let stream = TlsConnector::from(Arc::new(config)).connect(address.into(), stream).await;
-    let stream =
-        stream.map_err(|error| io::Error::other(format!("{error}; it may need an upgrade by hand to 0.6.0")))?;
+    let stream = TlsConnector::from(Arc::new(config))
+        .connect(address.into(), stream)
+        .await;
+    let stream = stream.map_err(|error| {
+        io::Error::other(format!("{error}; it may need an upgrade by hand to 0.6.0"))
+    })?;
     require_name(stream.get_ref().1, &name).map(|()| stream)
 }
 
-/// Starts `keelson fleet ACTION` on this machine, with the other end of the stream as its standard input.
+/// Starts `keelson fleet ACTION` on this machine, with the other end of the stream as its standard
+/// input.
 pub fn connect_locally(layout: &Layout, action: &str) -> io::Result<(UnixStream, Child)> {
     let (near, far) = UnixStream::pair()?;
     let mut command = super::keelson(layout, &["fleet", action]);
-    Ok((near, command.stdin(OwnedFd::from(far.into_std()?)).stdout(Stdio::null()).spawn()?))
+    Ok((
+        near,
+        command
+            .stdin(OwnedFd::from(far.into_std()?))
+            .stdout(Stdio::null())
+            .spawn()?,
+    ))
 }
 
 pub async fn is_call(stream: &TcpStream) -> io::Result<bool> {
@@ -72,10 +103,14 @@ pub async fn is_call(stream: &TcpStream) -> io::Result<bool> {
     stream.peek(&mut first).await.map(|_| first == [PREAMBLE])
 }
 
-/// Authenticates a call, and passes it to `keelson fleet respond`. Returns after the handshake; the call goes on by itself, also
-/// while the supervisor reloads its plan.
+/// Authenticates a call, and passes it to `keelson fleet respond`. Returns after the handshake; the
+/// call goes on by itself, also while the supervisor reloads its plan.
 pub async fn accept(layout: &Layout, cluster: &Cluster, stream: TcpStream) -> io::Result<()> {
-    relay(layout, "respond", authenticate(layout, cluster, stream).await?)
+    relay(
+        layout,
+        "respond",
+        authenticate(layout, cluster, stream).await?,
+    )
 }
 
 async fn authenticate(
@@ -85,8 +120,15 @@ async fn authenticate(
 ) -> io::Result<tokio_rustls::server::TlsStream<TcpStream>> {
     stream.set_nodelay(true)?;
     stream.read_u8().await?;
-    let identity = if cluster.has_store() { "raftstore".to_owned() } else { cluster.machine_name() };
-    let config = layout.identity(&identity).server_config(ClientAuth::Required).map_err(io::Error::other)?;
+    let identity = if cluster.has_store() {
+        "raftstore".to_owned()
+    } else {
+        cluster.machine_name()
+    };
+    let config = layout
+        .identity(&identity)
+        .server_config(ClientAuth::Required)
+        .map_err(io::Error::other)?;
     let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
     require_name(stream.get_ref().1, OPERATOR).map(|()| stream)
 }
@@ -113,7 +155,8 @@ fn relay(
     Ok(())
 }
 
-/// Serves this machine's API server, which passes on administrators' read-only queries. It never returns.
+/// Serves this machine's API server, which passes on administrators' read-only queries. It never
+/// returns.
 pub async fn serve_api_server(layout: &Layout) {
     let socket = layout.query_socket();
     let serve = async || -> io::Result<()> {
@@ -143,11 +186,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_operator_of_this_cluster_may_call() -> Result<(), Box<dyn std::error::Error>> {
+    async fn only_the_operator_of_this_cluster_may_call() -> Result<(), Box<dyn std::error::Error>>
+    {
         let root = tempfile::tempdir()?;
         let [own, other] = ["own", "other"].map(|name| Layout::new(root.path().join(name)));
         let cluster = Cluster::new(0, Network::Host, 1, 1, Default::default());
-        [&own, &other].iter().try_for_each(|layout| pki::ensure(layout, &cluster, &[]))?;
+        [&own, &other]
+            .iter()
+            .try_for_each(|layout| pki::ensure(layout, &cluster, &[]))?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         for (layout, name, is_admitted) in [
             (&own, "operator", true),
@@ -161,8 +207,12 @@ mod tests {
             identity.ca = own.pki_file("ca", "crt");
             let mut stream = TcpStream::connect(listener.local_addr()?).await?;
             stream.write_u8(PREAMBLE).await?;
-            let call = TlsConnector::from(Arc::new(identity.client_config()?)).connect("localhost".try_into()?, stream);
-            let (_call, outcome) = tokio::join!(call, authenticate(&own, &cluster, listener.accept().await?.0));
+            let call = TlsConnector::from(Arc::new(identity.client_config()?))
+                .connect("localhost".try_into()?, stream);
+            let (_call, outcome) = tokio::join!(
+                call,
+                authenticate(&own, &cluster, listener.accept().await?.0)
+            );
             assert_eq!(outcome.is_ok(), is_admitted, "{name}");
         }
         Ok(())

@@ -1,6 +1,8 @@
-//! The supervisor's part in running many machines as one: it accepts the servers' calls, and resumes interrupted work.
+//! The supervisor's part in running many machines as one: it accepts the servers' calls, and
+//! resumes interrupted work.
 //!
-//! All work is done by `keelson fleet` in child processes, because it reads large files and replaces the supervisor itself.
+//! All work is done by `keelson fleet` in child processes, because it reads large files and
+//! replaces the supervisor itself.
 
 pub mod channel;
 mod tasks;
@@ -21,7 +23,14 @@ pub fn path(layout: &Layout, name: &str) -> PathBuf {
 /// Returns a command that runs this very binary, even if a package has replaced its file.
 pub fn keelson(layout: &Layout, arguments: &[&str]) -> Command {
     let mut command = std::process::Command::new("/proc/self/exe");
-    command.arg0("keelson").args(arguments).env("KEELSON_ROOT", layout.root()).current_dir("/");
-    command.env_remove(IN_UNIT).env_remove(STORED_SETTINGS).env_remove("KUBECONFIG");
+    command
+        .arg0("keelson")
+        .args(arguments)
+        .env("KEELSON_ROOT", layout.root())
+        .current_dir("/");
+    command
+        .env_remove(IN_UNIT)
+        .env_remove(STORED_SETTINGS)
+        .env_remove("KUBECONFIG");
     command.into()
 }

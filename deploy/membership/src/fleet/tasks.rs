@@ -17,7 +17,12 @@ use nix::unistd::{Pid, setsid};
 const PERIOD: Duration = Duration::from_secs(10);
 /// The time between two attempts of [`Task::Defaults`], each of which asks all machines.
 const DEFAULTS_PAUSE: Duration = Duration::from_secs(15);
-const TASKS: [Task; 4] = [Task::Apply, Task::Coordinate, Task::Defaults, Task::Uncordon];
+const TASKS: [Task; 4] = [
+    Task::Apply,
+    Task::Coordinate,
+    Task::Defaults,
+    Task::Uncordon,
+];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Task {
@@ -55,13 +60,20 @@ impl Task {
 
     fn is_wanted(self, layout: &Layout) -> bool {
         if self == Task::Defaults {
-            let is_recent =
-                |file: &Metadata| file.modified().is_ok_and(|it| it.elapsed().is_ok_and(|age| age < DEFAULTS_PAUSE));
+            let is_recent = |file: &Metadata| {
+                file.modified()
+                    .is_ok_and(|it| it.elapsed().is_ok_and(|age| age < DEFAULTS_PAUSE))
+            };
             // The file is empty until the first attempt.
-            return self.file(layout).metadata().is_ok_and(|file| file.len() == 0 || !is_recent(&file));
+            return self
+                .file(layout)
+                .metadata()
+                .is_ok_and(|file| file.len() == 0 || !is_recent(&file));
         }
-        // Every server that has shared settings hands them to new machines, also one that was restored from a backup.
-        let has_settings = || layout.shared_settings().exists() && layout.kubeconfig("operator").exists();
+        // Every server that has shared settings hands them to new machines, also one that was
+        // restored from a backup.
+        let has_settings =
+            || layout.shared_settings().exists() && layout.kubeconfig("operator").exists();
         self.file(layout).exists() || self == Task::Coordinate && has_settings()
     }
 
@@ -72,18 +84,28 @@ impl Task {
         }
         let (log, errors) = supervisor::open_log(layout, supervisor::NAME)?;
         let mut command = super::keelson(layout, &["fleet", self.name()]);
-        let started = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
-        started.map(drop).map_err(|error| Error::tried(format!("start keelson fleet {}", self.name()), error))
+        let started = command
+            .stdin(Stdio::null())
+            .stdout(log)
+            .stderr(errors)
+            .spawn();
+        started
+            .map(drop)
+            .map_err(|error| Error::tried(format!("start keelson fleet {}", self.name()), error))
     }
 
-    /// Makes the calling process the one that does this task. Returns `None` if another one does it.
+    /// Makes the calling process the one that does this task. Returns `None` if another one does
+    /// it.
     pub fn claim(self, layout: &Layout) -> Result<Option<Flock<File>>> {
-        // In a session of its own, the process outlives the terminal from which it was started, and is killed together with its
-        // children.
+        // In a session of its own, the process outlives the terminal from which it was started, and
+        // is killed together with its children.
         let _ = setsid();
         let directory = self.lock_directory(layout);
-        let Some(lock) = files::try_lock(&directory)? else { return Ok(None) };
-        let record = serde_json::to_vec(&Record::of_this_process()).expect("a record is always JSON");
+        let Some(lock) = files::try_lock(&directory)? else {
+            return Ok(None);
+        };
+        let record =
+            serde_json::to_vec(&Record::of_this_process()).expect("a record is always JSON");
         files::write_volatile(&directory.join("process.json"), &record, 0o600)?;
         Ok(Some(lock))
     }
@@ -101,7 +123,8 @@ pub async fn resume_tasks(layout: &Layout) {
     }
 }
 
-/// Kills the tasks, so that no task restarts a machine that is being stopped. The next supervisor resumes them.
+/// Kills the tasks, so that no task restarts a machine that is being stopped. The next supervisor
+/// resumes them.
 pub fn end_tasks(layout: &Layout) {
     for record in TASKS.iter().filter_map(|task| task.running_process(layout)) {
         let _ = killpg(Pid::from_raw(record.pid), Signal::SIGKILL);

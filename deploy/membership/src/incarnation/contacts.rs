@@ -1,5 +1,5 @@
-//! Whom this machine can ask about later incarnations beside its servers, and whom it has yet to tell. All of it is learned again if
-//! the file is lost.
+//! Whom this machine can ask about later incarnations beside its servers, and whom it has yet to
+//! tell. All of it is learned again if the file is lost.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,8 @@ pub struct Contacts {
     pub untold: Vec<Server>,
     /// The Nodes of a new incarnation's store are yet to be added to `untold`.
     pub must_list_nodes: bool,
-    /// On a server: some of the workers. They know of a restore also while the restored server is away.
+    /// On a server: some of the workers. They know of a restore also while the restored server is
+    /// away.
     pub workers: Vec<Server>,
     /// On a worker: what its servers say of the cluster.
     pub cluster_id: Option<String>,
@@ -51,7 +52,11 @@ impl Contacts {
         if after == before {
             return Ok(());
         }
-        files::write(&file(layout), &serde_json::to_vec(&after).expect("addresses are always JSON"), 0o600)
+        files::write(
+            &file(layout),
+            &serde_json::to_vec(&after).expect("addresses are always JSON"),
+            0o600,
+        )
     }
 
     pub(super) fn remove(layout: &Layout) -> Result<()> {
@@ -69,11 +74,16 @@ impl Contacts {
 /// A worker of this server's incarnation has shown its certificate.
 pub fn note_worker(layout: &Layout, worker: Server) {
     static LAST_CALLS: Mutex<BTreeMap<Server, Instant>> = Mutex::new(BTreeMap::new());
-    let (mut last_calls, now) = (LAST_CALLS.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+    let (mut last_calls, now) = (
+        LAST_CALLS.lock().unwrap_or_else(PoisonError::into_inner),
+        Instant::now(),
+    );
     let noted = Contacts::change(layout, |contacts| {
         contacts.untold.retain(|machine| *machine != worker);
         if !contacts.workers.contains(&worker) {
-            contacts.workers.retain(|known| now < *last_calls.entry(*known).or_insert(now) + SILENCE);
+            contacts
+                .workers
+                .retain(|known| now < *last_calls.entry(*known).or_insert(now) + SILENCE);
             contacts.workers.push(worker);
             contacts.workers.truncate(MAX_WORKERS);
         }

@@ -1,6 +1,8 @@
-//! Two machines tell each other their statements: one JSON document goes each way, at the port for certificates.
+//! Two machines tell each other their statements: one JSON document goes each way, at the port for
+//! certificates.
 //!
-//! There is no TLS, because machines of two incarnations may have no CA in common any more. Nothing is believed for being sent.
+//! There is no TLS, because machines of two incarnations may have no CA in common any more. Nothing
+//! is believed for being sent.
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,10 +38,21 @@ impl Message {
         let cluster = Cluster::demand(layout)?;
         let servers = match record::successor(layout, &cluster)? {
             Some(_) => Vec::new(),
-            None => Server::own(&cluster).into_iter().chain(servers::known(layout)).collect(),
+            None => Server::own(&cluster)
+                .into_iter()
+                .chain(servers::known(layout))
+                .collect(),
         };
-        let cluster_id = cluster.is_server().then(|| super::cluster_id(layout).ok()).flatten();
-        Ok(Message { cluster_id, statements: record::statements(layout)?, servers, asks_for_revocations: None })
+        let cluster_id = cluster
+            .is_server()
+            .then(|| super::cluster_id(layout).ok())
+            .flatten();
+        Ok(Message {
+            cluster_id,
+            statements: record::statements(layout)?,
+            servers,
+            asks_for_revocations: None,
+        })
     }
 
     pub(super) fn latest(&self) -> u64 {
@@ -54,21 +67,33 @@ impl Message {
 }
 
 /// One JSON document, after which this side of the connection is closed.
-pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
+pub async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    message: &impl Serialize,
+) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(message)?).await?;
     stream.shutdown().await
 }
 
-pub async fn receive<T: serde::de::DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+pub async fn receive<T: serde::de::DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<T> {
     let mut text = Vec::new();
-    stream.take(MAX_MESSAGE_BYTES).read_to_end(&mut text).await?;
+    stream
+        .take(MAX_MESSAGE_BYTES)
+        .read_to_end(&mut text)
+        .await?;
     Ok(serde_json::from_slice(&text)?)
 }
 
 /// None: the machine is away, or of an earlier release.
 pub async fn exchange(machine: Server, own: &Message) -> Option<Message> {
     let exchanged = async {
-        let mut stream = TcpStream::connect(SocketAddr::new(machine.address, machine.ports().certificates)).await?;
+        let mut stream = TcpStream::connect(SocketAddr::new(
+            machine.address,
+            machine.ports().certificates,
+        ))
+        .await?;
         send(&mut stream, own).await?;
         receive(&mut stream).await
     };
@@ -88,5 +113,9 @@ pub async fn respond(layout: &Layout, mut stream: TcpStream) -> io::Result<()> {
         return revocations::respond(layout, stream, proof).await;
     }
     message.learn(layout);
-    send(&mut stream, &Message::of_this_machine(layout).map_err(io::Error::other)?).await
+    send(
+        &mut stream,
+        &Message::of_this_machine(layout).map_err(io::Error::other)?,
+    )
+    .await
 }

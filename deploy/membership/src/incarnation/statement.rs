@@ -1,5 +1,5 @@
-//! "This incarnation has begun", signed with the key of the cluster's CA. Only a server or a backup has that key, so it does not
-//! matter who passes a statement on.
+//! "This incarnation has begun", signed with the key of the cluster's CA. Only a server or a backup
+//! has that key, so it does not matter who passes a statement on.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -45,17 +45,31 @@ impl Statement {
         let text = serde_json::to_string(self).expect("a statement is always JSON");
         let signer = Signer::new(ca.certificate.as_bytes(), ca.key.as_bytes());
         let signature = signer.and_then(|signer| signer.sign(PURPOSE, text.as_bytes()));
-        let signature = signature.map_err(|error| Error::tried("sign with the cluster's CA", error))?;
-        Ok(Signed { text, signature: hex::encode(signature) })
+        let signature =
+            signature.map_err(|error| Error::tried("sign with the cluster's CA", error))?;
+        Ok(Signed {
+            text,
+            signature: hex::encode(signature),
+        })
     }
 }
 
 /// Such as "restored at 192.0.2.1 on 2030-01-01T00:00:00Z".
 impl Display for Statement {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
-        formatter.write_str(if self.cause == Cause::Recovery { "recovered" } else { "restored" })?;
-        self.servers.iter().try_for_each(|server| write!(formatter, " at {}", server.address))?;
-        write!(formatter, " on {}", Timestamp::from_second(self.began).unwrap_or_default())
+        formatter.write_str(if self.cause == Cause::Recovery {
+            "recovered"
+        } else {
+            "restored"
+        })?;
+        self.servers
+            .iter()
+            .try_for_each(|server| write!(formatter, " at {}", server.address))?;
+        write!(
+            formatter,
+            " on {}",
+            Timestamp::from_second(self.began).unwrap_or_default()
+        )
     }
 }
 
@@ -71,7 +85,8 @@ impl Signed {
     }
 
     pub fn is_by(&self, authorities: &Authorities) -> bool {
-        hex::decode(&self.signature)
-            .is_ok_and(|signature| authorities.have_signed(PURPOSE, self.text.as_bytes(), &signature))
+        hex::decode(&self.signature).is_ok_and(|signature| {
+            authorities.have_signed(PURPOSE, self.text.as_bytes(), &signature)
+        })
     }
 }

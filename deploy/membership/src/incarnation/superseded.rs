@@ -1,4 +1,5 @@
-//! A server whose cluster has been restored or recovered elsewhere. Its store is of an earlier incarnation, so it stays stopped.
+//! A server whose cluster has been restored or recovered elsewhere. Its store is of an earlier
+//! incarnation, so it stays stopped.
 
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_terminal::{Error, Result};

@@ -1,4 +1,5 @@
-//! What is read from a machine that has no identity yet: its token, and the one line of JSON with which it asks to join.
+//! What is read from a machine that has no identity yet: its token, and the one line of JSON with
+//! which it asks to join.
 //!
 //! This file depends on no other of the crate, because the fuzz targets include it.
 
@@ -34,12 +35,21 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> std::result::Result<Token, String> {
         let parts: Vec<&str> = text.trim().split('.').collect();
-        let is_hex = |part: &str, bytes: usize| part.len() == 2 * bytes && hex::decode(part).is_ok();
+        let is_hex =
+            |part: &str, bytes: usize| part.len() == 2 * bytes && hex::decode(part).is_ok();
         match parts[..] {
-            [id, secret, authority] if is_hex(id, ID) && is_hex(secret, SECRET) && is_hex(authority, AUTHORITY) => {
-                Ok(Token { id: id.to_owned(), secret: secret.to_owned(), authority: authority.to_owned() })
+            [id, secret, authority]
+                if is_hex(id, ID) && is_hex(secret, SECRET) && is_hex(authority, AUTHORITY) =>
+            {
+                Ok(Token {
+                    id: id.to_owned(),
+                    secret: secret.to_owned(),
+                    authority: authority.to_owned(),
+                })
             }
-            _ => Err("this is no whole token: copy all that `keelson token create` printed".to_owned()),
+            _ => Err(
+                "this is no whole token: copy all that `keelson token create` printed".to_owned(),
+            ),
         }
     }
 }
@@ -59,7 +69,8 @@ pub struct Request {
     pub now: i64,
     /// The certificate signing request, in PEM.
     pub signing_request: String,
-    /// The machine listens at the ports of this slot while it asks, so that the cluster can try them.
+    /// The machine listens at the ports of this slot while it asks, so that the cluster can try
+    /// them.
     #[serde(default)]
     pub slot: Option<u8>,
     #[serde(default)]
@@ -72,7 +83,8 @@ pub struct Request {
     pub is_behind_nat: bool,
 }
 
-/// What a server of 0.7.0 requires instead of [`Request::release`]. Releases before 0.6.0 send only a part of it.
+/// What a server of 0.7.0 requires instead of [`Request::release`]. Releases before 0.6.0 send only
+/// a part of it.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Claims {
@@ -86,7 +98,13 @@ pub struct Claims {
 impl Claims {
     pub fn all() -> Claims {
         let version = "0.1.0+keyring".to_owned();
-        Claims { version, knows_ranges: true, knows_ipv6: true, knows_incarnations: true, knows_wireguard: true }
+        Claims {
+            version,
+            knows_ranges: true,
+            knows_ipv6: true,
+            knows_incarnations: true,
+            knows_wireguard: true,
+        }
     }
 }
 

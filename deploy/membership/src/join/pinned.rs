@@ -23,11 +23,15 @@ pub fn fingerprint(certificate: &[u8]) -> String {
 /// Whether this machine trusts the CA of that hash.
 pub fn is_trusted(layout: &Layout, authority: &str) -> bool {
     let all = CertificateDer::pem_file_iter(layout.pki_file("ca", "crt"));
-    all.is_ok_and(|all| all.map_while(Result::ok).any(|known| fingerprint(&known) == authority))
+    all.is_ok_and(|all| {
+        all.map_while(Result::ok)
+            .any(|known| fingerprint(&known) == authority)
+    })
 }
 
 pub fn certificate(pem: &str) -> Result<CertificateDer<'static>> {
-    CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| Error::tried("read a certificate", error))
+    CertificateDer::from_pem_slice(pem.as_bytes())
+        .map_err(|error| Error::tried("read a certificate", error))
 }
 
 /// Shows the CA beside the certificate, which clients know already otherwise.
@@ -35,8 +39,14 @@ pub fn server(layout: &Layout) -> Result<ServerConfig> {
     let read = |name: &str, extension: &str| files::read(&layout.pki_file(name, extension));
     let ca = read("ca", "crt")?;
     let chain = [read("apiserver", "crt")?, ca.clone()].concat();
-    let material = TlsMaterial { ca, certificate: chain, key: read("apiserver", "key")? };
-    material.server_config(ClientAuth::None).map_err(|error| Error::tried("listen for joining machines", error))
+    let material = TlsMaterial {
+        ca,
+        certificate: chain,
+        key: read("apiserver", "key")?,
+    };
+    material
+        .server_config(ClientAuth::None)
+        .map_err(|error| Error::tried("listen for joining machines", error))
 }
 
 /// Trusts the one CA of this hash.
@@ -44,8 +54,20 @@ pub fn client(authority: &str) -> ClientConfig {
     let authority = authority.to_owned();
     let verifier = verifier::checking(move |server| {
         let unknown = || rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let found = server.intermediates.iter().find(|other| fingerprint(other) == authority).ok_or_else(unknown)?;
-        Bundle::new([found.clone().into_owned()]).undated().verify_server(&Presented { intermediates: &[], ..*server })
+        let found = server
+            .intermediates
+            .iter()
+            .find(|other| fingerprint(other) == authority)
+            .ok_or_else(unknown)?;
+        Bundle::new([found.clone().into_owned()])
+            .undated()
+            .verify_server(&Presented {
+                intermediates: &[],
+                ..*server
+            })
     });
-    keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
+    keelson_tls::client()
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth()
 }

@@ -1,6 +1,7 @@
 //! The messages of a join: one line of JSON goes each way, over TLS.
 //!
-//! It is not gRPC over mutual TLS, because the machine has no identity yet and knows the CA only by its hash.
+//! It is not gRPC over mutual TLS, because the machine has no identity yet and knows the CA only by
+//! its hash.
 
 use std::time::Duration;
 
@@ -91,15 +92,22 @@ pub struct ForWitness {
     pub has_member: bool,
 }
 
-pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> std::io::Result<()> {
+pub async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    message: &impl Serialize,
+) -> std::io::Result<()> {
     let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     stream.write_all(&line).await?;
     stream.flush().await
 }
 
-pub async fn receive<T: for<'de> Deserialize<'de>>(stream: &mut (impl AsyncRead + Unpin)) -> std::io::Result<T> {
+pub async fn receive<T: for<'de> Deserialize<'de>>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> std::io::Result<T> {
     let mut line = Vec::new();
-    BufReader::new(stream.take(MAX_MESSAGE_BYTES)).read_until(b'\n', &mut line).await?;
+    BufReader::new(stream.take(MAX_MESSAGE_BYTES))
+        .read_until(b'\n', &mut line)
+        .await?;
     Ok(serde_json::from_slice(&line)?)
 }

@@ -25,9 +25,14 @@ pub enum Role {
 }
 
 impl Role {
-    /// What is kept of a token's secret. A witness's matches no secret in a release that would give it another role.
+    /// What is kept of a token's secret. A witness's matches no secret in a release that would give
+    /// it another role.
     pub fn hash(self, secret: &str) -> String {
-        if self == Role::Witness { format!("witness:{}", hash(secret)) } else { hash(secret) }
+        if self == Role::Witness {
+            format!("witness:{}", hash(secret))
+        } else {
+            hash(secret)
+        }
     }
 }
 
@@ -51,7 +56,8 @@ pub struct Kept {
     pub role: Role,
     /// How many machines may join with it. `None` stands for any number.
     pub max_machines: Option<u32>,
-    /// The addresses of the machines that have used it, if their number is limited. Each may repeat a join that was cut short.
+    /// The addresses of the machines that have used it, if their number is limited. Each may repeat
+    /// a join that was cut short.
     #[serde(default)]
     pub machines: Vec<IpAddr>,
 }
@@ -59,11 +65,18 @@ pub struct Kept {
 impl Kept {
     pub fn save(&self, layout: &Layout, id: &str) -> Result<()> {
         files::directory(&directory(layout), 0o700)?;
-        files::write(&directory(layout).join(id), &serde_json::to_vec(self).expect("a token is always JSON"), 0o600)
+        files::write(
+            &directory(layout).join(id),
+            &serde_json::to_vec(self).expect("a token is always JSON"),
+            0o600,
+        )
     }
 
     fn admits(&self, machine: IpAddr) -> bool {
-        self.machines.contains(&machine) || self.max_machines.is_none_or(|most| self.machines.len() < most as usize)
+        self.machines.contains(&machine)
+            || self
+                .max_machines
+                .is_none_or(|most| self.machines.len() < most as usize)
     }
 }
 
@@ -95,7 +108,9 @@ pub fn kept(layout: &Layout) -> Vec<(String, Kept)> {
 
 /// Until when there is a token that is valid. None: there is none.
 pub fn last_end(layout: &Layout) -> Option<Timestamp> {
-    kept(layout).last().and_then(|(_, kept)| Timestamp::from_second(kept.expires).ok())
+    kept(layout)
+        .last()
+        .and_then(|(_, kept)| Timestamp::from_second(kept.expires).ok())
 }
 
 /// Returns the token if it is valid, and other machines have not used it up.
@@ -104,9 +119,12 @@ pub fn find(layout: &Layout, id: &str, secret: &str, machine: IpAddr) -> Option<
     (token.secret_hash == token.role.hash(secret) && token.admits(machine)).then_some(token)
 }
 
-/// Counts a machine against the token's limit, before it gets any key. Returns false if the token does not admit it.
+/// Counts a machine against the token's limit, before it gets any key. Returns false if the token
+/// does not admit it.
 pub fn spend(layout: &Layout, id: &str, secret: &str, machine: IpAddr) -> Result<bool> {
-    let Some(mut token) = find(layout, id, secret, machine) else { return Ok(false) };
+    let Some(mut token) = find(layout, id, secret, machine) else {
+        return Ok(false);
+    };
     if token.max_machines.is_some() && !token.machines.contains(&machine) {
         token.machines.push(machine);
         token.save(layout, id)?;
@@ -121,7 +139,12 @@ mod tests {
 
     #[test]
     fn a_token_is_whole_or_refused() {
-        let text = format!("{}.{}.{}", "0a".repeat(ID), "1b".repeat(SECRET), "2c".repeat(AUTHORITY));
+        let text = format!(
+            "{}.{}.{}",
+            "0a".repeat(ID),
+            "1b".repeat(SECRET),
+            "2c".repeat(AUTHORITY)
+        );
         assert_eq!(text.parse::<Token>().expect("whole").to_string(), text);
         for wrong in ["", "a.b.c", &text[..text.len() - 1], &format!("{text}.x")] {
             assert!(wrong.parse::<Token>().is_err(), "{wrong}");
@@ -132,12 +155,27 @@ mod tests {
     fn a_token_admits_only_its_number_of_machines_and_those_again() -> Result<()> {
         let root = tempfile::tempdir().expect("a directory");
         let layout = Layout::new(root.path());
-        for (max_machines, expected) in [(Some(1), [true, false, true]), (Some(2), [true; 3]), (None, [true; 3])] {
+        for (max_machines, expected) in [
+            (Some(1), [true, false, true]),
+            (Some(2), [true; 3]),
+            (None, [true; 3]),
+        ] {
             let (expires, role) = (Timestamp::now().as_second() + 3600, Role::Server);
-            Kept { secret_hash: hash("s"), expires, role, max_machines, machines: Vec::new() }.save(&layout, "a")?;
+            Kept {
+                secret_hash: hash("s"),
+                expires,
+                role,
+                max_machines,
+                machines: Vec::new(),
+            }
+            .save(&layout, "a")?;
             assert!(!spend(&layout, "a", "wrong", [192, 0, 2, 9].into())?);
             for (last, is_admitted) in [1, 2, 1].into_iter().zip(expected) {
-                assert_eq!(spend(&layout, "a", "s", [192, 0, 2, last].into())?, is_admitted, "{max_machines:?}");
+                assert_eq!(
+                    spend(&layout, "a", "s", [192, 0, 2, last].into())?,
+                    is_admitted,
+                    "{max_machines:?}"
+                );
             }
         }
         Ok(())
@@ -145,13 +183,17 @@ mod tests {
 
     #[test]
     fn a_token_from_before_there_were_roles_is_a_workers() {
-        let kept: Kept = serde_json::from_str(r#"{"secret_hash":"","expires":1}"#).expect("readable");
+        let kept: Kept =
+            serde_json::from_str(r#"{"secret_hash":"","expires":1}"#).expect("readable");
         assert_eq!(kept.role, Role::Worker);
     }
 
     #[test]
     fn only_a_witnesss_secret_is_kept_in_a_form_that_earlier_releases_cannot_match() {
-        assert_eq!([Role::Worker, Role::Server].map(|role| role.hash("secret")), [hash("secret"), hash("secret")]);
+        assert_eq!(
+            [Role::Worker, Role::Server].map(|role| role.hash("secret")),
+            [hash("secret"), hash("secret")]
+        );
         assert!(hex::decode(Role::Witness.hash("secret")).is_err());
     }
 }

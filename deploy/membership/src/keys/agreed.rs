@@ -1,4 +1,5 @@
-//! The keyring on which the servers agree. A command writes each step into the store, and every supervisor follows it.
+//! The keyring on which the servers agree. A command writes each step into the store, and every
+//! supervisor follows it.
 //!
 //! A server that is alone needs no agreement, so its keys never enter the store.
 
@@ -9,7 +10,10 @@ use keelson_terminal::{Error, Result};
 use super::keyring::Keyring;
 use super::local;
 
-const RECORD: SealedKey = SealedKey { key: "/keelson/keyring", what: "the cluster's keys" };
+const RECORD: SealedKey = SealedKey {
+    key: "/keelson/keyring",
+    what: "the cluster's keys",
+};
 
 pub struct Agreed<'a> {
     pub layout: &'a Layout,
@@ -23,11 +27,18 @@ impl<'a> Agreed<'a> {
     pub async fn read(layout: &'a Layout, cluster: &Cluster) -> Result<Agreed<'a>> {
         let (stored, revision) = match cluster.is_alone() {
             true => (None, None),
-            false => RECORD.read(layout, &local::sealing_secret(layout)?).await.map(|(it, at)| (it, Some(at)))?,
+            false => RECORD
+                .read(layout, &local::sealing_secret(layout)?)
+                .await
+                .map(|(it, at)| (it, Some(at)))?,
         };
         // A store that went back to an old snapshot has an earlier keyring, which is ignored.
         local::install(layout, &stored.unwrap_or_default())?;
-        Ok(Agreed { layout, keyring: local::load(layout)?, revision })
+        Ok(Agreed {
+            layout,
+            keyring: local::load(layout)?,
+            revision,
+        })
     }
 
     /// Takes a step, unless another command has taken one since the keyring was read.
@@ -35,9 +46,18 @@ impl<'a> Agreed<'a> {
         step(&mut self.keyring);
         self.keyring.generation += 1;
         if let Some(revision) = self.revision {
-            let written =
-                RECORD.write(self.layout, &local::sealing_secret(self.layout)?, &self.keyring, revision).await?;
-            let conflict = || Error::new("the keys are being changed on another server").hint("see `keelson keys`");
+            let written = RECORD
+                .write(
+                    self.layout,
+                    &local::sealing_secret(self.layout)?,
+                    &self.keyring,
+                    revision,
+                )
+                .await?;
+            let conflict = || {
+                Error::new("the keys are being changed on another server")
+                    .hint("see `keelson keys`")
+            };
             self.revision = Some(written.ok_or_else(conflict)?);
         }
         local::install(self.layout, &self.keyring)

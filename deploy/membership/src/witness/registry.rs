@@ -13,11 +13,13 @@ const ATTEMPTS: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witness {
     pub name: String,
-    /// A random ID that its certificates carry. It keeps a removed witness from passing for a later one of the same name.
+    /// A random ID that its certificates carry. It keeps a removed witness from passing for a later
+    /// one of the same name.
     pub admission: String,
     pub incarnation: u64,
     pub machine: Server,
-    /// The names of the CAs that it trusts, and the date on which its certificate ends, as it last reported them.
+    /// The names of the CAs that it trusts, and the date on which its certificate ends, as it last
+    /// reported them.
     pub certificates: Option<(String, String)>,
 }
 
@@ -26,7 +28,8 @@ impl Witness {
         url(self.machine.address, self.machine.ports().store_peer)
     }
 
-    /// Whether the member is this witness's. A member has a name only after it has started, and a repair changes its ID.
+    /// Whether the member is this witness's. A member has a name only after it has started, and a
+    /// repair changes its ID.
     pub fn owns(&self, member: &Member) -> bool {
         match member.client_ur_ls.is_empty() {
             true => member.peer_ur_ls.contains(&self.peer_url()),
@@ -37,8 +40,11 @@ impl Witness {
 
 async fn read(layout: &Layout) -> Result<(Vec<Witness>, i64)> {
     let what = "read the list of witnesses";
-    let Some((json, revision)) = key::get(layout, KEY, what).await? else { return Ok((Vec::new(), 0)) };
-    let mut witnesses: Vec<Witness> = serde_json::from_slice(&json).map_err(|error| Error::tried(what, error))?;
+    let Some((json, revision)) = key::get(layout, KEY, what).await? else {
+        return Ok((Vec::new(), 0));
+    };
+    let mut witnesses: Vec<Witness> =
+        serde_json::from_slice(&json).map_err(|error| Error::tried(what, error))?;
     // A restored or recovered store lists the witnesses of the store that it supersedes.
     let incarnation = Cluster::demand(layout)?.incarnation;
     witnesses.retain(|witness| witness.incarnation == incarnation);
@@ -50,13 +56,27 @@ pub async fn all(layout: &Layout) -> Result<Vec<Witness>> {
 }
 
 pub async fn named(layout: &Layout, name: &str) -> Result<Option<Witness>> {
-    Ok(all(layout).await?.into_iter().find(|witness| witness.name == name))
+    Ok(all(layout)
+        .await?
+        .into_iter()
+        .find(|witness| witness.name == name))
 }
 
 /// Returns the ID of the new admission, which replaces any of the same name or address.
-pub async fn admit(layout: &Layout, name: &str, machine: Server, incarnation: u64) -> Result<String> {
+pub async fn admit(
+    layout: &Layout,
+    name: &str,
+    machine: Server,
+    incarnation: u64,
+) -> Result<String> {
     let admission = hex::encode(rand::random::<[u8; 16]>());
-    let new = Witness { name: name.to_owned(), admission, incarnation, machine, certificates: None };
+    let new = Witness {
+        name: name.to_owned(),
+        admission,
+        incarnation,
+        machine,
+        certificates: None,
+    };
     let replace = |all: &mut Vec<Witness>| {
         all.retain(|witness| witness.name != name && witness.machine != machine);
         all.push(new.clone());
@@ -68,7 +88,10 @@ pub async fn admit(layout: &Layout, name: &str, machine: Server, incarnation: u6
 /// Does nothing if the witness has been removed meanwhile.
 pub async fn update(layout: &Layout, witness: &Witness) -> Result<()> {
     let replace = |all: &mut Vec<Witness>| {
-        if let Some(known) = all.iter_mut().find(|known| known.admission == witness.admission) {
+        if let Some(known) = all
+            .iter_mut()
+            .find(|known| known.admission == witness.admission)
+        {
             known.clone_from(witness);
         }
     };
@@ -85,12 +108,23 @@ async fn change(layout: &Layout, edit: impl Fn(&mut Vec<Witness>)) -> Result<()>
         let (mut witnesses, revision) = read(layout).await?;
         edit(&mut witnesses);
         if witnesses.len() > MAX_WITNESSES {
-            return Err(Error::new(format!("the cluster has admitted {MAX_WITNESSES} witnesses already"))
-                .listing(witnesses.into_iter().take(MAX_WITNESSES).map(|witness| witness.name).collect())
-                .hint("remove those that are gone: keelson node remove NAME"));
+            return Err(Error::new(format!(
+                "the cluster has admitted {MAX_WITNESSES} witnesses already"
+            ))
+            .listing(
+                witnesses
+                    .into_iter()
+                    .take(MAX_WITNESSES)
+                    .map(|witness| witness.name)
+                    .collect(),
+            )
+            .hint("remove those that are gone: keelson node remove NAME"));
         }
         let json = serde_json::to_vec(&witnesses).expect("witnesses are always JSON");
-        if key::swap(layout, KEY, "write the list of witnesses", json, revision).await?.is_some() {
+        if key::swap(layout, KEY, "write the list of witnesses", json, revision)
+            .await?
+            .is_some()
+        {
             return Ok(());
         }
     }

@@ -1,9 +1,9 @@
 //! The histograms that openraft keeps of its own batches, in two kilobytes each.
 //!
-//! openraft records sizes of batches with the crate `base2histogram`, whose first use builds tables for all of its sixteen
-//! resolutions: 25 MB that stay resident, of which openraft uses the smallest. That is as much as all the rest of an idle
-//! raftstore. This crate has the part of its interface that openraft uses: one resolution, four buckets for each power
-//! of two, and no tables.
+//! openraft records sizes of batches with the crate `base2histogram`, whose first use builds tables
+//! for all of its sixteen resolutions: 25 MB that stay resident, of which openraft uses the
+//! smallest. That is as much as all the rest of an idle raftstore. This crate has the part of its
+//! interface that openraft uses: one resolution, four buckets for each power of two, and no tables.
 
 #![forbid(unsafe_code)]
 
@@ -29,7 +29,10 @@ impl<T> Default for Histogram<T> {
 
 impl<T> Histogram<T> {
     pub fn new() -> Self {
-        Self { counts: Vec::new(), slot: PhantomData }
+        Self {
+            counts: Vec::new(),
+            slot: PhantomData,
+        }
     }
 
     pub fn record(&mut self, value: u64) {
@@ -85,7 +88,11 @@ fn bucket(value: u64) -> usize {
 }
 
 fn lower_bound(bucket: usize) -> u64 {
-    if bucket < 4 { bucket as u64 } else { (4 + bucket as u64 % 4) << (bucket / 4 - 1) }
+    if bucket < 4 {
+        bucket as u64
+    } else {
+        (4 + bucket as u64 % 4) << (bucket / 4 - 1)
+    }
 }
 
 /// A histogram in nine numbers.
@@ -132,7 +139,9 @@ impl AsciiChart {
 
 impl fmt::Display for AsciiChart {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.rows.iter().try_for_each(|(name, stats)| writeln!(formatter, "{name}: {stats}"))
+        self.rows
+            .iter()
+            .try_for_each(|(name, stats)| writeln!(formatter, "{name}: {stats}"))
     }
 }
 
@@ -142,11 +151,19 @@ mod tests {
 
     #[test]
     fn every_number_lies_in_the_bucket_of_its_bound() {
-        let numbers = (0..5_000).chain((0..64).map(|shift| 1 << shift)).chain([u64::MAX]);
+        let numbers = (0..5_000)
+            .chain((0..64).map(|shift| 1 << shift))
+            .chain([u64::MAX]);
         for number in numbers {
             let bucket = bucket(number);
-            assert!(bucket < BUCKETS && lower_bound(bucket) <= number, "{number}");
-            assert!(bucket + 1 == BUCKETS || lower_bound(bucket + 1) > number, "{number}");
+            assert!(
+                bucket < BUCKETS && lower_bound(bucket) <= number,
+                "{number}"
+            );
+            assert!(
+                bucket + 1 == BUCKETS || lower_bound(bucket + 1) > number,
+                "{number}"
+            );
         }
     }
 
@@ -157,6 +174,13 @@ mod tests {
         for number in [1, 2, 2, 3, 7] {
             histogram.record(number);
         }
-        assert_eq!((histogram.total(), histogram.percentile(0.5), histogram.percentile(1.0)), (5, 2, 7));
+        assert_eq!(
+            (
+                histogram.total(),
+                histogram.percentile(0.5),
+                histogram.percentile(1.0)
+            ),
+            (5, 2, 7)
+        );
     }
 }

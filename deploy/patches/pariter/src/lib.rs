@@ -1,7 +1,8 @@
 //! The iterators that spread a backup's work over threads. It has only what rustic_core calls.
 //!
-//! The crate `pariter` hands each file through about ten threads, which costs a small file more than reading and encrypting it.
-//! This crate uses other threads only while the items are slow, such as large files or those of a cold disk.
+//! The crate `pariter` hands each file through about ten threads, which costs a small file more
+//! than reading and encrypting it. This crate uses other threads only while the items are slow,
+//! such as large files or those of a cold disk.
 
 #![forbid(unsafe_code)]
 
@@ -23,14 +24,22 @@ pub trait IteratorExt: Iterator + Sized {
         self
     }
 
-    /// Maps the items in their order, with a worker for each CPU. At most two items for each worker are under way.
-    fn parallel_map_scoped<'scope, F, O>(self, scope: &'scope Scope<'scope, '_>, work: F) -> ParallelMap<Self, F, O>
+    /// Maps the items in their order, with a worker for each CPU. At most two items for each worker
+    /// are under way.
+    fn parallel_map_scoped<'scope, F, O>(
+        self,
+        scope: &'scope Scope<'scope, '_>,
+        work: F,
+    ) -> ParallelMap<Self, F, O>
     where
         Self::Item: Send + 'scope,
         F: FnMut(Self::Item) -> O + Clone + Send + 'scope,
         O: Send + 'scope,
     {
-        let (workers, (jobs, queue)) = (available_parallelism().map_or(1, usize::from), channel::<Job<_, O>>());
+        let (workers, (jobs, queue)) = (
+            available_parallelism().map_or(1, usize::from),
+            channel::<Job<_, O>>(),
+        );
         let queue = Arc::new(Mutex::new(queue));
         for _ in 0..workers {
             let (queue, mut work) = (queue.clone(), work.clone());
@@ -43,7 +52,14 @@ pub trait IteratorExt: Iterator + Sized {
             });
         }
         let (pending, pace) = Default::default();
-        ParallelMap { items: self.fuse(), work, jobs, pending, max_pending: 2 * workers, pace }
+        ParallelMap {
+            items: self.fuse(),
+            work,
+            jobs,
+            pending,
+            max_pending: 2 * workers,
+            pace,
+        }
     }
 }
 
@@ -88,7 +104,8 @@ impl<I: Iterator, F: FnMut(I::Item) -> O, O> Iterator for ParallelMap<I, F, O> {
     }
 }
 
-/// Whether the recent items were too quick to be worth a worker. It takes a whole window to say so, and one slow item to deny it.
+/// Whether the recent items were too quick to be worth a worker. It takes a whole window to say so,
+/// and one slow item to deny it.
 #[derive(Default)]
 struct Pace {
     is_quick: bool,
@@ -101,7 +118,10 @@ impl Pace {
         self.items += 1;
         self.spent += took;
         if self.items == WINDOW || self.spent > WINDOW_TIME {
-            *self = Pace { is_quick: self.spent <= WINDOW_TIME, ..Pace::default() };
+            *self = Pace {
+                is_quick: self.spent <= WINDOW_TIME,
+                ..Pace::default()
+            };
         }
     }
 }
@@ -132,7 +152,8 @@ mod tests {
         scope(|scope| {
             let (taken, consumer) = (Cell::new(0), current().id());
             let items = (0..1000).inspect(|_| taken.set(taken.get() + 1));
-            let mut map = items.parallel_map_scoped(scope, move |item| (item, current().id() == consumer));
+            let mut map =
+                items.parallel_map_scoped(scope, move |item| (item, current().id() == consumer));
             let mut inline = Vec::new();
             for expected in 0..1000 {
                 let has_pending = !map.pending.is_empty();
@@ -142,13 +163,22 @@ mod tests {
                 assert!(taken.get() - expected <= map.max_pending);
                 inline.push(runs_inline);
             }
-            assert_eq!((map.next(), inline[0], inline[499], inline[500]), (None, false, true, false));
+            assert_eq!(
+                (map.next(), inline[0], inline[499], inline[500]),
+                (None, false, true, false)
+            );
         });
     }
 
     #[test]
     fn a_panic_of_the_workers_reaches_the_consumer() {
-        let all_fail = || scope(|scope| (0..1000).parallel_map_scoped(scope, |_| -> u8 { panic!("broken") }).count());
+        let all_fail = || {
+            scope(|scope| {
+                (0..1000)
+                    .parallel_map_scoped(scope, |_| -> u8 { panic!("broken") })
+                    .count()
+            })
+        };
         assert!(std::panic::catch_unwind(all_fail).is_err());
     }
 }

@@ -1,9 +1,12 @@
-//! The Rabin fingerprint by which backups cut files into chunks. It has only what rustic_core calls.
+//! The Rabin fingerprint by which backups cut files into chunks. It has only what rustic_core
+//! calls.
 //!
-//! rustic_core makes a new fingerprint for each file. The crate `rustic_cdc` then computes its tables by 16,000 divisions, which is
-//! most of what a small file costs. The tables are linear in their index, so this crate computes eight entries of each, and adds those up.
+//! rustic_core makes a new fingerprint for each file. The crate `rustic_cdc` then computes its
+//! tables by 16,000 divisions, which is most of what a small file costs. The tables are linear in
+//! their index, so this crate computes eight entries of each, and adds those up.
 //!
-//! The values must stay those of `rustic_cdc`, or the next backup of a large file would share no chunk with the last.
+//! The values must stay those of `rustic_cdc`, or the next backup of a large file would share no
+//! chunk with the last.
 
 #![forbid(unsafe_code)]
 
@@ -61,9 +64,15 @@ fn table(of_bit: impl Fn(u32) -> Polynom64) -> [Polynom64; 256] {
 impl Rabin64 {
     /// The polynomials of restic's repositories have the degree 53.
     pub fn new_with_polynom(window_bits: u32, divisor: &Polynom64) -> Rabin64 {
-        assert_eq!(1 << window_bits, WINDOW_BYTES, "rustic_core uses one size of window");
-        let (degree, oldest) =
-            (divisor.degree(), (1..WINDOW_BYTES).fold(1_u64, |power, _| (power << 8).modulo(divisor)));
+        assert_eq!(
+            1 << window_bits,
+            WINDOW_BYTES,
+            "rustic_core uses one size of window"
+        );
+        let (degree, oldest) = (
+            divisor.degree(),
+            (1..WINDOW_BYTES).fold(1_u64, |power, _| (power << 8).modulo(divisor)),
+        );
         Rabin64 {
             hash: 0,
             window: [0; WINDOW_BYTES],
@@ -88,7 +97,9 @@ pub trait RollingHash64 {
 impl RollingHash64 for Rabin64 {
     fn reset_and_prefill_window(&mut self, bytes: &mut impl Iterator<Item = u8>) {
         (self.hash, self.window) = (0, [0; WINDOW_BYTES]);
-        bytes.take(WINDOW_BYTES - 1).for_each(|byte| self.slide(byte));
+        bytes
+            .take(WINDOW_BYTES - 1)
+            .for_each(|byte| self.slide(byte));
     }
 
     #[inline]
@@ -96,7 +107,8 @@ impl RollingHash64 for Rabin64 {
         let oldest = std::mem::replace(&mut self.window[self.next % WINDOW_BYTES], byte);
         self.next = self.next.wrapping_add(1);
         let rest = self.hash ^ self.leaving[usize::from(oldest)];
-        self.hash = (rest << 8 | Polynom64::from(byte)) ^ self.overflow[usize::from((rest >> self.top) as u8)];
+        self.hash = (rest << 8 | Polynom64::from(byte))
+            ^ self.overflow[usize::from((rest >> self.top) as u8)];
     }
 }
 
@@ -106,8 +118,9 @@ mod tests {
 
     /// Returns a sum of all hashes that three chunks of pseudo-random bytes pass through.
     fn sum_of_hashes(divisor: Polynom64) -> u64 {
-        let states =
-            std::iter::successors(Some(1_u64), |state| Some(state.wrapping_mul(6_364_136_223_846_793_005) ^ 1));
+        let states = std::iter::successors(Some(1_u64), |state| {
+            Some(state.wrapping_mul(6_364_136_223_846_793_005) ^ 1)
+        });
         let mut bytes = states.map(|state| (state >> 56) as u8);
         let (mut rabin, mut sum) = (Rabin64::new_with_polynom(6, &divisor), 0_u64);
         for length in [10_000, 7, 20_001] {

@@ -1,7 +1,8 @@
 //! How all machines follow when one server switches the encryption of the network on or off.
 //!
-//! That server writes its setting into an annotation of the default ServiceCIDR, which no node and no tenant may change. The other
-//! servers read it there. Workers get it in the replies of the port for certificates, which they poll anyway.
+//! That server writes its setting into an annotation of the default ServiceCIDR, which no node and
+//! no tenant may change. The other servers read it there. Workers get it in the replies of the port
+//! for certificates, which they poll anyway.
 
 use keelson_client::Client;
 use keelson_machine::cluster::Cluster;
@@ -18,7 +19,9 @@ pub async fn publish(client: &Client, own: Encryption) -> Result<bool> {
     if shared_network::read(client, ANNOTATION).await >= Some(own) {
         return Ok(false);
     }
-    shared_network::write(client, ANNOTATION, &own).await.map(|()| true)
+    shared_network::write(client, ANNOTATION, &own)
+        .await
+        .map(|()| true)
 }
 
 /// Returns the cluster's setting, if that is later than this machine's.

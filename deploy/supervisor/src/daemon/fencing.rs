@@ -1,4 +1,5 @@
-//! On a superseded server everything is stopped. Only the supervisor runs, to tell the other machines.
+//! On a superseded server everything is stopped. Only the supervisor runs, to tell the other
+//! machines.
 
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::plan::Facts;
@@ -25,11 +26,15 @@ pub async fn stay_stopped(layout: &Layout, cluster: &Cluster, facts: &Facts) {
 
 async fn stop(layout: &Layout, cluster: &Cluster, facts: &Facts) {
     let processes = plan::processes(cluster, layout, facts);
-    // At once: whatever it still acknowledged would be lost, and an orderly end would keep the virtual IP for its successor.
+    // At once: whatever it still acknowledged would be lost, and an orderly end would keep the
+    // virtual IP for its successor.
     if let Some(server) = processes.iter().find(|it| it.is("apiserver")) {
         processes::kill_process(layout, server).await;
     }
-    let ends = processes.iter().filter(|it| !it.is("containerd")).map(|it| processes::end_process(layout, it));
+    let ends = processes
+        .iter()
+        .filter(|it| !it.is("containerd"))
+        .map(|it| processes::end_process(layout, it));
     futures::future::join_all(ends).await;
     stopping::end_containers(layout, cluster, facts, GRACE_SECONDS).await;
     if let Err(error) = stopping::stop_processes(layout, cluster, facts).await {

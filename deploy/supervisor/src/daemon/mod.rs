@@ -1,4 +1,5 @@
-//! The supervisor's own process, `keelson supervise`: it keeps the processes of the plan running, and does the machine's chores.
+//! The supervisor's own process, `keelson supervise`: it keeps the processes of the plan running,
+//! and does the machine's chores.
 //!
 //! Keelson supervises its processes itself, so that it needs no systemd.
 
@@ -30,7 +31,9 @@ use keelson_membership::{fleet, incarnation};
 use keelson_process::{liveness, next_poll, supervised, supervision};
 use keelson_terminal::{Error, Result};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-pub use stopping::{SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents, update_standbys};
+pub use stopping::{
+    SHORT_GRACE, check_no_container_is_left, end_containers, stop, stop_agents, update_standbys,
+};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -39,7 +42,8 @@ use crate::{manifests, runtime};
 /// As in the systemd unit.
 const OPEN_FILES: u64 = 1 << 20;
 
-/// The loop that has backups taken. The binary passes it in, because the crate of backups builds on this one.
+/// The loop that has backups taken. The binary passes it in, because the crate of backups builds on
+/// this one.
 pub type Backups = fn(&Layout) -> BoxFuture<'_, ()>;
 
 /// The supervisor's life: ends on SIGTERM or SIGINT after it has ended its processes.
@@ -68,8 +72,9 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
     incarnation::inquire_before_start(&layout, &Cluster::demand(&layout)?).await;
     let mut running_chores: Option<tokio::task::JoinHandle<()>> = None;
     loop {
-        let cluster = Cluster::load(&layout)?
-            .ok_or_else(|| Error::new("there is no cluster here").hint("make one with `keelson up`"))?;
+        let cluster = Cluster::load(&layout)?.ok_or_else(|| {
+            Error::new("there is no cluster here").hint("make one with `keelson up`")
+        })?;
         if incarnation::successor(&layout, &cluster)?.is_some() {
             running_chores.take().inspect(|chores| chores.abort());
             tokio::select! {
@@ -81,8 +86,9 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
             return stop(&layout, &cluster, &facts).await;
         }
         if !cluster.is_trial {
-            running_chores
-                .get_or_insert_with(|| keelson_process::spawn(chores(layout.clone(), cluster.clone(), backups)));
+            running_chores.get_or_insert_with(|| {
+                keelson_process::spawn(chores(layout.clone(), cluster.clone(), backups))
+            });
         }
         let has_pods = !cluster.is_trial && !cluster.is_witness;
         if has_pods && let Err(error) = host::udev::hide_block_volumes(cluster.slot) {
@@ -95,11 +101,17 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
         let tasks: Vec<_> = plan::processes(&cluster, &layout, &facts)
             .into_iter()
             .filter(|spec| !lacks_revocations || spec.stage == Stage::Store)
-            .map(|spec| (spec.stage, keelson_process::spawn(restarts::keep(layout.clone(), spec, stages.clone()))))
+            .map(|spec| {
+                (
+                    spec.stage,
+                    keelson_process::spawn(restarts::keep(layout.clone(), spec, stages.clone())),
+                )
+            })
             .collect();
         let own = (layout.clone(), cluster.clone(), facts.clone());
         let listener = move || listener::serve(own.0.clone(), own.1.clone(), own.2.clone());
-        let listener = keelson_process::spawn(async move { supervised!("join-listener", listener()).await });
+        let listener =
+            keelson_process::spawn(async move { supervised!("join-listener", listener()).await });
         let address = plan::host_address(&cluster, &facts);
         let stop = tokio::select! {
             _ = terminate.recv() => true,
@@ -118,8 +130,8 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
         // Its port has to be free for the next one.
         let _ = listener.await;
         if !stop {
-            // The processes run on; the next round takes them up, or replaces those whose arguments changed. One that is just
-            // being started is waited for, or there would be two.
+            // The processes run on; the next round takes them up, or replaces those whose arguments
+            // changed. One that is just being started is waited for, or there would be two.
             tasks.iter().for_each(|(_, task)| task.abort());
             for (_, task) in tasks {
                 let _ = task.await;
@@ -131,7 +143,10 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
         tasks.sort_by_key(|(stage, _)| *stage);
         while let Some(current) = tasks.first().map(|(stage, _)| *stage) {
             let _ = stage.send(Some(current));
-            let rest = tasks.iter().position(|(other, _)| *other != current).unwrap_or(tasks.len());
+            let rest = tasks
+                .iter()
+                .position(|(other, _)| *other != current)
+                .unwrap_or(tasks.len());
             for (_, task) in tasks.drain(..rest) {
                 let _ = task.await;
             }
@@ -142,7 +157,10 @@ async fn supervise(layout: Layout, backups: Backups) -> Result<()> {
 
 /// Ends the gateways and the tunnels that have been switched off.
 async fn end_unplanned(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
-    end_of_kind(layout, cluster, facts, gateway::NAME, |node| gateway::runs_on(cluster, node)).await;
+    end_of_kind(layout, cluster, facts, gateway::NAME, |node| {
+        gateway::runs_on(cluster, node)
+    })
+    .await;
     if !cluster.networking.is_encrypted() {
         end_of_kind(layout, cluster, facts, keelson_mesh::PROCESS, |_| false).await;
         if let Err(error) = host::wireguard::remove(layout, cluster).await {
@@ -151,19 +169,24 @@ async fn end_unplanned(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) 
     }
 }
 
-/// Processes and containers inherit the limit, which must not depend on the shell that typed `up`. Without CAP_SYS_RESOURCE
-/// the hard limit is the most there is.
+/// Processes and containers inherit the limit, which must not depend on the shell that typed `up`.
+/// Without CAP_SYS_RESOURCE the hard limit is the most there is.
 fn limit_open_files() {
     let up_to = |limit| setrlimit(Resource::RLIMIT_NOFILE, limit, limit);
-    if let Err(error) = up_to(OPEN_FILES).or_else(|_| up_to(getrlimit(Resource::RLIMIT_NOFILE)?.1)) {
+    if let Err(error) = up_to(OPEN_FILES).or_else(|_| up_to(getrlimit(Resource::RLIMIT_NOFILE)?.1))
+    {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
 }
 
-/// The supervisor has one thread for all of its loops, so any of them that blocks silences these two.
+/// The supervisor has one thread for all of its loops, so any of them that blocks silences these
+/// two.
 async fn show_liveness(layout: Layout) {
     let socket = layout.liveness_socket(NAME);
-    tokio::join!(supervised!("liveness", liveness::serve(&socket)), supervised!("watchdog", watchdog::keep(&layout)));
+    tokio::join!(
+        supervised!("liveness", liveness::serve(&socket)),
+        supervised!("watchdog", watchdog::keep(&layout))
+    );
 }
 
 /// What does not hang on the plan.

@@ -26,8 +26,9 @@ const BINARY_CHECK: Duration = Duration::from_secs(4);
 const LOG_LIMIT: u64 = 16 << 20;
 pub const LOG_CHECK: Duration = Duration::from_secs(20);
 
-/// Resolves when a package upgrade has replaced containerd's binary: the old daemon cannot start the new shims. Containers outlive
-/// its restart. Keelson's own binaries are left to `keelson upgrade`.
+/// Resolves when a package upgrade has replaced containerd's binary: the old daemon cannot start
+/// the new shims. Containers outlive its restart. Keelson's own binaries are left to
+/// `keelson upgrade`.
 async fn replaced(layout: &Layout, spec: &ProcessSpec) {
     if !spec.is("containerd") {
         return std::future::pending().await;
@@ -37,15 +38,18 @@ async fn replaced(layout: &Layout, spec: &ProcessSpec) {
         next_poll(BINARY_CHECK).await;
         // The same file twice in a row is not being written any more.
         let now = files::stamp(&spec.binary);
-        if now.is_some() && now == seen && Record::read(layout, &spec.name).is_some_and(|record| record.binary != now) {
+        if now.is_some()
+            && now == seen
+            && Record::read(layout, &spec.name).is_some_and(|record| record.binary != now)
+        {
             return;
         }
         seen = now;
     }
 }
 
-/// An agent that finds no socket of the proxy takes the cluster to have no NetworkPolicies. After a boot, an empty file therefore stands
-/// in for the socket until the proxy has started.
+/// An agent that finds no socket of the proxy takes the cluster to have no NetworkPolicies. After a
+/// boot, an empty file therefore stands in for the socket until the proxy has started.
 fn close_policy_gate(layout: &Layout, node: &str) -> Result<()> {
     let directory = layout.node_runtime(node).join("proxy");
     if directory.exists() {
@@ -56,10 +60,16 @@ fn close_policy_gate(layout: &Layout, node: &str) -> Result<()> {
 }
 
 /// An agent finds the images of the directory there, or it would ask a registry for them.
-async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Option<&SocketStore>) -> Result<Child> {
+async fn start(
+    layout: &Layout,
+    spec: &ProcessSpec,
+    restarts: u32,
+    sockets: Option<&SocketStore>,
+) -> Result<Child> {
     if spec.is("containerd") || spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
-        let repaired = keelson_process::spawn_blocking(move || runtime::repair(&layout, &node)).await;
+        let repaired =
+            keelson_process::spawn_blocking(move || runtime::repair(&layout, &node)).await;
         repaired.map_err(|error| Error::tried("check containerd's databases", error))??;
     }
     if spec.is("nodeagent") || spec.is("nodeproxy") {
@@ -67,17 +77,23 @@ async fn start(layout: &Layout, spec: &ProcessSpec, restarts: u32, sockets: Opti
     }
     if spec.is("nodeagent") {
         let (layout, node) = (layout.clone(), spec.owner().to_owned());
-        let _ = keelson_process::spawn_blocking(move || images::load_directory(&layout, &node)).await;
+        let _ =
+            keelson_process::spawn_blocking(move || images::load_directory(&layout, &node)).await;
     }
     Child::start(layout, spec, restarts, sockets)
 }
 
 /// Keeps one process running until its stage is stopped.
 pub async fn keep(layout: Layout, spec: ProcessSpec, stages: watch::Receiver<Option<Stage>>) {
-    supervised!(spec.name.clone(), keep_running(layout.clone(), spec.clone(), stages.clone())).await;
+    supervised!(
+        spec.name.clone(),
+        keep_running(layout.clone(), spec.clone(), stages.clone())
+    )
+    .await;
 }
 
-/// The store that keeps a gateway's ports and an agent's CRI socket open from one process to the next.
+/// The store that keeps a gateway's ports and an agent's CRI socket open from one process to the
+/// next.
 fn socket_store(spec: &ProcessSpec, found: &Presence<(Child, Record)>) -> Option<SocketStore> {
     if !spec.is(gateway::NAME) && !spec.is("nodeagent") {
         return None;
@@ -91,7 +107,11 @@ fn socket_store(spec: &ProcessSpec, found: &Presence<(Child, Record)>) -> Option
     inherited.or_else(|| SocketStore::new().inspect_err(failed).ok())
 }
 
-async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Receiver<Option<Stage>>) {
+async fn keep_running(
+    layout: Layout,
+    spec: ProcessSpec,
+    mut stages: watch::Receiver<Option<Stage>>,
+) {
     let (mut restarts, mut quick_ends) = (0, 0);
     let mut sockets = None;
     loop {
@@ -100,12 +120,20 @@ async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Rece
         sockets = sockets.or_else(|| socket_store(&spec, &found));
         let child = match found {
             Presence::Running((child, record)) if Child::fits(&record, &spec) => {
-                tracing::info!(process = spec.name, pid = record.pid, "took up a running process");
+                tracing::info!(
+                    process = spec.name,
+                    pid = record.pid,
+                    "took up a running process"
+                );
                 restarts = record.restarts;
                 Ok(child)
             }
             Presence::Running((child, record)) => {
-                tracing::info!(process = spec.name, pid = record.pid, "replacing a process of an older plan");
+                tracing::info!(
+                    process = spec.name,
+                    pid = record.pid,
+                    "replacing a process of an older plan"
+                );
                 child.stop(GRACE).await;
                 continue;
             }
@@ -137,15 +165,25 @@ async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Rece
                         }
                     }
                 };
-                if Record::read(&layout, &spec.name).is_some_and(|record| !record.runs(&spec.binary)) {
+                if Record::read(&layout, &spec.name)
+                    .is_some_and(|record| !record.runs(&spec.binary))
+                {
                     tracing::info!(process = spec.name, outcome, "starting its new binary");
                     (restarts, quick_ends) = (0, 0);
                     continue;
                 }
-                tracing::error!(process = spec.name, outcome, "process ended; starting it again");
+                tracing::error!(
+                    process = spec.name,
+                    outcome,
+                    "process ended; starting it again"
+                );
             }
         }
-        quick_ends = if since.elapsed() > STEADY { 0 } else { quick_ends + 1 };
+        quick_ends = if since.elapsed() > STEADY {
+            0
+        } else {
+            quick_ends + 1
+        };
         let backoff = BACKOFF.after(quick_ends + 1);
         restarts += 1;
         if let Some(sockets) = sockets.as_ref().filter(|_| backoff > PORTS_KEPT) {
@@ -160,7 +198,9 @@ async fn keep_running(layout: Layout, spec: ProcessSpec, mut stages: watch::Rece
 
 /// Resolves when the turn of a stage to stop has come, or when the supervisor is gone.
 async fn stopping(stages: &mut watch::Receiver<Option<Stage>>, own: Stage) {
-    let _ = stages.wait_for(|current| current.is_some_and(|current| current >= own)).await;
+    let _ = stages
+        .wait_for(|current| current.is_some_and(|current| current >= own))
+        .await;
 }
 
 /// Sets a log that has grown too large aside. The process appends, so emptying its file is safe.
@@ -170,6 +210,9 @@ pub fn bound_log(layout: &Layout, process: &str) {
     if too_large {
         // On a full disk the room is worth more than the lines.
         let _ = std::fs::copy(&path, path.with_extension("log.1"));
-        let _ = OpenOptions::new().write(true).open(&path).and_then(|file| file.set_len(0));
+        let _ = OpenOptions::new()
+            .write(true)
+            .open(&path)
+            .and_then(|file| file.set_len(0));
     }
 }

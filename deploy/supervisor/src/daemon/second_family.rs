@@ -1,5 +1,6 @@
-//! How the second IP family that one server was given reaches all other machines: the server writes its ranges into an
-//! annotation of the default ServiceCIDR, which no node and no tenant may change, and the supervisors read it there.
+//! How the second IP family that one server was given reaches all other machines: the server writes
+//! its ranges into an annotation of the default ServiceCIDR, which no node and no tenant may
+//! change, and the supervisors read it there.
 
 use std::time::Duration;
 
@@ -31,18 +32,30 @@ pub async fn publish(client: &Client, cluster: &Cluster) {
 async fn wait_for_pod_cidrs(client: &Client, names: &[String]) {
     let has_only_one = |node: &Node| {
         let pod_cidrs = node.spec.as_ref().and_then(|spec| spec.pod_cidrs.as_ref());
-        node.metadata.name.as_ref().is_some_and(|name| names.contains(name))
+        node.metadata
+            .name
+            .as_ref()
+            .is_some_and(|name| names.contains(name))
             && pod_cidrs.is_some_and(|all| all.len() == 1)
     };
-    let allocated = async || api::nodes(client).await.ok().filter(|nodes| !nodes.iter().any(has_only_one)).ok_or(());
+    let allocated = async || {
+        api::nodes(client)
+            .await
+            .ok()
+            .filter(|nodes| !nodes.iter().any(has_only_one))
+            .ok_or(())
+    };
     if retry(ALLOCATION, POLL, allocated).await.is_err() {
-        say!("Warning: this machine has no second podCIDR yet. See `keelson logs controllers` on the servers.");
+        say!(
+            "Warning: this machine has no second podCIDR yet. See `keelson logs controllers` on the servers."
+        );
     }
 }
 
 /// The cluster's ranges, if they are `own` with a second family.
 pub async fn published(client: &Client, own: &Ranges) -> Option<Ranges> {
     let ranges: Ranges = shared_network::read(client, ANNOTATION).await?;
-    let has_same_first = (ranges.pods.first, ranges.services.first) == (own.pods.first, own.services.first);
+    let has_same_first =
+        (ranges.pods.first, ranges.services.first) == (own.pods.first, own.services.first);
     (has_same_first && ranges.pods.second.is_some()).then_some(ranges)
 }

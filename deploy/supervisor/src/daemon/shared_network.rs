@@ -1,4 +1,5 @@
-//! Settings of the network that hold for all machines. They are annotations of the default ServiceCIDR.
+//! Settings of the network that hold for all machines. They are annotations of the default
+//! ServiceCIDR.
 
 use std::time::Duration;
 
@@ -19,14 +20,25 @@ pub async fn write(client: &Client, annotation: &str, setting: &impl Serialize) 
     let text = serde_json::to_string(setting).expect("settings are always JSON");
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { annotation: text } } }));
     let objects = client.dynamic(&service_cidrs(), "");
-    let tell =
-        async || in_time("tell the other machines of the network", TIMEOUT, objects.patch(DEFAULT, &patch)).await;
+    let tell = async || {
+        in_time(
+            "tell the other machines of the network",
+            TIMEOUT,
+            objects.patch(DEFAULT, &patch),
+        )
+        .await
+    };
     // A new cluster's API server makes the object while it serves already.
     retry(TIMEOUT, TIMEOUT / 50, tell).await.map(drop)
 }
 
 pub async fn read<Setting: DeserializeOwned>(client: &Client, annotation: &str) -> Option<Setting> {
-    let object =
-        in_time("read the ServiceCIDR", TIMEOUT, client.dynamic(&service_cidrs(), "").get(DEFAULT)).await.ok()?;
+    let object = in_time(
+        "read the ServiceCIDR",
+        TIMEOUT,
+        client.dynamic(&service_cidrs(), "").get(DEFAULT),
+    )
+    .await
+    .ok()?;
     serde_json::from_str(object["metadata"]["annotations"][annotation].as_str()?).ok()
 }

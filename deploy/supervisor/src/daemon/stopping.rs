@@ -23,8 +23,11 @@ pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
         let processes = plan::processes(cluster, layout, facts);
         let mut nodes = cluster.node_names();
         nodes.retain(|node| !processes_in(&cluster.cgroup_root(node)).is_empty());
-        let agents =
-            processes.iter().filter(|process| nodes.iter().any(|node| process.name == plan::agent_process(node)));
+        let agents = processes.iter().filter(|process| {
+            nodes
+                .iter()
+                .any(|node| process.name == plan::agent_process(node))
+        });
         futures::future::join_all(agents.map(|agent| end_pods(layout, agent, grace))).await;
     }
     for node in cluster.node_names() {
@@ -35,7 +38,8 @@ pub async fn end_containers(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
     }
 }
 
-/// The agent's binary knows of hooks, stop signals and sidecars. What it cannot end gets plain signals afterwards.
+/// The agent's binary knows of hooks, stop signals and sidecars. What it cannot end gets plain
+/// signals afterwards.
 async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
     // Critical pods have their turn after the others.
     let limit = Duration::from_secs(2 * u64::from(grace) + 30);
@@ -44,15 +48,39 @@ async fn end_pods(layout: &Layout, agent: &plan::ProcessSpec, grace: u32) {
     }
 }
 
-/// Returns true if the standbys of the node's volumes have all of their writes. Neither its agent nor a pod may run.
-pub async fn update_standbys(layout: &Layout, cluster: &Cluster, facts: &plan::Facts, node: &str) -> bool {
+/// Returns true if the standbys of the node's volumes have all of their writes. Neither its agent
+/// nor a pod may run.
+pub async fn update_standbys(
+    layout: &Layout,
+    cluster: &Cluster,
+    facts: &plan::Facts,
+    node: &str,
+) -> bool {
     let processes = plan::processes(cluster, layout, facts);
-    let Some(agent) = processes.iter().find(|process| process.name == plan::agent_process(node)) else { return false };
-    run_once(layout, agent, "--update-standbys".to_owned(), LAST_UPDATE_TIMEOUT).await.unwrap_or(false)
+    let Some(agent) = processes
+        .iter()
+        .find(|process| process.name == plan::agent_process(node))
+    else {
+        return false;
+    };
+    run_once(
+        layout,
+        agent,
+        "--update-standbys".to_owned(),
+        LAST_UPDATE_TIMEOUT,
+    )
+    .await
+    .unwrap_or(false)
 }
 
-/// Runs an agent with a flag that makes it do one job. Returns true if that has succeeded within the limit.
-async fn run_once(layout: &Layout, agent: &ProcessSpec, flag: String, limit: Duration) -> Result<bool> {
+/// Runs an agent with a flag that makes it do one job. Returns true if that has succeeded within
+/// the limit.
+async fn run_once(
+    layout: &Layout,
+    agent: &ProcessSpec,
+    flag: String,
+    limit: Duration,
+) -> Result<bool> {
     let mut job = agent.clone();
     job.arguments.push(flag);
     let child = processes::Child::start(layout, &job, 0, None)?;
@@ -63,13 +91,17 @@ async fn run_once(layout: &Layout, agent: &ProcessSpec, flag: String, limit: Dur
     Ok(outcome == Ok(true))
 }
 
-/// Ends the supervisor without its processes, then the node agents, so that containers can be ended for good.
+/// Ends the supervisor without its processes, then the node agents, so that containers can be ended
+/// for good.
 pub async fn stop_agents(layout: &Layout, cluster: &Cluster, facts: &plan::Facts) {
     // A task may start a supervisor, and a supervisor a task.
     keelson_membership::fleet::end_tasks(layout);
     supervisor::end(layout).await;
     keelson_membership::fleet::end_tasks(layout);
-    for process in plan::processes(cluster, layout, facts).iter().filter(|process| process.is("nodeagent")) {
+    for process in plan::processes(cluster, layout, facts)
+        .iter()
+        .filter(|process| process.is("nodeagent"))
+    {
         // One that stays has been killed, and starts nothing any more.
         end_in_time(layout, process).await;
     }
@@ -94,7 +126,11 @@ pub async fn stop_processes(layout: &Layout, cluster: &Cluster, facts: &plan::Fa
             left.push(process.name);
         }
     }
-    if left.is_empty() { Ok(()) } else { Err(unkillable(left)) }
+    if left.is_empty() {
+        Ok(())
+    } else {
+        Err(unkillable(left))
+    }
 }
 
 /// Returns whether the kernel shows that the process is gone.
@@ -109,14 +145,22 @@ async fn end_in_time(layout: &Layout, process: &ProcessSpec) -> bool {
     tokio::time::timeout(3 * GRACE, ended).await.is_ok()
 }
 
-/// A process that waits in the kernel outlives its kill, and keeps the volumes of its container mounted.
+/// A process that waits in the kernel outlives its kill, and keeps the volumes of its container
+/// mounted.
 pub async fn check_no_container_is_left(cluster: &Cluster) -> Result<()> {
     let mut left = Vec::new();
     for node in cluster.node_names() {
         let pids = containers::kill_all(&cluster.cgroup_root(&node)).await;
-        left.extend(pids.iter().map(|pid| format!("process {pid}, in a container of {node}")));
+        left.extend(
+            pids.iter()
+                .map(|pid| format!("process {pid}, in a container of {node}")),
+        );
     }
-    if left.is_empty() { Ok(()) } else { Err(unkillable(left)) }
+    if left.is_empty() {
+        Ok(())
+    } else {
+        Err(unkillable(left))
+    }
 }
 
 fn unkillable(processes: Vec<String>) -> Error {

@@ -1,5 +1,6 @@
-//! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether the machine still has its
-//! addresses, whether the cluster has gained an IP family or encryption, and whether the machine was removed or is a duplicate.
+//! What the supervisor keeps an eye on beside its processes: which servers the cluster has, whether
+//! the machine still has its addresses, whether the cluster has gained an IP family or encryption,
+//! and whether the machine was removed or is a duplicate.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -31,9 +32,15 @@ const INQUIRY_PERIOD: Duration = Duration::from_secs(30);
 /// Never returns.
 pub async fn keep(layout: &Layout, cluster: &Cluster) {
     if cluster.is_witness {
-        tokio::join!(stop_when_removed(layout, cluster), follow_address(layout, cluster));
+        tokio::join!(
+            stop_when_removed(layout, cluster),
+            follow_address(layout, cluster)
+        );
     } else if cluster.network == Network::Host {
-        tokio::join!(follow_cluster(layout, cluster), follow_address(layout, cluster));
+        tokio::join!(
+            follow_cluster(layout, cluster),
+            follow_address(layout, cluster)
+        );
     }
     std::future::pending().await
 }
@@ -55,7 +62,9 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
     }
     let client = match api::client_of_any_server(layout, cluster) {
         Ok(client) => client,
-        Err(error) => return tracing::error!(%error, "this machine will not discover other servers"),
+        Err(error) => {
+            return tracing::error!(%error, "this machine will not discover other servers");
+        }
     };
     let (mut next_attempt, mut next_inquiry) = (Instant::now(), Instant::now());
     loop {
@@ -66,7 +75,8 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
         let response = timeout(TIMEOUT, client.all::<Node>().get(&cluster.node_names()[0])).await;
         let is_revoked = matches!(&response, Ok(Err(error)) if error.is_revoked());
         if is_revoked && !cluster.is_server() && Instant::now() >= next_inquiry {
-            // A worker that was away at its removal cannot read its Node. It is told when it asks for a certificate.
+            // A worker that was away at its removal cannot read its Node. It is told when it asks
+            // for a certificate.
             if let Err(error) = renewal::renew(layout, cluster, true).await {
                 tracing::warn!(%error, "the API servers reject this node");
             }
@@ -83,16 +93,21 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
         stop_if_duplicate(layout, cluster, node.as_ref()).await;
         if may_lack_a_family(cluster, node.as_ref())
             && Instant::now() >= next_attempt
-            && let Ok(Some(ranges)) = timeout(TIMEOUT, second_family::published(&client, &cluster.ranges)).await
+            && let Ok(Some(ranges)) =
+                timeout(TIMEOUT, second_family::published(&client, &cluster.ranges)).await
         {
             tracing::info!(pods = %ranges.pods, services = %ranges.services, "the cluster has a second IP family");
             up(layout, cluster, &ranges.as_flags()).await;
             next_attempt = Instant::now() + RETRY;
         }
         if Instant::now() >= next_attempt
-            && let Ok(Some(setting)) = timeout(TIMEOUT, encryption::later_setting(&client, cluster)).await
+            && let Ok(Some(setting)) =
+                timeout(TIMEOUT, encryption::later_setting(&client, cluster)).await
         {
-            tracing::info!(setting.enabled, "a server has switched the encryption of the network");
+            tracing::info!(
+                setting.enabled,
+                "a server has switched the encryption of the network"
+            );
             up(layout, cluster, &setting.as_flags()).await;
             next_attempt = Instant::now() + RETRY;
         }
@@ -101,18 +116,37 @@ async fn follow_cluster(layout: &Layout, cluster: &Cluster) {
 }
 
 async fn learn_servers(layout: &Layout, cluster: &Cluster, client: &Client) -> Result<()> {
-    let slice = client.namespaced::<EndpointSlice>("default").get("kubernetes").await;
-    let notes = slice.map_err(|error| Error::tried("ask for the servers", error))?.metadata.annotations;
-    let (mut notes, incarnation) = (notes.unwrap_or_default(), incarnation::current(layout, cluster)?);
+    let slice = client
+        .namespaced::<EndpointSlice>("default")
+        .get("kubernetes")
+        .await;
+    let notes = slice
+        .map_err(|error| Error::tried("ask for the servers", error))?
+        .metadata
+        .annotations;
+    let (mut notes, incarnation) = (
+        notes.unwrap_or_default(),
+        incarnation::current(layout, cluster)?,
+    );
     // A restored store lists the servers of its backup, until its API server has replaced them.
-    let is_current = notes.get(ANNOTATION).map_or(Ok(0), |number| number.parse()) == Ok(incarnation);
-    let Some(listed) = notes.remove(SERVERS).filter(|_| is_current) else { return Ok(()) };
-    let working: Vec<Server> = listed.split(',').filter_map(|address| Server::at(address.parse().ok()?)).collect();
+    let is_current =
+        notes.get(ANNOTATION).map_or(Ok(0), |number| number.parse()) == Ok(incarnation);
+    let Some(listed) = notes.remove(SERVERS).filter(|_| is_current) else {
+        return Ok(());
+    };
+    let working: Vec<Server> = listed
+        .split(',')
+        .filter_map(|address| Server::at(address.parse().ok()?))
+        .collect();
     let known = servers::known(layout);
     let mut all = known.clone();
     // One that is away may be the first to come back: it is forgotten with its node.
     if known.iter().any(|server| !working.contains(server)) {
-        let nodes: Vec<_> = api::nodes(client).await?.iter().filter_map(api::address).collect();
+        let nodes: Vec<_> = api::nodes(client)
+            .await?
+            .iter()
+            .filter_map(api::address)
+            .collect();
         all.retain(|server| working.contains(server) || nodes.contains(&server.address));
     }
     all.extend(working.iter().filter(|server| !known.contains(server)));
@@ -129,10 +163,12 @@ fn is_removed(node: &Node) -> bool {
     annotation(&node.metadata, REMOVED).is_some()
 }
 
-/// A worker waits for its node's second podCIDR, which costs no request. A server cannot: its controllers may be the leaders.
+/// A worker waits for its node's second podCIDR, which costs no request. A server cannot: its
+/// controllers may be the leaders.
 fn may_lack_a_family(cluster: &Cluster, node: Option<&Node>) -> bool {
     let pod_cidrs = node.and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref());
-    cluster.ranges.pods.second.is_none() && (cluster.is_server() || pod_cidrs.is_some_and(|all| all.len() > 1))
+    cluster.ranges.pods.second.is_none()
+        && (cluster.is_server() || pod_cidrs.is_some_and(|all| all.len() > 1))
 }
 
 async fn follow_address(layout: &Layout, cluster: &Cluster) {
@@ -146,12 +182,15 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
         }
         stop_if_duplicate(layout, cluster, None).await;
         let (own, before) = (layout.clone(), cluster.clone());
-        let choose =
-            move || host::choose_address(&own, &before).map(|first| (first, host::choose_second_address(&before)));
+        let choose = move || {
+            host::choose_address(&own, &before)
+                .map(|first| (first, host::choose_second_address(&before)))
+        };
         // A machine that is off every network waits for the next one.
         if let Ok(Ok((address, second))) = keelson_process::spawn_blocking(choose).await
             && !address.is_loopback()
-            && (Some(address) != cluster.address || second.is_some() && second != cluster.second_address)
+            && (Some(address) != cluster.address
+                || second.is_some() && second != cluster.second_address)
         {
             tracing::warn!(%address, ?second, before = ?cluster.address, "this machine has another address");
             up(layout, cluster, &[]).await;
@@ -159,9 +198,12 @@ async fn follow_address(layout: &Layout, cluster: &Cluster) {
     }
 }
 
-/// The usual case, in which there is nothing to choose and nobody to look for at an earlier address.
+/// The usual case, in which there is nothing to choose and nobody to look for at an earlier
+/// address.
 fn keeps_its_only_address(cluster: &Cluster) -> bool {
-    let is_kept = cluster.address.is_some_and(|address| !address.is_loopback() && host::is_here(address));
+    let is_kept = cluster
+        .address
+        .is_some_and(|address| !address.is_loopback() && host::is_here(address));
     is_kept && cluster.ranges.pods.second.is_none()
 }
 
@@ -169,23 +211,41 @@ async fn stop_if_duplicate(layout: &Layout, cluster: &Cluster, node: Option<&Nod
     if let Err(error) = duplicate::watch(layout, cluster, node).await {
         tracing::error!("{error}");
         // A pod's preStop hook would speak for the pod on the other machine.
-        keelson(layout, cluster, &["down".as_ref(), "--grace-period=0".as_ref()]).await;
+        keelson(
+            layout,
+            cluster,
+            &["down".as_ref(), "--grace-period=0".as_ref()],
+        )
+        .await;
     }
 }
 
 async fn up(layout: &Layout, cluster: &Cluster, flags: &[String]) {
-    let mut words: Vec<&OsStr> = vec!["up".as_ref(), "--binaries".as_ref(), cluster.binaries.as_ref()];
+    let mut words: Vec<&OsStr> = vec![
+        "up".as_ref(),
+        "--binaries".as_ref(),
+        cluster.binaries.as_ref(),
+    ];
     words.extend(flags.iter().map(OsStr::new));
     keelson(layout, cluster, &words).await;
 }
 
-/// As a process of its own, since it ends or reloads the supervisor. What it prints goes into the supervisor's log.
+/// As a process of its own, since it ends or reloads the supervisor. What it prints goes into the
+/// supervisor's log.
 async fn keelson(layout: &Layout, cluster: &Cluster, words: &[&OsStr]) {
     // A package may have replaced this binary's file.
-    let binary = std::env::current_exe().ok().filter(|binary| binary.exists());
-    let mut command = tokio::process::Command::new(binary.unwrap_or_else(|| cluster.binaries.join("keelson")));
-    if let Err(error) =
-        command.args(words).arg("--root").arg(layout.root()).env(supervisor::STORED_SETTINGS, "1").status().await
+    let binary = std::env::current_exe()
+        .ok()
+        .filter(|binary| binary.exists());
+    let mut command =
+        tokio::process::Command::new(binary.unwrap_or_else(|| cluster.binaries.join("keelson")));
+    if let Err(error) = command
+        .args(words)
+        .arg("--root")
+        .arg(layout.root())
+        .env(supervisor::STORED_SETTINGS, "1")
+        .status()
+        .await
     {
         tracing::error!(%error, ?words, "cannot run keelson");
     }

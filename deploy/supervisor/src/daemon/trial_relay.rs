@@ -18,10 +18,14 @@ pub async fn relay(cluster: &Cluster) {
     let each = async |port| loop {
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
             Ok(listener) => {
-                let callers = futures::stream::poll_fn(|context| listener.poll_accept(context).map(io::Result::ok));
+                let callers = futures::stream::poll_fn(|context| {
+                    listener.poll_accept(context).map(io::Result::ok)
+                });
                 // A caller sees by its connection's end that the process is not there yet.
                 callers
-                    .for_each_concurrent(CONNECTIONS, async |(caller, _)| drop(pass_on(cluster, caller, port).await))
+                    .for_each_concurrent(CONNECTIONS, async |(caller, _)| {
+                        drop(pass_on(cluster, caller, port).await)
+                    })
                     .await;
             }
             Err(error) => tracing::error!(port, %error, "the trial cannot be reached"),
@@ -39,7 +43,11 @@ async fn pass_on(cluster: &Cluster, mut caller: TcpStream, port: u16) -> io::Res
         TcpSocket::new_v4()
     });
     let socket = made.join().expect("nothing in there panics")?;
-    let mut inner = socket.connect(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)).await?;
+    let mut inner = socket
+        .connect(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port))
+        .await?;
     caller.set_nodelay(true).and(inner.set_nodelay(true))?;
-    tokio::io::copy_bidirectional(&mut caller, &mut inner).await.map(drop)
+    tokio::io::copy_bidirectional(&mut caller, &mut inner)
+        .await
+        .map(drop)
 }

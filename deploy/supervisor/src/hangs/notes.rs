@@ -1,4 +1,5 @@
-//! What is known of each process's hangs: in a file, which commands can read while the API server hangs, and a next supervisor too.
+//! What is known of each process's hangs: in a file, which commands can read while the API server
+//! hangs, and a next supervisor too.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::sync::Notify;
 use super::detector::STOPPED;
 use super::threads::Sample;
 
-/// A replacement is mentioned, and counts towards the back-off, for so long. It exceeds the longest back-off.
+/// A replacement is mentioned, and counts towards the back-off, for so long. It exceeds the longest
+/// back-off.
 const REMEMBERED: Duration = Duration::from_secs(2 * 3600);
 
 /// Wakes the loop that publishes the notes.
@@ -44,7 +46,9 @@ impl Note {
     }
 
     fn recent_replacement(&self) -> Option<&Replacement> {
-        self.replacement.as_ref().filter(|it| Timestamp::now().as_second().abs_diff(it.time) < REMEMBERED.as_secs())
+        self.replacement
+            .as_ref()
+            .filter(|it| Timestamp::now().as_second().abs_diff(it.time) < REMEMBERED.as_secs())
     }
 
     pub fn recent_replacements(&self) -> u32 {
@@ -66,7 +70,11 @@ impl Note {
 
     pub fn replace(&mut self, layout: &Layout, process: &str, pid: i32, reason: &str) {
         let count = self.recent_replacements() + u32::from(reason != STOPPED);
-        self.replacement = Some(Replacement { time: Timestamp::now().as_second(), reason: reason.to_owned(), count });
+        self.replacement = Some(Replacement {
+            time: Timestamp::now().as_second(),
+            reason: reason.to_owned(),
+            count,
+        });
         let dying = "it was killed, and is started again when the kernel has ended it";
         self.set_stall(layout, process, pid, Some(dying.to_owned()));
     }
@@ -78,8 +86,13 @@ fn threads_file(layout: &Layout, process: &str) -> PathBuf {
 
 /// Only those of a process's last hang are kept.
 pub(super) fn keep_threads(layout: &Layout, process: &str, reason: &str, threads: &str) {
-    let text = format!("{:.0} {process} hangs: {reason}\n{threads}", Timestamp::now());
-    if let Err(error) = files::write_volatile(&threads_file(layout, process), text.as_bytes(), 0o600) {
+    let text = format!(
+        "{:.0} {process} hangs: {reason}\n{threads}",
+        Timestamp::now()
+    );
+    if let Err(error) =
+        files::write_volatile(&threads_file(layout, process), text.as_bytes(), 0o600)
+    {
         tracing::warn!(process, %error, "cannot keep what its threads were waiting for");
     }
 }
@@ -88,11 +101,18 @@ pub(super) fn keep_threads(layout: &Layout, process: &str, reason: &str, threads
 pub fn hanging(layout: &Layout) -> Vec<String> {
     let describe = |process: String| {
         let pid = Record::of_running(layout, &process)?.pid;
-        let noted = Note::read(layout, &process).stall.filter(|(of, _)| *of == pid).map(|(_, reason)| reason);
-        let reason = noted.or_else(|| Sample::take(pid).is_stopped().then(|| STOPPED.to_owned()))?;
+        let noted = Note::read(layout, &process)
+            .stall
+            .filter(|(of, _)| *of == pid)
+            .map(|(_, reason)| reason);
+        let reason =
+            noted.or_else(|| Sample::take(pid).is_stopped().then(|| STOPPED.to_owned()))?;
         Some(format!("{process} hangs: {reason}"))
     };
-    Record::names(layout).into_iter().filter_map(describe).collect()
+    Record::names(layout)
+        .into_iter()
+        .filter_map(describe)
+        .collect()
 }
 
 /// One line for each process that has lately been replaced because it hung.
@@ -101,7 +121,13 @@ pub fn replaced(layout: &Layout) -> Vec<String> {
         let (note, threads) = (Note::read(layout, &process), threads_file(layout, &process));
         let Replacement { time, reason, .. } = note.recent_replacement()?;
         let time = Timestamp::from_second(*time).ok()?;
-        Some(format!("{process} hung and was replaced at {time} ({reason}); see {}", threads.display()))
+        Some(format!(
+            "{process} hung and was replaced at {time} ({reason}); see {}",
+            threads.display()
+        ))
     };
-    Record::names(layout).into_iter().filter_map(describe).collect()
+    Record::names(layout)
+        .into_iter()
+        .filter_map(describe)
+        .collect()
 }

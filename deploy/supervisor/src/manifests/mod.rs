@@ -1,11 +1,13 @@
-//! Keeps the objects of the manifests directory applied, by server-side apply, and deletes them when their manifests go.
+//! Keeps the objects of the manifests directory applied, by server-side apply, and deletes them
+//! when their manifests go.
 //!
-//! Deleting is cautious. Nothing is deleted while any manifest has an error, nor an object that existed before its manifest, nor
-//! one that another server's directory still has. An object that takes others or data along is deleted only for a shared manifest,
-//! whose removal needs `--prune`: a file of the server's own directory may just have been renamed.
+//! Deleting is cautious. Nothing is deleted while any manifest has an error, nor an object that
+//! existed before its manifest, nor one that another server's directory still has. An object that
+//! takes others or data along is deleted only for a shared manifest, whose removal needs `--prune`:
+//! a file of the server's own directory may just have been renamed.
 //!
-//! Where the manifests of two servers disagree, the file that was written last wins, and the other server reports it. So a change
-//! can be made on one server after the other.
+//! Where the manifests of two servers disagree, the file that was written last wins, and the other
+//! server reports it. So a change can be made on one server after the other.
 
 mod documents;
 mod rest;
@@ -31,8 +33,13 @@ const MANAGER: &str = "keelson-manifests-";
 /// On an object that a manifest has created.
 const CREATED: &str = "keelson.dev/created-by-manifest";
 /// The kinds whose deletion destroys data, or objects that no manifest has.
-const CONTAINERS: [&str; 5] =
-    ["CustomResourceDefinition", "Namespace", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshot"];
+const CONTAINERS: [&str; 5] = [
+    "CustomResourceDefinition",
+    "Namespace",
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "VolumeSnapshot",
+];
 
 #[derive(Default, Serialize, Deserialize)]
 struct State {
@@ -57,7 +64,11 @@ impl State {
     }
 
     fn save(&self, layout: &Layout) -> Result<()> {
-        files::write(&Self::file(layout), &serde_json::to_vec(self).expect("texts are always JSON"), 0o600)
+        files::write(
+            &Self::file(layout),
+            &serde_json::to_vec(self).expect("texts are always JSON"),
+            0o600,
+        )
     }
 }
 
@@ -66,7 +77,8 @@ pub fn errors(layout: &Layout) -> Vec<String> {
     State::load(layout).map_or_else(|error| vec![error.to_string()], |state| state.errors)
 }
 
-/// Returns the file that exists while the shared settings may still go back. Nothing is deleted meanwhile, because that cannot be undone.
+/// Returns the file that exists while the shared settings may still go back. Nothing is deleted
+/// meanwhile, because that cannot be undone.
 pub fn provisional_mark(layout: &Layout) -> PathBuf {
     fleet::path(layout, "provisional")
 }
@@ -77,7 +89,10 @@ pub async fn keep(layout: &Layout) {
     let mut backoff = Backoff::new(POLL * 2, RESYNC);
     loop {
         next_poll(POLL).await;
-        let watched = documents::paths(layout).unwrap_or_default().into_iter().chain([provisional_mark(layout)]);
+        let watched = documents::paths(layout)
+            .unwrap_or_default()
+            .into_iter()
+            .chain([provisional_mark(layout)]);
         let stamps: Vec<_> = watched.map(|file| (files::stamp(&file), file)).collect();
         // A file that has just changed may be half written.
         if stamps != seen {
@@ -109,14 +124,23 @@ async fn sync(layout: &Layout) -> Result<bool> {
         .collect();
     let (objects, mut errors) = documents::read(layout);
     let is_provisional = files::exists(&provisional_mark(layout))?;
-    if objects.is_empty() && errors.is_empty() && state.objects.is_empty() && state.errors.is_empty() {
+    if objects.is_empty()
+        && errors.is_empty()
+        && state.objects.is_empty()
+        && state.errors.is_empty()
+    {
         return Ok(true);
     }
     let cluster = Cluster::demand(layout)?;
     if !cluster.is_server() {
         return Ok(true);
     }
-    let mut rest = Rest::connect(layout, &cluster, format!("{MANAGER}{}", cluster.node_names()[0])).await?;
+    let mut rest = Rest::connect(
+        layout,
+        &cluster,
+        format!("{MANAGER}{}", cluster.node_names()[0]),
+    )
+    .await?;
     let mut wanted: Vec<(String, String, Value)> = Vec::new();
     for (origin, object) in objects {
         match rest.path_of(&object).await {
@@ -124,7 +148,10 @@ async fn sync(layout: &Layout) -> Result<bool> {
                 // Each would undo the other at every round.
                 for (earlier, _, other) in wanted.extract_if(.., |(_, known, _)| *known == path) {
                     if other != object {
-                        errors.push(format!("{earlier}: not applied, since {origin} has {} too", described(&object)));
+                        errors.push(format!(
+                            "{earlier}: not applied, since {origin} has {} too",
+                            described(&object)
+                        ));
                     }
                 }
                 wanted.push((origin, path, object));
@@ -133,9 +160,15 @@ async fn sync(layout: &Layout) -> Result<bool> {
         }
     }
     // Written down first, so that no object is forgotten if the supervisor dies.
-    let gone: Vec<String> =
-        state.objects.iter().filter(|old| !wanted.iter().any(|(_, path, _)| path == *old)).cloned().collect();
-    state.objects.extend(wanted.iter().map(|(_, path, _)| path.clone()));
+    let gone: Vec<String> = state
+        .objects
+        .iter()
+        .filter(|old| !wanted.iter().any(|(_, path, _)| path == *old))
+        .cloned()
+        .collect();
+    state
+        .objects
+        .extend(wanted.iter().map(|(_, path, _)| path.clone()));
     for (origin, path, _) in &wanted {
         if Path::new(origin).starts_with(layout.shared_settings()) {
             state.shared.insert(path.clone());
@@ -146,8 +179,17 @@ async fn sync(layout: &Layout) -> Result<bool> {
     state.save(layout)?;
     let mut uids = Vec::new();
     for (origin, path, object) in wanted {
-        let stamp = origin.rsplit_once(':').and_then(|(file, _line)| stamps.get(Path::new(file)).cloned()?);
-        match apply(&rest, &path, object, state.applied.get(&path) != Some(&stamp)).await {
+        let stamp = origin
+            .rsplit_once(':')
+            .and_then(|(file, _line)| stamps.get(Path::new(file)).cloned()?);
+        match apply(
+            &rest,
+            &path,
+            object,
+            state.applied.get(&path) != Some(&stamp),
+        )
+        .await
+        {
             Ok(applied) => {
                 uids.push(applied["metadata"]["uid"].clone());
                 state.applied.insert(path, stamp);
@@ -156,7 +198,9 @@ async fn sync(layout: &Layout) -> Result<bool> {
         }
     }
     if is_provisional && !gone.is_empty() {
-        errors.push("removed objects stay until the rollout of the shared settings has ended".to_owned());
+        errors.push(
+            "removed objects stay until the rollout of the shared settings has ended".to_owned(),
+        );
     }
     for path in if errors.is_empty() { gone } else { Vec::new() } {
         match prune(&rest, &path, &uids, state.shared.contains(&path)).await {
@@ -179,14 +223,17 @@ fn was_created(object: &Value) -> bool {
 }
 
 fn described(object: &Value) -> String {
-    let [kind, name] = [&object["kind"], &object["metadata"]["name"]].map(|text| text.as_str().unwrap_or_default());
+    let [kind, name] = [&object["kind"], &object["metadata"]["name"]]
+        .map(|text| text.as_str().unwrap_or_default());
     format!("{kind} {name}")
 }
 
-/// It overwrites changes by hand, and those of another server's manifest only if its own file `is_new`.
+/// It overwrites changes by hand, and those of another server's manifest only if its own file
+/// `is_new`.
 async fn apply(rest: &Rest, path: &str, mut object: Value, is_new: bool) -> Result<Value> {
     let annotations = &mut object["metadata"]["annotations"];
-    if rest.get(path).await?.is_none_or(|live| was_created(&live)) && (annotations.is_null() || annotations.is_object())
+    if rest.get(path).await?.is_none_or(|live| was_created(&live))
+        && (annotations.is_null() || annotations.is_object())
     {
         annotations[CREATED] = "true".into();
     }
@@ -197,7 +244,11 @@ async fn apply(rest: &Rest, path: &str, mut object: Value, is_new: bool) -> Resu
         };
         for (server, fields) in fields_by_server(&causes) {
             // One that was removed from the cluster has no say any more.
-            if rest.get(&format!("/api/v1/nodes/{server}")).await?.is_some() {
+            if rest
+                .get(&format!("/api/v1/nodes/{server}"))
+                .await?
+                .is_some()
+            {
                 let (object, fields) = (described(&object), fields.join(", "));
                 return Err(Error::new(format!(
                     "not applied: a newer manifest on {server} gives {object} another {fields}"
@@ -209,13 +260,18 @@ async fn apply(rest: &Rest, path: &str, mut object: Value, is_new: bool) -> Resu
     rest.apply(path, &object).await
 }
 
-/// From the causes of a conflict, whose messages are like `conflict with "MANAGER"`. Only a few fields of each are named.
+/// From the causes of a conflict, whose messages are like `conflict with "MANAGER"`. Only a few
+/// fields of each are named.
 fn fields_by_server(causes: &[Value]) -> BTreeMap<&str, Vec<&str>> {
     const NAMED: usize = 5;
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for cause in causes {
-        let server = cause["message"].as_str().and_then(|message| message.split('"').nth(1)?.strip_prefix(MANAGER));
-        if let Some(fields) = server.map(|server| all.entry(server).or_default()).filter(|fields| fields.len() < NAMED)
+        let server = cause["message"]
+            .as_str()
+            .and_then(|message| message.split('"').nth(1)?.strip_prefix(MANAGER));
+        if let Some(fields) = server
+            .map(|server| all.entry(server).or_default())
+            .filter(|fields| fields.len() < NAMED)
         {
             fields.extend(cause["field"].as_str());
         }
@@ -223,24 +279,35 @@ fn fields_by_server(causes: &[Value]) -> BTreeMap<&str, Vec<&str>> {
     all
 }
 
-/// `applied` has the UIDs of what the manifests have now: one object has a path for each version of its API.
+/// `applied` has the UIDs of what the manifests have now: one object has a path for each version of
+/// its API.
 async fn prune(rest: &Rest, path: &str, applied: &[Value], was_shared: bool) -> Result<()> {
-    let Some(live) = rest.get(path).await? else { return Ok(()) };
+    let Some(live) = rest.get(path).await? else {
+        return Ok(());
+    };
     let metadata = &live["metadata"];
     if !was_created(&live) || applied.contains(&metadata["uid"]) {
         return Ok(());
     }
-    let mut managers =
-        metadata["managedFields"].as_array().into_iter().flatten().filter_map(|entry| entry["manager"].as_str());
+    let mut managers = metadata["managedFields"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry["manager"].as_str());
     if managers.any(|manager| manager.starts_with(MANAGER) && manager != rest.manager) {
-        // Applying nothing gives up this server's share of it. Without the resourceVersion, the last two servers could do that at
-        // once, and neither would delete it.
-        let metadata = json!({ "name": metadata["name"], "resourceVersion": metadata["resourceVersion"] });
-        let nothing = json!({ "apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": metadata });
+        // Applying nothing gives up this server's share of it. Without the resourceVersion, the
+        // last two servers could do that at once, and neither would delete it.
+        let metadata =
+            json!({ "name": metadata["name"], "resourceVersion": metadata["resourceVersion"] });
+        let nothing =
+            json!({ "apiVersion": live["apiVersion"], "kind": live["kind"], "metadata": metadata });
         return rest.apply(path, &nothing).await.map(drop);
     }
     if !was_shared && CONTAINERS.iter().any(|kind| live["kind"] == *kind) {
-        tracing::info!(path, "keeping an object whose manifest is gone; delete it with kubectl");
+        tracing::info!(
+            path,
+            "keeping an object whose manifest is gone; delete it with kubectl"
+        );
         return Ok(());
     }
     tracing::info!(path, "deleting an object whose manifest is gone");

@@ -1,4 +1,5 @@
-//! What a reset takes from containerd stays on its disk until the replacement has proved itself, room permitting.
+//! What a reset takes from containerd stays on its disk until the replacement has proved itself,
+//! room permitting.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,8 @@ const NAME: &str = "keelson-set-aside";
 /// A plugin's directory may have a disk of its own, and so may its `snapshots` or `blobs`.
 const DEPTH: usize = 2;
 
-/// Empties `root` but for `kept`. Mount points and links stay, so that containerd goes on using their disks. May be repeated.
+/// Empties `root` but for `kept`. Mount points and links stay, so that containerd goes on using
+/// their disks. May be repeated.
 pub fn set_aside(root: &Path, kept: &Path) -> Result<()> {
     move_entries(root, kept, &Table::read()?, DEPTH)
 }
@@ -44,26 +46,42 @@ pub fn directories(root: &Path) -> Vec<PathBuf> {
     if !root.join(NAME).exists() {
         return Vec::new();
     }
-    let below = |directory: &PathBuf| files::entries(directory).into_iter().filter(|entry| !entry.ends_with(NAME));
+    let below = |directory: &PathBuf| {
+        files::entries(directory)
+            .into_iter()
+            .filter(|entry| !entry.ends_with(NAME))
+    };
     let (mut all, mut level) = (vec![root.to_owned()], vec![root.to_owned()]);
     for _ in 0..DEPTH {
         level = level.iter().flat_map(below).collect();
         all.extend(level.iter().cloned());
     }
-    all.iter().rev().map(|directory| directory.join(NAME)).filter(|aside| aside.exists()).collect()
+    all.iter()
+        .rev()
+        .map(|directory| directory.join(NAME))
+        .filter(|aside| aside.exists())
+        .collect()
 }
 
-/// Removes all if one of their disks is short of room. Agents remove images when less than 15 % are free.
+/// Removes all if one of their disks is short of room. Agents remove images when less than 15 % are
+/// free.
 pub fn make_room(root: &Path) -> Result<()> {
     let is_short = |aside: &PathBuf| {
-        nix::sys::statvfs::statvfs(aside)
-            .is_ok_and(|disk| disk.blocks_available() < disk.blocks() / 5 || disk.files_available() < disk.files() / 5)
+        nix::sys::statvfs::statvfs(aside).is_ok_and(|disk| {
+            disk.blocks_available() < disk.blocks() / 5 || disk.files_available() < disk.files() / 5
+        })
     };
-    if directories(root).iter().any(is_short) { remove(root) } else { Ok(()) }
+    if directories(root).iter().any(is_short) {
+        remove(root)
+    } else {
+        Ok(())
+    }
 }
 
 pub fn remove(root: &Path) -> Result<()> {
-    directories(root).iter().try_for_each(|aside| files::remove(aside))
+    directories(root)
+        .iter()
+        .try_for_each(|aside| files::remove(aside))
 }
 
 #[cfg(test)]
@@ -81,7 +99,9 @@ mod tests {
                 mount -t tmpfs -o size=1m none root/mounted; touch root/plain/a root/mounted/b root/linked/c",
             );
             for _ in 0..2 {
-                set_aside(&root, &root.join("kept")).and_then(|()| make_room(&root)).expect("set aside");
+                set_aside(&root, &root.join("kept"))
+                    .and_then(|()| make_room(&root))
+                    .expect("set aside");
                 shell(&format!(
                     "ls root/{NAME}/plain/a root/mounted/{NAME}/b root/linked/{NAME}/c root/kept >/dev/null"
                 ));
@@ -89,7 +109,9 @@ mod tests {
             }
             shell("head -c 900k /dev/zero >root/mounted/new");
             make_room(&root).expect("removed");
-            shell(&format!("test -L root/linked -a -e root/mounted/new; test -z \"$(find . -name {NAME})\""));
+            shell(&format!(
+                "test -L root/linked -a -e root/mounted/new; test -z \"$(find . -name {NAME})\""
+            ));
         });
     }
 }

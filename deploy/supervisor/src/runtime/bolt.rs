@@ -1,7 +1,8 @@
 //! Checks a database of bbolt, in which containerd keeps its metadata.
 //!
-//! bbolt has a checksum only in its two meta pages. It takes every other page on trust, and panics or returns wrong values when one
-//! is damaged. The layout is that of version 2 of its format (`page.go` and `db.go`), in the machine's byte order.
+//! bbolt has a checksum only in its two meta pages. It takes every other page on trust, and panics
+//! or returns wrong values when one is damaged. The layout is that of version 2 of its format
+//! (`page.go` and `db.go`), in the machine's byte order.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -40,26 +41,43 @@ struct Meta {
     transaction: u64,
 }
 
-/// Reads every page that is in use. Damage is [`ErrorKind::InvalidData`]. `None`: a later version of the format.
+/// Reads every page that is in use. Damage is [`ErrorKind::InvalidData`]. `None`: a later version
+/// of the format.
 pub fn check(file: &File) -> io::Result<Option<State>> {
     let first = meta(file, 0)?;
-    let page_size = first.as_ref().map_or_else(system_page_size, |first| first.page_size);
+    let page_size = first
+        .as_ref()
+        .map_or_else(system_page_size, |first| first.page_size);
     // A power cut may tear the one that was being written.
-    let newest = [first, meta(file, page_size)?].into_iter().flatten().max_by_key(|meta| meta.transaction);
+    let newest = [first, meta(file, page_size)?]
+        .into_iter()
+        .flatten()
+        .max_by_key(|meta| meta.transaction);
     let meta = newest.ok_or_else(|| damaged("it has no valid meta page"))?;
     if meta.version != VERSION {
         return Ok(None);
     }
-    let mut walk = Walk { file, meta: &meta, used: HashSet::new(), pending: vec![meta.root], content: Sha256::new() };
+    let mut walk = Walk {
+        file,
+        meta: &meta,
+        used: HashSet::new(),
+        pending: vec![meta.root],
+        content: Sha256::new(),
+    };
     while let Some(id) = walk.pending.pop() {
         let page = walk.page(id)?;
-        walk.node(&page, false).ok_or_else(|| damaged(format!("page {id} is malformed")))?;
+        walk.node(&page, false)
+            .ok_or_else(|| damaged(format!("page {id} is malformed")))?;
     }
     if meta.freelist != NO_FREELIST {
         let page = walk.page(meta.freelist)?;
-        walk.freelist(&page).ok_or_else(|| damaged("its list of free pages is malformed"))?;
+        walk.freelist(&page)
+            .ok_or_else(|| damaged("its list of free pages is malformed"))?;
     }
-    Ok(Some(State { transaction: meta.transaction, sha256: hex::encode(walk.content.finalize()) }))
+    Ok(Some(State {
+        transaction: meta.transaction,
+        sha256: hex::encode(walk.content.finalize()),
+    }))
 }
 
 fn damaged(why: impl Into<String>) -> io::Error {
@@ -67,7 +85,10 @@ fn damaged(why: impl Into<String>) -> io::Error {
 }
 
 fn system_page_size() -> u64 {
-    nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE).ok().flatten().map_or(4096, i64::unsigned_abs)
+    nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)
+        .ok()
+        .flatten()
+        .map_or(4096, i64::unsigned_abs)
 }
 
 fn number(bytes: &[u8], at: usize, length: usize) -> Option<u64> {
@@ -89,7 +110,10 @@ fn meta(file: &File, offset: u64) -> io::Result<Option<Meta>> {
     let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     let is_valid = field(0, 4) == MAGIC
         && field(8, 4) >= (HEADER + META) as u64
-        && field(56, 8) == page[HEADER..HEADER + 56].iter().fold(0xcbf2_9ce4_8422_2325, fnv);
+        && field(56, 8)
+            == page[HEADER..HEADER + 56]
+                .iter()
+                .fold(0xcbf2_9ce4_8422_2325, fnv);
     Ok(is_valid.then(|| Meta {
         version: field(4, 4),
         page_size: field(8, 4),
@@ -120,8 +144,13 @@ impl Walk<'_> {
         let mut header = [0; HEADER];
         self.file.read_exact_at(&mut header, id * size)?;
         let end = id + 1 + number(&header, 12, 4).unwrap_or_default();
-        if number(&header, 0, 8) != Some(id) || end > pages || !(id..end).all(|id| self.used.insert(id)) {
-            return Err(damaged(format!("page {id} is not the one that should be there")));
+        if number(&header, 0, 8) != Some(id)
+            || end > pages
+            || !(id..end).all(|id| self.used.insert(id))
+        {
+            return Err(damaged(format!(
+                "page {id} is not the one that should be there"
+            )));
         }
         let mut page = vec![0; ((end - id) * size) as usize];
         self.file.read_exact_at(&mut page, id * size).map(|()| page)
@@ -136,13 +165,18 @@ impl Walk<'_> {
         for at in (1..=count).map(|index| index * HEADER) {
             let element = page.get(at..at + HEADER)?;
             let field = |index: usize| number(element, 4 * index, 4).map(|value| value as usize);
-            let (position, key_size, value_size) =
-                if kind == LEAF { (field(1)?, field(2)?, field(3)?) } else { (field(0)?, field(1)?, 0) };
+            let (position, key_size, value_size) = if kind == LEAF {
+                (field(1)?, field(2)?, field(3)?)
+            } else {
+                (field(0)?, field(1)?, 0)
+            };
             let (key, rest) = page.get(at + position..)?.split_at_checked(key_size)?;
             let value = rest.get(..value_size)?;
             (key > previous).then_some(())?;
             previous = key;
-            [element, key, value].iter().for_each(|bytes| self.content.update(bytes));
+            [element, key, value]
+                .iter()
+                .for_each(|bytes| self.content.update(bytes));
             if kind == BRANCH {
                 self.pending.push(number(element, 8, 8)?);
             } else if number(element, 0, 4)? & IS_BUCKET != 0 {
@@ -189,15 +223,30 @@ mod tests {
         );
         let file = directory.join("config.toml");
         std::fs::write(&file, configuration)?;
-        let mut containerd = Command::new("containerd").arg("--config").arg(file).stderr(Stdio::null()).spawn()?;
+        let mut containerd = Command::new("containerd")
+            .arg("--config")
+            .arg(file)
+            .stderr(Stdio::null())
+            .spawn()?;
         // Enough for branches, overflows and buckets of both kinds. `ctr` waits for the socket.
         let created = (0..12).try_for_each(|number| {
-            let (name, label) = (format!("n{number}"), format!("label={}", "x".repeat(number * 350)));
+            let (name, label) = (
+                format!("n{number}"),
+                format!("label={}", "x".repeat(number * 350)),
+            );
             let mut ctr = Command::new("ctr");
-            ctr.args(["--connect-timeout=60s", "--address"]).arg(&socket).args(["namespaces", "create", &name, &label]);
-            ctr.status()?.success().then_some(()).ok_or(io::Error::other("ctr failed"))
+            ctr.args(["--connect-timeout=60s", "--address"])
+                .arg(&socket)
+                .args(["namespaces", "create", &name, &label]);
+            ctr.status()?
+                .success()
+                .then_some(())
+                .ok_or(io::Error::other("ctr failed"))
         });
-        containerd.kill().and_then(|()| containerd.wait()).and(created)?;
+        containerd
+            .kill()
+            .and_then(|()| containerd.wait())
+            .and(created)?;
         std::fs::read(directory.join("root/io.containerd.metadata.v1.bolt/meta.db"))
     }
 
@@ -206,15 +255,30 @@ mod tests {
         let directory = tempfile::tempdir()?;
         let whole = real_database(directory.path())?;
         let file = tempfile::tempfile()?;
-        let checked =
-            |bytes: &[u8]| file.set_len(0).and_then(|()| file.write_all_at(bytes, 0)).and_then(|()| check(&file));
+        let checked = |bytes: &[u8]| {
+            file.set_len(0)
+                .and_then(|()| file.write_all_at(bytes, 0))
+                .and_then(|()| check(&file))
+        };
         let state = checked(&whole)?.expect("the format is known");
         assert!(state.transaction >= 12);
         for length in [0, 100, 3 * 4096] {
-            assert_eq!(checked(&whole[..length]).map_err(|error| error.kind()), Err(ErrorKind::InvalidData));
+            assert_eq!(
+                checked(&whole[..length]).map_err(|error| error.kind()),
+                Err(ErrorKind::InvalidData)
+            );
         }
-        let other_values: Vec<u8> =
-            whole.iter().enumerate().map(|(at, byte)| if at > 8192 && *byte == b'x' { b'y' } else { *byte }).collect();
+        let other_values: Vec<u8> = whole
+            .iter()
+            .enumerate()
+            .map(|(at, byte)| {
+                if at > 8192 && *byte == b'x' {
+                    b'y'
+                } else {
+                    *byte
+                }
+            })
+            .collect();
         assert_ne!(checked(&other_values).ok().flatten().as_ref(), Some(&state));
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..300 {
@@ -222,7 +286,12 @@ mod tests {
             // Headers and elements are at the beginning of a page.
             let at = random.random_range(0..bytes.len() / 4096) * 4096 + random.random_range(0..96);
             bytes[at] ^= 1 << random.random_range(0..8);
-            assert!(checked(&bytes).err().is_none_or(|error| error.kind() == ErrorKind::InvalidData), "{at}");
+            assert!(
+                checked(&bytes)
+                    .err()
+                    .is_none_or(|error| error.kind() == ErrorKind::InvalidData),
+                "{at}"
+            );
         }
         Ok(())
     }

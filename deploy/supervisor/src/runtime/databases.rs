@@ -28,9 +28,13 @@ pub enum Finding {
 /// Records the state of the databases after containerd has ended. The record lets the next start
 /// detect a changed value even in a well-formed page.
 pub fn note_stop(root: &Path) -> Result<()> {
-    let Ok(Finding::Whole(states)) = check(root) else { return Ok(()) };
+    let Ok(Finding::Whole(states)) = check(root) else {
+        return Ok(());
+    };
     let json = serde_json::to_vec(&states).expect("always JSON");
-    AT_STOP.iter().try_for_each(|name| files::write(&root.join(name), &json, 0o600))
+    AT_STOP
+        .iter()
+        .try_for_each(|name| files::write(&root.join(name), &json, 0o600))
 }
 
 fn at_stop(root: &Path) -> BTreeMap<String, bolt::State> {
@@ -43,7 +47,14 @@ pub fn names(root: &Path) -> Vec<String> {
     let mut snapshotters = files::names(root);
     snapshotters.retain(|name| name.starts_with("io.containerd.snapshotter.") && name != OVERLAYFS);
     snapshotters.push(OVERLAYFS.to_owned());
-    [METADATA.to_owned()].into_iter().chain(snapshotters.iter().map(|name| format!("{name}/metadata.db"))).collect()
+    [METADATA.to_owned()]
+        .into_iter()
+        .chain(
+            snapshotters
+                .iter()
+                .map(|name| format!("{name}/metadata.db")),
+        )
+        .collect()
 }
 
 /// An error is no evidence of damage: containerd has to wait.
@@ -60,10 +71,18 @@ pub fn check(root: &Path) -> Result<Finding> {
                 locked.push(file);
             }
             Ok(None) => {}
-            Err(Failure::Damaged(why)) => return Ok(Finding::Damaged(format!("{} is damaged: {why}", path.display()))),
-            Err(Failure::Inconclusive(error)) if error.kind() == ErrorKind::WouldBlock => return Ok(Finding::InUse),
+            Err(Failure::Damaged(why)) => {
+                return Ok(Finding::Damaged(format!(
+                    "{} is damaged: {why}",
+                    path.display()
+                )));
+            }
+            Err(Failure::Inconclusive(error)) if error.kind() == ErrorKind::WouldBlock => {
+                return Ok(Finding::InUse);
+            }
             Err(Failure::Inconclusive(error)) => {
-                return Err(Error::file("read", &path, error).hint("mend that, or type `keelson images reset`"));
+                return Err(Error::file("read", &path, error)
+                    .hint("mend that, or type `keelson images reset`"));
             }
         }
     }
@@ -75,12 +94,18 @@ fn read(path: &Path, at_stop: Option<&bolt::State>) -> io::Result<Option<(File, 
     let wrong = |why| Err(io::Error::new(ErrorKind::InvalidData, why));
     let file = match File::open(path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return if at_stop.is_some() { wrong("it is missing") } else { Ok(None) };
+            return if at_stop.is_some() {
+                wrong("it is missing")
+            } else {
+                Ok(None)
+            };
         }
         opened => opened?,
     };
     file.try_lock_shared()?;
-    let Some(state) = bolt::check(&file)? else { return Ok(None) };
+    let Some(state) = bolt::check(&file)? else {
+        return Ok(None);
+    };
     // After a later transaction the note says nothing.
     if at_stop.is_some_and(|before| state.transaction <= before.transaction && state != *before) {
         return wrong("it does not hold what it did when containerd stopped");
@@ -92,7 +117,8 @@ pub fn has_database(root: &Path, snapshotter: &str) -> bool {
     root.join(snapshotter).join("metadata.db").exists()
 }
 
-/// containerd leaves none of these directories empty once it has used them, so an empty one is a mount point without its disk.
+/// containerd leaves none of these directories empty once it has used them, so an empty one is a
+/// mount point without its disk.
 pub fn refuse_missing_disk(root: &Path) -> Result<()> {
     let has_started = root.join(METADATA).exists();
     let (has_overlays, has_copies) = (has_database(root, OVERLAYFS), has_database(root, NATIVE));
@@ -102,13 +128,22 @@ pub fn refuse_missing_disk(root: &Path) -> Result<()> {
         (NATIVE, has_started && !has_overlays),
         (CONTENT, has_overlays || has_copies),
     ];
-    let used = used.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| root.join(name));
-    let mut empty = used.filter(|path| path.is_dir() && files::names(path).iter().all(|name| name == "lost+found"));
+    let used = used
+        .into_iter()
+        .filter(|(_, is_used)| *is_used)
+        .map(|(name, _)| root.join(name));
+    let mut empty = used
+        .filter(|path| path.is_dir() && files::names(path).iter().all(|name| name == "lost+found"));
     let mut all = [root.to_owned()].into_iter().chain(files::entries(root));
     let dangling = all.find(|path| path.is_symlink() && !path.exists());
-    let Some(missing) = dangling.or_else(|| empty.next()) else { return Ok(()) };
-    Err(Error::new(format!("containerd waits for the disk of {}, which has none of its files", missing.display()))
-        .hint("mount that disk; if its files are gone for good, type `keelson images reset`"))
+    let Some(missing) = dangling.or_else(|| empty.next()) else {
+        return Ok(());
+    };
+    Err(Error::new(format!(
+        "containerd waits for the disk of {}, which has none of its files",
+        missing.display()
+    ))
+    .hint("mount that disk; if its files are gone for good, type `keelson images reset`"))
 }
 
 #[cfg(test)]
@@ -118,7 +153,13 @@ mod tests {
     #[test]
     fn only_what_was_read_and_is_wrong_is_damage() -> io::Result<()> {
         let root = tempfile::tempdir()?;
-        let (root, state) = (root.path(), bolt::State { transaction: 1, sha256: String::new() });
+        let (root, state) = (
+            root.path(),
+            bolt::State {
+                transaction: 1,
+                sha256: String::new(),
+            },
+        );
         let (metadata, snapshotter) = (root.join(METADATA), root.join(OVERLAYFS));
         assert!(matches!(check(root), Ok(Finding::Whole(_))));
 
@@ -128,7 +169,10 @@ mod tests {
         assert!(matches!(check(root), Ok(Finding::Damaged(why)) if why.contains("missing")));
 
         std::fs::create_dir_all(&metadata)?;
-        assert!(check(root).is_err_and(|error| error.to_string().contains("images reset")), "it cannot be read");
+        assert!(
+            check(root).is_err_and(|error| error.to_string().contains("images reset")),
+            "it cannot be read"
+        );
 
         std::fs::remove_dir(&metadata)?;
         std::fs::write(&metadata, "")?;

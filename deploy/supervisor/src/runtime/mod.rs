@@ -1,4 +1,5 @@
-//! What the supervisor does for a node's containerd: it loads images from archives, and repairs its databases.
+//! What the supervisor does for a node's containerd: it loads images from archives, and repairs its
+//! databases.
 
 mod aside;
 mod bolt;

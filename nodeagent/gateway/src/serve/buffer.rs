@@ -23,8 +23,10 @@ use super::lingering::Lingering;
 const IN_MEMORY: usize = 64 << 10;
 /// Room is taken in these units, which also limits the number of open files.
 const UNIT: u64 = 1 << 20;
-const NO_ROOM: Failure =
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the node has no room to buffer the request's body");
+const NO_ROOM: Failure = Failure::new(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "the node has no room to buffer the request's body",
+);
 
 pub struct Buffers {
     directory: PathBuf,
@@ -50,7 +52,11 @@ pub struct Buffered {
 
 impl Buffers {
     pub fn new(directory: PathBuf, capacity: u64) -> Arc<Buffers> {
-        Arc::new(Buffers { directory, capacity, taken: Mutex::default() })
+        Arc::new(Buffers {
+            directory,
+            capacity,
+            taken: Mutex::default(),
+        })
     }
 
     pub async fn read(
@@ -59,12 +65,23 @@ impl Buffers {
         namespace: &Arc<str>,
         settings: &Settings,
     ) -> Result<Buffered, Failure> {
-        let mut room = Room { buffers: self.clone(), namespace: namespace.clone(), bytes: 0 };
+        let mut room = Room {
+            buffers: self.clone(),
+            namespace: namespace.clone(),
+            bytes: 0,
+        };
         let (mut file, mut memory, mut length) = (None, Vec::new(), 0);
         loop {
             let next = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context));
-            let Some(frame) = timeout(settings.timeouts.send, next).await.map_err(|_| LATE_BODY)? else { break };
-            let Ok(data) = frame.map_err(|_| BAD_BODY)?.into_data() else { continue };
+            let Some(frame) = timeout(settings.timeouts.send, next)
+                .await
+                .map_err(|_| LATE_BODY)?
+            else {
+                break;
+            };
+            let Ok(data) = frame.map_err(|_| BAD_BODY)?.into_data() else {
+                continue;
+            };
             length += data.len() as u64;
             if settings.max_body_bytes.is_some_and(|limit| length > limit) {
                 return Err(TOO_LARGE);
@@ -72,18 +89,28 @@ impl Buffers {
             memory.extend_from_slice(&data);
             if memory.len() > IN_MEMORY {
                 room.grow(length)?;
-                self.spill(&mut file, &std::mem::take(&mut memory)).await.map_err(|error| self.failed(&error))?;
+                self.spill(&mut file, &std::mem::take(&mut memory))
+                    .await
+                    .map_err(|error| self.failed(&error))?;
             }
         }
         if let Some(own) = &mut file {
             room.grow(length)?;
             // A write's error shows only at the next call.
             let written = async {
-                own.write_all(&std::mem::take(&mut memory)).await.and(own.flush().await).and(own.rewind().await)
+                own.write_all(&std::mem::take(&mut memory))
+                    .await
+                    .and(own.flush().await)
+                    .and(own.rewind().await)
             };
             written.await.map_err(|error| self.failed(&error))?;
         }
-        Ok(Buffered { file, memory, left: length, _room: room })
+        Ok(Buffered {
+            file,
+            memory,
+            left: length,
+            _room: room,
+        })
     }
 
     async fn spill(&self, file: &mut Option<File>, bytes: &[u8]) -> io::Result<()> {
@@ -91,7 +118,11 @@ impl Buffers {
             Some(file) => file,
             None => {
                 let directory = self.directory.clone();
-                file.insert(keelson_process::spawn_blocking(|| tempfile::tempfile_in(directory)).await??.into())
+                file.insert(
+                    keelson_process::spawn_blocking(|| tempfile::tempfile_in(directory))
+                        .await??
+                        .into(),
+                )
             }
         };
         file.write_all(bytes).await
@@ -105,7 +136,10 @@ impl Buffers {
 
 impl Room {
     fn grow(&mut self, length: u64) -> Result<(), Failure> {
-        let (more, capacity) = (length.next_multiple_of(UNIT) - self.bytes, self.buffers.capacity);
+        let (more, capacity) = (
+            length.next_multiple_of(UNIT) - self.bytes,
+            self.buffers.capacity,
+        );
         if length > capacity / 2 {
             return Err(Failure::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
@@ -137,8 +171,13 @@ impl Body for Buffered {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Buffered { file, memory, left, .. } = self.get_mut();
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let Buffered {
+            file, memory, left, ..
+        } = self.get_mut();
         if let Some(file) = file.as_mut().filter(|_| *left > 0) {
             memory.resize(IN_MEMORY, 0);
             let mut piece = ReadBuf::new(memory);
@@ -167,10 +206,15 @@ mod tests {
     fn one_namespace_leaves_half_of_the_room_to_the_others() {
         let buffers = Buffers::new(PathBuf::new(), 8 * UNIT);
         let take = |namespace: &str| {
-            let mut room = Room { buffers: buffers.clone(), namespace: namespace.into(), bytes: 0 };
+            let mut room = Room {
+                buffers: buffers.clone(),
+                namespace: namespace.into(),
+                bytes: 0,
+            };
             room.grow(1).ok().map(|()| room)
         };
-        let rooms = ["a", "b", "c"].map(|namespace| Vec::from_iter((0..40).filter_map(|_| take(namespace))));
+        let rooms = ["a", "b", "c"]
+            .map(|namespace| Vec::from_iter((0..40).filter_map(|_| take(namespace))));
         assert_eq!(rooms.each_ref().map(Vec::len), [4, 4, 0]);
         drop(rooms);
         assert!(buffers.taken.lock().is_empty());

@@ -29,34 +29,65 @@ pub struct Checked {
     /// It is None if the client has presented no certificate.
     pub outcome: Option<Result<(), Rejection>>,
     pub is_admitted: bool,
-    /// For the backend: the outcome, the subject, the issuer and the certificate, as far as there are any.
+    /// For the backend: the outcome, the subject, the issuer and the certificate, as far as there
+    /// are any.
     pub values: Vec<HeaderValue>,
 }
 
 impl Presented {
     pub fn new(chain: Option<&[CertificateDer<'static>]>) -> Presented {
-        Presented { chain: chain.unwrap_or_default().into(), checked: Mutex::default() }
+        Presented {
+            chain: chain.unwrap_or_default().into(),
+            checked: Mutex::default(),
+        }
     }
 }
 
-pub fn examine(chain: &[CertificateDer<'_>], auth: Arc<ClientAuth>, authority: Arc<Authority>) -> Checked {
+pub fn examine(
+    chain: &[CertificateDer<'_>],
+    auth: Arc<ClientAuth>,
+    authority: Arc<Authority>,
+) -> Checked {
     let outcome = (!chain.is_empty()).then(|| authority.verify(chain, auth.depth));
     // These are nginx's words. No other rejection than that of an unknown issuer reaches a backend.
-    let verified = outcome
-        .map_or("NONE", |it| if it.is_ok() { "SUCCESS" } else { "FAILED:unable to verify the first certificate" });
+    let verified = outcome.map_or("NONE", |it| {
+        if it.is_ok() {
+            "SUCCESS"
+        } else {
+            "FAILED:unable to verify the first certificate"
+        }
+    });
     let mut values = vec![verified.to_owned()];
     if let Some((der, own)) = chain.first().and_then(|der| Some((der, parse(der).ok()?))) {
-        values.extend([rfc_2253(own.subject()), rfc_2253(own.issuer()), escaped_pem(der)]);
+        values.extend([
+            rfc_2253(own.subject()),
+            rfc_2253(own.issuer()),
+            escaped_pem(der),
+        ]);
     }
     let is_admitted = auth.admits(values.get(1).map_or("", String::as_str));
-    let values = values.into_iter().map_while(|value| value.try_into().ok()).collect();
-    Checked { by: (auth, authority), outcome, is_admitted, values }
+    let values = values
+        .into_iter()
+        .map_while(|value| value.try_into().ok())
+        .collect();
+    Checked {
+        by: (auth, authority),
+        outcome,
+        is_admitted,
+        values,
+    }
 }
 
 /// As nginx's `$ssl_client_escaped_cert`.
 fn escaped_pem(der: &[u8]) -> String {
-    let lines = der.chunks(48).map(|line| base64::engine::general_purpose::STANDARD.encode(line) + "%0A");
-    let body = lines.collect::<String>().replace('+', "%2B").replace('/', "%2F").replace('=', "%3D");
+    let lines = der
+        .chunks(48)
+        .map(|line| base64::engine::general_purpose::STANDARD.encode(line) + "%0A");
+    let body = lines
+        .collect::<String>()
+        .replace('+', "%2B")
+        .replace('/', "%2F")
+        .replace('=', "%3D");
     format!("-----BEGIN%20CERTIFICATE-----%0A{body}-----END%20CERTIFICATE-----%0A")
 }
 
@@ -99,10 +130,19 @@ impl ClientCertVerifier for Asking {
     ) -> Result<HandshakeSignatureValid, Error> {
         let parsed = parse(certificate)?;
         let key = &parsed.public_key().subject_public_key.data;
-        let mut algorithms =
-            ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
-        let is_valid = algorithms.any(|algorithm| algorithm.verify_signature(key, message, signed.signature()).is_ok());
-        is_valid.then(HandshakeSignatureValid::assertion).ok_or_else(|| CertificateError::BadSignature.into())
+        let mut algorithms = ALGORITHMS
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signed.scheme)
+            .flat_map(|(_, all)| *all);
+        let is_valid = algorithms.any(|algorithm| {
+            algorithm
+                .verify_signature(key, message, signed.signature())
+                .is_ok()
+        });
+        is_valid
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or_else(|| CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(

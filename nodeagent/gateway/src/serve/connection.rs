@@ -30,13 +30,17 @@ const FIRST_REQUEST: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// For a client that takes nothing of its responses.
 const STALLED: Duration = Duration::from_secs(60);
-/// At the shutdown, for the request of a client that has just connected. hyper would close its connection as an idle one.
+/// At the shutdown, for the request of a client that has just connected. hyper would close its
+/// connection as an idle one.
 const LAST_CALL: Duration = Duration::from_millis(200);
 const MAX_STREAMS: u32 = 128;
 
 static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().max_buf_size(MAX_HEADER_BYTES as usize).header_read_timeout(None);
+    builder
+        .http1()
+        .max_buf_size(MAX_HEADER_BYTES as usize)
+        .header_read_timeout(None);
     builder
         .http2()
         .max_concurrent_streams(MAX_STREAMS)
@@ -48,11 +52,17 @@ static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
 /// None if the gateway does not serve that port.
 fn is_encrypted(server: &Server, destination: SocketAddr) -> Option<bool> {
     let routes = server.routes.load();
-    Some(routes.table.frontends.get(&routes.table.site(destination.ip(), destination.port()))?.tls)
+    Some(
+        routes
+            .table
+            .frontends
+            .get(&routes.table.site(destination.ip(), destination.port()))?
+            .tls,
+    )
 }
 
-/// A connection to one of the gateway's own ports that never leaves the process, and so needs no encryption.
-/// See [`Peer::stands_for_client`].
+/// A connection to one of the gateway's own ports that never leaves the process, and so needs no
+/// encryption. See [`Peer::stands_for_client`].
 pub fn to_itself(
     server: &Arc<Server>,
     destination: SocketAddr,
@@ -60,12 +70,28 @@ pub fn to_itself(
     stands_for_client: bool,
 ) -> io::Result<Box<dyn Stream>> {
     // Not the node's address, which an address list may admit while it keeps pods out.
-    let client = server.dialer.sources.lock().first().copied().unwrap_or(IpAddr::from([0, 0, 0, 0]));
-    let slot = server.connections.take(client).filter(|_| is_encrypted(server, destination) == Some(tls));
-    let mut peer = Peer::new(server.clone(), client, destination, slot.ok_or(io::ErrorKind::ConnectionRefused)?);
+    let client = server
+        .dialer
+        .sources
+        .lock()
+        .first()
+        .copied()
+        .unwrap_or(IpAddr::from([0, 0, 0, 0]));
+    let slot = server
+        .connections
+        .take(client)
+        .filter(|_| is_encrypted(server, destination) == Some(tls));
+    let mut peer = Peer::new(
+        server.clone(),
+        client,
+        destination,
+        slot.ok_or(io::ErrorKind::ConnectionRefused)?,
+    );
     (peer.tls, peer.stands_for_client) = (tls, stands_for_client);
     let (near, far) = tokio::io::duplex(64 << 10);
-    server.tasks.spawn(async move { converse(&Arc::new(peer), Box::new(far)).await });
+    server
+        .tasks
+        .spawn(async move { converse(&Arc::new(peer), Box::new(far)).await });
     Ok(Box::new(near))
 }
 
@@ -76,39 +102,76 @@ pub async fn serve(
     destination: SocketAddr,
     mut slot: Slot,
 ) {
-    if server.proxy_protocol_from.iter().any(|range| range.contains(&address)) {
-        let Ok(Some(client)) = Box::pin(timeout(FIRST_REQUEST, proxy_protocol::read(&mut stream, address))).await
+    if server
+        .proxy_protocol_from
+        .iter()
+        .any(|range| range.contains(&address))
+    {
+        let Ok(Some(client)) = Box::pin(timeout(
+            FIRST_REQUEST,
+            proxy_protocol::read(&mut stream, address),
+        ))
+        .await
         else {
             return server.observer.closed("proxy_protocol");
         };
         // All clients of a load balancer would else have one share of the connections between them.
         drop(slot);
-        let Some(own) = server.connections.take(client) else { return server.observer.closed("too_many_connections") };
+        let Some(own) = server.connections.take(client) else {
+            return server.observer.closed("too_many_connections");
+        };
         (address, slot) = (client, own);
     }
     let _counted = server.observer.connection();
     let forwarded = {
         let routes = server.routes.load();
-        routes.forward(Transport::Tcp, destination).map(|forward| tcp::backend(&routes, &forward.backends))
+        routes
+            .forward(Transport::Tcp, destination)
+            .map(|forward| tcp::backend(&routes, &forward.backends))
     };
     if let Some(backend) = forwarded {
-        let joining = async { tcp::join(&server, stream, &[], &*backend?, Timeouts::default().connect).await };
+        let joining = async {
+            tcp::join(
+                &server,
+                stream,
+                &[],
+                &*backend?,
+                Timeouts::default().connect,
+            )
+            .await
+        };
         if Box::pin(joining).await.is_none() {
             server.observer.closed("no_backend");
         }
         return;
     }
-    let Some(tls) = is_encrypted(&server, destination) else { return };
+    let Some(tls) = is_encrypted(&server, destination) else {
+        return;
+    };
     let (stream, socket, greeting): (Box<dyn Stream>, _, _) = match tls {
         false => {
             let (stream, socket) = Socket::new(stream);
             (Box::new(stream), socket, None)
         }
         // Boxed, so that a connection does not carry the handshake's state for its whole life.
-        true => match Box::pin(timeout(FIRST_REQUEST, tls::accept(&server, stream, destination))).await {
-            Ok(Ok(Accepted::Terminated(stream, socket, greeting))) => (stream, socket, Some(greeting)),
-            Ok(Ok(Accepted::Passthrough { stream, hello, rule })) => {
-                if Box::pin(tcp::pass_through(&server, stream, address, &hello, &rule)).await.is_none() {
+        true => match Box::pin(timeout(
+            FIRST_REQUEST,
+            tls::accept(&server, stream, destination),
+        ))
+        .await
+        {
+            Ok(Ok(Accepted::Terminated(stream, socket, greeting))) => {
+                (stream, socket, Some(greeting))
+            }
+            Ok(Ok(Accepted::Passthrough {
+                stream,
+                hello,
+                rule,
+            })) => {
+                if Box::pin(tcp::pass_through(&server, stream, address, &hello, &rule))
+                    .await
+                    .is_none()
+                {
                     server.observer.closed("passthrough_failed");
                 }
                 return;
@@ -134,7 +197,11 @@ async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
     });
     let stream = Escaping::new(stream, peer.requests.clone());
     let mut connection = pin!(HTTP.serve_connection_with_upgrades(TokioIo::new(stream), service));
-    let (observer, activity, shutdown) = (&peer.server.observer, &peer.activity, peer.server.shutdown.child());
+    let (observer, activity, shutdown) = (
+        &peer.server.observer,
+        &peer.activity,
+        peer.server.shutdown.child(),
+    );
     tokio::select! {
         biased;
         () = activity.flooded.notified() => return observer.closed("reset_flood"),
@@ -156,7 +223,8 @@ async fn converse(peer: &Arc<Peer>, stream: Box<dyn Stream>) {
     }
 }
 
-/// Resolves when the connection has been silent for too long: true if it is merely idle between requests.
+/// Resolves when the connection has been silent for too long: true if it is merely idle between
+/// requests.
 async fn overdue(activity: &Activity) -> bool {
     let (mut silent, mut has_served) = (Duration::ZERO, false);
     loop {
@@ -167,7 +235,14 @@ async fn overdue(activity: &Activity) -> bool {
             (silent, has_served) = (Duration::ZERO, true);
         }
         let is_idle = activity.in_flight.load(Relaxed) == 0;
-        if is_idle && silent >= if has_served { KEEP_ALIVE } else { FIRST_REQUEST } {
+        if is_idle
+            && silent
+                >= if has_served {
+                    KEEP_ALIVE
+                } else {
+                    FIRST_REQUEST
+                }
+        {
             return has_served;
         }
         if activity.blocked.load(Relaxed) > 0 && silent >= STALLED {

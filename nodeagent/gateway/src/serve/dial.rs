@@ -18,7 +18,8 @@ use tokio_rustls::TlsConnector;
 
 use super::socket::tune;
 
-/// The node proxy applies NetworkPolicies to packets with this mark, although they are the node's own.
+/// The node proxy applies NetworkPolicies to packets with this mark, although they are the node's
+/// own.
 const MARK: u32 = 0x1000;
 /// The size limit for the headers of a request or a response.
 pub const MAX_HEADER_BYTES: u32 = 64 << 10;
@@ -36,7 +37,10 @@ pub struct Dialer {
 
 impl Dialer {
     pub fn new(pods: Vec<IpNet>) -> Dialer {
-        Dialer { pods, sources: Mutex::default() }
+        Dialer {
+            pods,
+            sources: Mutex::default(),
+        }
     }
 
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
@@ -56,9 +60,18 @@ impl Dialer {
     fn identify(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
         if let Some(pods) = self.pods.iter().find(|pods| pods.contains(&to.ip())) {
             socket.set_mark(MARK | carried::MARK)?;
-            if let Some(&source) = self.sources.lock().iter().find(|source| pods.contains(*source)) {
+            if let Some(&source) = self
+                .sources
+                .lock()
+                .iter()
+                .find(|source| pods.contains(*source))
+            {
                 // The port is left to `connect`, which can use it again for each other endpoint.
-                nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
+                nix::sys::socket::setsockopt(
+                    socket,
+                    nix::sys::socket::sockopt::IpBindAddressNoPort,
+                    &true,
+                )?;
                 socket.bind(&SocketAddr::new(source, 0).into())?;
             }
         }
@@ -66,7 +79,8 @@ impl Dialer {
     }
 }
 
-/// Encrypts without checking the backend's certificate, as ingress-nginx does: an Ingress names no CA.
+/// Encrypts without checking the backend's certificate, as ingress-nginx does: an Ingress names no
+/// CA.
 pub async fn encrypt(
     stream: impl Stream + 'static,
     name: ServerName<'static>,
@@ -74,15 +88,23 @@ pub async fn encrypt(
 ) -> io::Result<Box<dyn Stream>> {
     static CONNECTORS: LazyLock<[TlsConnector; 2]> =
         LazyLock::new(|| connectors(&verifier::any_certificate(), &Resumption::default()));
-    Ok(Box::new(CONNECTORS[usize::from(http2)].connect(name, stream).await?))
+    Ok(Box::new(
+        CONNECTORS[usize::from(http2)].connect(name, stream).await?,
+    ))
 }
 
 /// For HTTP/1.1, and for HTTP/2.
-pub fn connectors(verifier: &Arc<dyn ServerCertVerifier>, resumption: &Resumption) -> [TlsConnector; 2] {
+pub fn connectors(
+    verifier: &Arc<dyn ServerCertVerifier>,
+    resumption: &Resumption,
+) -> [TlsConnector; 2] {
     ["http/1.1", "h2"].map(|protocol| {
-        let builder = keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier.clone());
+        let builder = keelson_tls::client()
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone());
         let mut configuration = builder.with_no_client_auth();
-        (configuration.alpn_protocols, configuration.resumption) = (vec![protocol.into()], resumption.clone());
+        (configuration.alpn_protocols, configuration.resumption) =
+            (vec![protocol.into()], resumption.clone());
         TlsConnector::from(Arc::new(configuration))
     })
 }

@@ -1,5 +1,5 @@
-//! Writes a certificate's subject or issuer as OpenSSL does with `-nameopt RFC2253`, and so as nginx passes it on. Backends compare
-//! these texts, and `auth-tls-match-cn` matches them.
+//! Writes a certificate's subject or issuer as OpenSSL does with `-nameopt RFC2253`, and so as
+//! nginx passes it on. Backends compare these texts, and `auth-tls-match-cn` matches them.
 
 use std::fmt::Write as _;
 
@@ -54,7 +54,9 @@ const NAMES: [(&str, &str); 42] = [
 
 /// The attributes stand in reverse order, also within one relative name.
 pub fn rfc_2253(name: &X509Name<'_>) -> String {
-    let parts = name.iter().map(|part| join_reversed(part.iter().map(attribute), "+"));
+    let parts = name
+        .iter()
+        .map(|part| join_reversed(part.iter().map(attribute), "+"));
     join_reversed(parts, ",")
 }
 
@@ -67,11 +69,18 @@ fn join_reversed(texts: impl Iterator<Item = String>, separator: &str) -> String
 /// An unknown attribute, or a value that is no string, is written as its DER in hexadecimal.
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
-    let name = NAMES.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name);
+    let name = NAMES
+        .iter()
+        .find(|(known, _)| *known == oid)
+        .map(|(_, name)| *name);
     match name.zip(as_utf8(value)) {
         Some((name, text)) => format!("{name}={}", escaped(&text)),
         None => {
-            let digits = value.to_der_vec().unwrap_or_default().into_iter().map(|byte| format!("{byte:02X}"));
+            let digits = value
+                .to_der_vec()
+                .unwrap_or_default()
+                .into_iter()
+                .map(|byte| format!("{byte:02X}"));
             format!("{}=#{}", name.unwrap_or(&oid), String::from_iter(digits))
         }
     }
@@ -81,23 +90,35 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
 fn as_utf8(value: &Any<'_>) -> Option<Vec<u8>> {
     let width = match value.tag() {
         Tag::Utf8String => return Some(value.data.to_vec()),
-        Tag::NumericString | Tag::PrintableString | Tag::T61String | Tag::Ia5String | Tag::VisibleString => 1,
+        Tag::NumericString
+        | Tag::PrintableString
+        | Tag::T61String
+        | Tag::Ia5String
+        | Tag::VisibleString => 1,
         Tag::BmpString => 2,
         Tag::UniversalString => 4,
         _ => return None,
     };
     let character = |bytes: &[u8]| {
-        let code = bytes.iter().fold(0, |code, byte| code << 8 | u32::from(*byte));
+        let code = bytes
+            .iter()
+            .fold(0, |code, byte| code << 8 | u32::from(*byte));
         char::from_u32(code).filter(|_| bytes.len() == width)
     };
-    value.data.chunks(width).map(character).collect::<Option<String>>().map(String::into_bytes)
+    value
+        .data
+        .chunks(width)
+        .map(character)
+        .collect::<Option<String>>()
+        .map(String::into_bytes)
 }
 
 /// The escapes keep a value from passing for another attribute.
 fn escaped(value: &[u8]) -> String {
     let mut text = String::new();
     for (index, &byte) in value.iter().enumerate() {
-        let is_at_edge = (index == 0 && b"# ".contains(&byte)) || (index + 1 == value.len() && byte == b' ');
+        let is_at_edge =
+            (index == 0 && b"# ".contains(&byte)) || (index + 1 == value.len() && byte == b' ');
         match byte {
             ..b' ' | 0x7f.. => _ = write!(text, "\\{byte:02X}"),
             _ if is_at_edge || b",+\"\\<>;".contains(&byte) => text.extend(['\\', byte.into()]),
@@ -113,7 +134,8 @@ mod tests {
 
     use super::*;
 
-    /// Makes a certificate with the subject `$2` in the string types `$1`, and prints how OpenSSL reads it.
+    /// Makes a certificate with the subject `$2` in the string types `$1`, and prints how OpenSSL
+    /// reads it.
     const SCRIPT: &str = r#"
         printf 'oid_section=oids\n[oids]\nbadge=1.2.3.4\n[req]\nstring_mask=%s\ndistinguished_name=none\n[none]\n' "$1" >config
         openssl req -config config -x509 -utf8 -multivalue-rdn -subj "$2" -outform DER -out made \
@@ -126,17 +148,28 @@ mod tests {
         let all = String::from_iter(NAMES.map(|(oid, _)| format!("/{oid}=12")));
         for (types, subject) in [
             ("utf8only", all.as_str()),
-            ("utf8only", r##"/O=# Müller, "A" <b>;\+\\ /UID=ann+CN=Ann+SN=Lee/badge=7"##),
+            (
+                "utf8only",
+                r##"/O=# Müller, "A" <b>;\+\\ /UID=ann+CN=Ann+SN=Lee/badge=7"##,
+            ),
             ("pkix", "/O=Müller/CN=Анна"),
             ("nombstr", "/O=Müller"),
         ] {
             let directory = tempfile::tempdir().expect("a directory");
             let mut bash = Command::new("bash");
-            let output =
-                bash.args(["-ec", SCRIPT, "-", types, subject]).current_dir(&directory).output().expect("bash");
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            let output = bash
+                .args(["-ec", SCRIPT, "-", types, subject])
+                .current_dir(&directory)
+                .output()
+                .expect("bash");
+            assert!(
+                output.status.success(),
+                "{}",
+                String::from_utf8_lossy(&output.stderr)
+            );
             let der = std::fs::read(directory.path().join("made")).expect("it was made");
-            let (_, certificate) = x509_parser::parse_x509_certificate(&der).expect("a certificate");
+            let (_, certificate) =
+                x509_parser::parse_x509_certificate(&der).expect("a certificate");
             let written = format!("subject={}\n", rfc_2253(certificate.subject()));
             assert_eq!(written, String::from_utf8_lossy(&output.stdout));
         }

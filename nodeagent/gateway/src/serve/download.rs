@@ -37,8 +37,20 @@ pub struct Streamed {
 }
 
 impl Streamed {
-    pub fn new(body: Received, lease: Lease, idle: Duration, deadline: Option<Instant>) -> Streamed {
-        Streamed { body, idle, deadline, timer: None, is_waiting: false, _lease: lease }
+    pub fn new(
+        body: Received,
+        lease: Lease,
+        idle: Duration,
+        deadline: Option<Instant>,
+    ) -> Streamed {
+        Streamed {
+            body,
+            idle,
+            deadline,
+            timer: None,
+            is_waiting: false,
+            _lease: lease,
+        }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Polled {
@@ -47,13 +59,17 @@ impl Streamed {
             return Poll::Ready(frame);
         }
         let silence = Instant::now() + self.idle;
-        let due = self.deadline.map_or(silence, |deadline| deadline.min(silence));
+        let due = self
+            .deadline
+            .map_or(silence, |deadline| deadline.min(silence));
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
         if !std::mem::replace(&mut self.is_waiting, true) {
             timer.as_mut().reset(due);
         }
         ready!(timer.as_mut().poll(context));
-        Poll::Ready(Some(Err("the backend did not go on with its response in time".into())))
+        Poll::Ready(Some(Err(
+            "the backend did not go on with its response in time".into(),
+        )))
     }
 }
 
@@ -69,7 +85,14 @@ pub struct Compressed {
 impl Compressed {
     pub fn new(body: Streamed, permit: OwnedSemaphorePermit) -> Compressed {
         let encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        Compressed { body, encoder, is_flushed: true, is_finished: false, trailers: None, _permit: permit }
+        Compressed {
+            body,
+            encoder,
+            is_flushed: true,
+            is_finished: false,
+            trailers: None,
+            _permit: permit,
+        }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Polled {
@@ -94,10 +117,16 @@ impl Compressed {
                 },
             }
             if !self.encoder.get_ref().is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(self.encoder.get_mut()).into()))));
+                return Poll::Ready(Some(Ok(Frame::data(
+                    std::mem::take(self.encoder.get_mut()).into(),
+                ))));
             }
         }
-        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
+        Poll::Ready(
+            self.trailers
+                .take()
+                .map(|trailers| Ok(Frame::trailers(trailers))),
+        )
     }
 }
 
@@ -122,12 +151,16 @@ impl Body for Download {
         let Download { content, record } = self.get_mut();
         record.set_blocked(false);
         let frame = match content {
-            Content::Text(text) => (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))),
+            Content::Text(text) => {
+                (!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text))))
+            }
             Content::Streamed(streamed) => ready!(streamed.poll(context)),
             Content::Compressed(compressed) => ready!(compressed.poll(context)),
         };
         match &frame {
-            Some(Ok(frame)) => record.exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
+            Some(Ok(frame)) => {
+                record.exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64
+            }
             Some(Err(_)) => {
                 record.exchange.error = Some("the backend's response broke off or timed out");
                 // It has no chunks, so an orderly close would be the end of the body.

@@ -1,4 +1,5 @@
-//! The errors that clients have lately got, for `keelson why`: the gateway's own, and those of backends that point to a mistake in a route.
+//! The errors that clients have lately got, for `keelson why`: the gateway's own, and those of
+//! backends that point to a mistake in a route.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,35 +45,64 @@ impl Default for Errors {
 impl Errors {
     pub fn note(&self, kind: Kind, (host, path): (&str, &str), endpoint: Option<SocketAddr>) {
         let shortened = |text: &str| text[..text.floor_char_boundary(MAX_TEXT_LENGTH)].to_owned();
-        let request = Request { host: shortened(host), path: shortened(path), endpoint };
+        let request = Request {
+            host: shortened(host),
+            path: shortened(path),
+            endpoint,
+        };
         let scope = match (&kind.origin, kind.status) {
             (None, _) => &request.host,
             (_, 404) => request.path.split('/').nth(1).unwrap_or_default(),
             _ => "",
         };
         let (origin, scope) = (kind.origin.clone(), scope.to_owned());
-        self.0.note(origin.as_ref().map_or("", |origin| &*origin.key.namespace), &(kind, scope), request);
+        self.0.note(
+            origin.as_ref().map_or("", |origin| &*origin.key.namespace),
+            &(kind, scope),
+            request,
+        );
     }
 
     /// Returns the errors of one namespace, or of all if `wanted` is empty, and the errors of
     /// requests that matched no rule.
     pub fn of(&self, wanted: &str, has_succeeded: impl Fn(&Arc<Origin>) -> bool) -> Vec<Response> {
-        let entries = self.0.entries(|namespace| wanted.is_empty() || namespace.is_empty() || namespace == wanted);
+        let entries = self
+            .0
+            .entries(|namespace| wanted.is_empty() || namespace.is_empty() || namespace == wanted);
         let responses = entries.into_iter().map(|(namespace, (kind, _), entry)| {
-            let Kind { origin, status, error, reason, protocol } = kind;
-            let seen = Some(Seen { count: entry.count, seconds_ago: entry.seconds_ago() });
+            let Kind {
+                origin,
+                status,
+                error,
+                reason,
+                protocol,
+            } = kind;
+            let seen = Some(Seen {
+                count: entry.count,
+                seconds_ago: entry.seconds_ago(),
+            });
             let name = if protocol.http2 { "GRPC" } else { "HTTP" };
             Response {
-                kind: origin.as_ref().map_or("", |origin| origin.kind.name()).to_owned(),
+                kind: origin
+                    .as_ref()
+                    .map_or("", |origin| origin.kind.name())
+                    .to_owned(),
                 namespace,
-                name: origin.as_ref().map_or("", |origin| &*origin.key.name).to_owned(),
+                name: origin
+                    .as_ref()
+                    .map_or("", |origin| &*origin.key.name)
+                    .to_owned(),
                 status: status.into(),
                 error: error.unwrap_or_default().to_owned(),
                 reason: reason.into(),
                 protocol: format!("{name}{}", if protocol.tls { "S" } else { "" }),
                 host: entry.detail.host,
                 path: entry.detail.path,
-                endpoint: entry.detail.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
+                endpoint: entry
+                    .detail
+                    .endpoint
+                    .map(|endpoint| endpoint.to_string())
+                    .unwrap_or_default(),
                 has_succeeded: origin.as_ref().is_some_and(&has_succeeded),
                 seen,
             }

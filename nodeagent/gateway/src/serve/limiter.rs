@@ -18,10 +18,16 @@ use super::slots::host_of;
 /// evict another tenant's clients.
 const MAX_CLIENTS: usize = 65_536;
 /// ingress-nginx responds so, and not with 429.
-const TOO_FAST: Failure =
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this client has exceeded the rate limit").because(Reason::RateLimit);
-const TOO_MANY: Failure = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this client has too many requests in flight")
-    .because(Reason::ConnectionLimit);
+const TOO_FAST: Failure = Failure::new(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "this client has exceeded the rate limit",
+)
+.because(Reason::RateLimit);
+const TOO_MANY: Failure = Failure::new(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "this client has too many requests in flight",
+)
+.because(Reason::ConnectionLimit);
 
 type Key = (Arc<Origin>, IpAddr);
 
@@ -37,7 +43,8 @@ struct Clients {
 }
 
 struct Usage {
-    /// For each rate, when the client's next request would be due at an even pace (the generic cell rate algorithm).
+    /// For each rate, when the client's next request would be due at an even pace (the generic cell
+    /// rate algorithm).
     due: [Instant; 2],
     in_flight: u32,
 }
@@ -61,7 +68,10 @@ impl Limiter {
         if clients.usage.len() >= clients.swept_at {
             clients.sweep(now);
         }
-        let usage = clients.usage.entry(key.clone()).or_insert(Usage { due: [now; 2], in_flight: 0 });
+        let usage = clients.usage.entry(key.clone()).or_insert(Usage {
+            due: [now; 2],
+            in_flight: 0,
+        });
         let mut next = usage.due;
         for ((due, next), rate) in usage.due.iter_mut().zip(&mut next).zip(limits.rates) {
             let Some(rate) = rate else { continue };
@@ -73,7 +83,9 @@ impl Limiter {
             *next = *due + rate.interval;
         }
         usage.due = next;
-        let Some(most) = limits.concurrent else { return Ok(None) };
+        let Some(most) = limits.concurrent else {
+            return Ok(None);
+        };
         if usage.in_flight >= most {
             return Err(TOO_MANY);
         }
@@ -88,15 +100,18 @@ impl Limiter {
 }
 
 impl Clients {
-    /// If too many remain, as in nginx some get a new allowance: those with the least to their account.
+    /// If too many remain, as in nginx some get a new allowance: those with the least to their
+    /// account.
     fn sweep(&mut self, now: Instant) {
         let latest = |usage: &Usage| usage.due[0].max(usage.due[1]);
-        self.usage.retain(|_, usage| usage.in_flight > 0 || latest(usage) > now);
+        self.usage
+            .retain(|_, usage| usage.in_flight > 0 || latest(usage) > now);
         if self.usage.len() > MAX_CLIENTS / 2 {
             let mut all = Vec::from_iter(self.usage.values().map(latest));
             let surplus = all.len() - MAX_CLIENTS / 2;
             let threshold = *all.select_nth_unstable(surplus).1;
-            self.usage.retain(|_, usage| usage.in_flight > 0 || latest(usage) > threshold);
+            self.usage
+                .retain(|_, usage| usage.in_flight > 0 || latest(usage) > threshold);
         }
         self.swept_at = 2 * self.usage.len().max(128);
         self.usage.shrink_to(self.swept_at);
@@ -106,7 +121,12 @@ impl Clients {
 impl Drop for Admitted {
     fn drop(&mut self) {
         let Admitted(limiter, key) = self;
-        if let Some(usage) = limiter.0.lock().get_mut(&key.0.key.namespace).and_then(|it| it.usage.get_mut(key)) {
+        if let Some(usage) = limiter
+            .0
+            .lock()
+            .get_mut(&key.0.key.namespace)
+            .and_then(|it| it.usage.get_mut(key))
+        {
             usage.in_flight = usage.in_flight.saturating_sub(1);
         }
     }
@@ -125,17 +145,43 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn passed(limiter: &Arc<Limiter>, namespace: &str, client: u32, count: usize, now: Instant) -> usize {
-        let origin = Arc::new(Origin { kind: Kind::Ingress, key: ObjectKey::new(namespace, "web") });
-        let limits =
-            Limits { rates: [Some(Rate { interval: SECOND / 2, burst: 5 * SECOND }), None], ..Limits::default() };
-        (0..count).filter(|_| limiter.admit(&origin, &limits, Ipv4Addr::from(client).into(), now).is_ok()).count()
+    fn passed(
+        limiter: &Arc<Limiter>,
+        namespace: &str,
+        client: u32,
+        count: usize,
+        now: Instant,
+    ) -> usize {
+        let origin = Arc::new(Origin {
+            kind: Kind::Ingress,
+            key: ObjectKey::new(namespace, "web"),
+        });
+        let limits = Limits {
+            rates: [
+                Some(Rate {
+                    interval: SECOND / 2,
+                    burst: 5 * SECOND,
+                }),
+                None,
+            ],
+            ..Limits::default()
+        };
+        (0..count)
+            .filter(|_| {
+                limiter
+                    .admit(&origin, &limits, Ipv4Addr::from(client).into(), now)
+                    .is_ok()
+            })
+            .count()
     }
 
     #[test]
     fn a_client_gets_its_burst_and_then_its_rate() {
         let (limiter, now) = (Arc::default(), Instant::now());
-        assert_eq!([0, 0, 1, 60].map(|later| passed(&limiter, "a", 1, 100, now + later * SECOND)), [11, 0, 2, 11]);
+        assert_eq!(
+            [0, 0, 1, 60].map(|later| passed(&limiter, "a", 1, 100, now + later * SECOND)),
+            [11, 0, 2, 11]
+        );
         assert_eq!(passed(&limiter, "a", 2, 100, now), 11);
     }
 

@@ -25,11 +25,18 @@ pub struct Listener {
 
 impl Listener {
     /// Without an address it listens on all, of both families. Connections are served on `runtime`.
-    pub fn open(server: &Arc<Server>, runtime: &Handle, address: Option<IpAddr>, port: u16) -> io::Result<Listener> {
+    pub fn open(
+        server: &Arc<Server>,
+        runtime: &Handle,
+        address: Option<IpAddr>,
+        port: u16,
+    ) -> io::Result<Listener> {
         let socket = match address {
             Some(address) => bind(address, port)?,
             None => match bind(Ipv6Addr::UNSPECIFIED.into(), port) {
-                Err(error) if error.kind() != io::ErrorKind::AddrInUse => bind(Ipv4Addr::UNSPECIFIED.into(), port)?,
+                Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+                    bind(Ipv4Addr::UNSPECIFIED.into(), port)?
+                }
                 bound => bound?,
             },
         };
@@ -37,12 +44,23 @@ impl Listener {
     }
 
     /// With a socket that listens already.
-    pub fn on(server: &Arc<Server>, runtime: &Handle, socket: Socket, port: u16) -> io::Result<Listener> {
+    pub fn on(
+        server: &Arc<Server>,
+        runtime: &Handle,
+        socket: Socket,
+        port: u16,
+    ) -> io::Result<Listener> {
         let _entered = runtime.enter();
         let socket = Arc::new(TcpListener::from_std(socket.into())?);
         let (address, shared, own) = (socket.local_addr()?, server.clone(), socket.clone());
-        let accepting = async move { keelson_process::supervised!("listener", accept(&shared, &own, port)).await };
-        Ok(Listener { address, socket, accepting: server.tasks.spawn_on(accepting, runtime) })
+        let accepting = async move {
+            keelson_process::supervised!("listener", accept(&shared, &own, port)).await
+        };
+        Ok(Listener {
+            address,
+            socket,
+            accepting: server.tasks.spawn_on(accepting, runtime),
+        })
     }
 }
 
@@ -60,7 +78,11 @@ impl Drop for Listener {
 
 pub(super) fn bind(address: IpAddr, port: u16) -> io::Result<Socket> {
     let address = SocketAddr::new(address, port);
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM.nonblocking(),
+        None,
+    )?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
@@ -94,13 +116,38 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, port: u16) {
         };
         // An own address is a Service's, which this node has translated to the node's.
         let socket = SockRef::from(&stream);
-        let original = if client.is_ipv4() { socket.original_dst_v4() } else { socket.original_dst_v6() };
-        let destination = original.ok().and_then(|address| address.as_socket()).or_else(|| stream.local_addr().ok());
+        let original = if client.is_ipv4() {
+            socket.original_dst_v4()
+        } else {
+            socket.original_dst_v6()
+        };
+        let destination = original
+            .ok()
+            .and_then(|address| address.as_socket())
+            .or_else(|| stream.local_addr().ok());
         if let Some(destination) = destination {
             let is_translated = destination.port() != port;
-            let of_class = is_translated.then(|| server.routes.load().node_ports.get(&destination.port()).copied());
-            let destination = SocketAddr::new(of_class.flatten().unwrap_or(destination.ip().to_canonical()), port);
-            server.tasks.spawn(connection::serve(server.clone(), stream, client, destination, slot));
+            let of_class = is_translated.then(|| {
+                server
+                    .routes
+                    .load()
+                    .node_ports
+                    .get(&destination.port())
+                    .copied()
+            });
+            let destination = SocketAddr::new(
+                of_class
+                    .flatten()
+                    .unwrap_or(destination.ip().to_canonical()),
+                port,
+            );
+            server.tasks.spawn(connection::serve(
+                server.clone(),
+                stream,
+                client,
+                destination,
+                slot,
+            ));
         }
     }
 }

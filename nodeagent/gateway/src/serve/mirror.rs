@@ -20,7 +20,13 @@ const REQUEST_BYTES: usize = 64 << 10;
 const MAX_MIRROR_TIME: Duration = Duration::from_secs(60);
 
 /// The request is as its backend gets it. Returns where its body is to be copied to.
-pub fn start(mirrors: &[Mirror], rule: &Rule, request: &Parts, body: &Lingering, server: &Arc<Server>) -> Vec<Branch> {
+pub fn start(
+    mirrors: &[Mirror],
+    rule: &Rule,
+    request: &Parts,
+    body: &Lingering,
+    server: &Arc<Server>,
+) -> Vec<Branch> {
     let start_one = |mirror: &Mirror| {
         let routes = server.routes.load();
         let backend = routes.backend(&mirror.target, Purpose::Route)?.clone();
@@ -31,14 +37,19 @@ pub fn start(mirrors: &[Mirror], rule: &Rule, request: &Parts, body: &Lingering,
         (*copy.method_mut(), *copy.uri_mut()) = (request.method.clone(), request.uri.clone());
         copy.headers_mut().clone_from(&request.headers);
         keelson_process::spawn(async move {
-            if !matches!(timeout(MAX_MIRROR_TIME, send(copy, &backend, &server)).await, Ok(Some(()))) {
+            if !matches!(
+                timeout(MAX_MIRROR_TIME, send(copy, &backend, &server)).await,
+                Ok(Some(()))
+            ) {
                 server.observer.dropped("mirror");
             }
             drop(permit);
         });
         Some(branch)
     };
-    let chosen = mirrors.iter().filter(|mirror| rand::random::<f64>() < mirror.share);
+    let chosen = mirrors
+        .iter()
+        .filter(|mirror| rand::random::<f64>() < mirror.share);
     let started = chosen.map(start_one).inspect(|branch| {
         if branch.is_none() {
             server.observer.dropped("mirror");
@@ -58,8 +69,18 @@ async fn send(request: Request<Upload>, backend: &Backend, server: &Arc<Server>)
     let endpoint = backend.pick(&[], &[])?;
     let mut lease = match endpoint.pool.reuse() {
         Some(lease) => lease,
-        None => timeout(connect, endpoint.pool.open(server)).await.ok()?.ok()?,
+        None => timeout(connect, endpoint.pool.open(server))
+            .await
+            .ok()?
+            .ok()?,
     };
-    lingering::discard(lease.send(Request::from_parts(parts, body)).await.ok()?.into_body()).await;
+    lingering::discard(
+        lease
+            .send(Request::from_parts(parts, body))
+            .await
+            .ok()?
+            .into_body(),
+    )
+    .await;
     Some(())
 }

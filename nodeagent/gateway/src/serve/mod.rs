@@ -1,4 +1,5 @@
-//! The data plane. A request is served to its end with the rule and the endpoint that it began with, so no change drops it.
+//! The data plane. A request is served to its end with the rule and the endpoint that it began
+//! with, so no change drops it.
 
 mod access;
 mod asked;
@@ -111,7 +112,8 @@ pub struct Secrets {
 
 impl Server {
     pub fn new(options: &Options, metrics: &Metrics, shutdown: Shutdown) -> Arc<Server> {
-        let files = usize::try_from(keelson_process::descriptors::raise_limit()).unwrap_or(usize::MAX);
+        let files =
+            usize::try_from(keelson_process::descriptors::raise_limit()).unwrap_or(usize::MAX);
         Arc::new(Server {
             routes: ArcSwap::default(),
             secrets: ArcSwap::default(),
@@ -121,7 +123,10 @@ impl Server {
             tasks: TaskTracker::new(),
             flows: udp::Flows::new(udp::MAX_FLOWS.min(files / 6)),
             limiter: Arc::default(),
-            buffers: Buffers::new(options.buffer_dir.clone(), u64::from(options.buffer_mib) << 20),
+            buffers: Buffers::new(
+                options.buffer_dir.clone(),
+                u64::from(options.buffer_mib) << 20,
+            ),
             compressors: Arc::new(Semaphore::new(compress::MAX_COMPRESSIONS)),
             searches: Turns::new(4),
             large_searches: Turns::new(2),
@@ -134,7 +139,8 @@ impl Server {
         })
     }
 
-    /// After the shutdown has begun: waits until the clients' connections have ended, and writes the rest of the access log.
+    /// After the shutdown has begun: waits until the clients' connections have ended, and writes
+    /// the rest of the access log.
     pub async fn drain(&self, limit: Duration) {
         self.tasks.close();
         // What takes longer ends with the process.
@@ -148,7 +154,10 @@ fn choose(backends: &[Weighted]) -> Option<&Weighted> {
     if let [only] = backends {
         return (only.weight > 0).then_some(only);
     }
-    let total: u64 = backends.iter().map(|backend| u64::from(backend.weight)).sum();
+    let total: u64 = backends
+        .iter()
+        .map(|backend| u64::from(backend.weight))
+        .sum();
     let (drawn, mut sum) = (rand::random_range(0..total.max(1)), 0);
     backends.iter().find(|backend| {
         sum += u64::from(backend.weight);

@@ -31,7 +31,8 @@ use crate::Options;
 const CANCELLED: u16 = 499;
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 const SECONDS: [f64; 10] = [0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 60.0];
-/// Lines are written in batches. More than this are dropped and counted: a slow disk must not hold up requests.
+/// Lines are written in batches. More than this are dropped and counted: a slow disk must not hold
+/// up requests.
 const LOG_BYTES: usize = 2 << 20;
 const LOG_DELAY: Duration = Duration::from_millis(50);
 const MAX_LOGGED_LENGTH: usize = 1024;
@@ -88,15 +89,26 @@ impl Exchange {
             && self.method == Method::GET
             && !response.headers().contains_key("set-cookie")
         {
-            let location = response.headers().get("location").and_then(|it| it.to_str().ok()).unwrap_or_default();
+            let location = response
+                .headers()
+                .get("location")
+                .and_then(|it| it.to_str().ok())
+                .unwrap_or_default();
             let rest = location.strip_prefix(if is_tls { "https://" } else { "http://" });
-            let path = rest.and_then(|rest| rest.strip_prefix(self.host())).unwrap_or(location);
+            let path = rest
+                .and_then(|rest| rest.strip_prefix(self.host()))
+                .unwrap_or(location);
             self.is_loop = self.uri.path_and_query().is_some_and(|asked| asked == path);
         }
     }
 
     fn host(&self) -> &str {
-        shortened(self.authority.as_ref().and_then(|authority| authority.to_str().ok()).unwrap_or_default())
+        shortened(
+            self.authority
+                .as_ref()
+                .and_then(|authority| authority.to_str().ok())
+                .unwrap_or_default(),
+        )
     }
 }
 
@@ -131,8 +143,15 @@ struct Labels(Option<Arc<Origin>>, Option<&'static str>);
 
 impl EncodeLabelSet for Labels {
     fn encode(&self, encoder: &mut LabelSetEncoder) -> std::fmt::Result {
-        let origin = self.0.as_ref().map(|it| [it.kind.name(), &it.key.namespace, &it.key.name]).unwrap_or_default();
-        let labels = ["kind", "namespace", "name"].into_iter().zip(origin).chain(self.1.map(|class| ("code", class)));
+        let origin = self
+            .0
+            .as_ref()
+            .map(|it| [it.kind.name(), &it.key.namespace, &it.key.name])
+            .unwrap_or_default();
+        let labels = ["kind", "namespace", "name"]
+            .into_iter()
+            .zip(origin)
+            .chain(self.1.map(|class| ("code", class)));
         labels.collect::<Vec<_>>().encode(encoder)
     }
 }
@@ -146,7 +165,8 @@ pub struct Observer {
     dropped: Family<[(&'static str, &'static str); 1], Counter>,
     dropped_lines: Counter,
     errors: Errors,
-    /// The objects in the table, and those that left with its last change: their requests may not have ended yet.
+    /// The objects in the table, and those that left with its last change: their requests may not
+    /// have ended yet.
     origins: Mutex<[HashSet<Arc<Origin>>; 2]>,
     /// None if the access log is off.
     log: Option<Mutex<Log>>,
@@ -171,8 +191,10 @@ impl Drop for Counted {
 
 impl Observer {
     pub fn new(options: &Options, metrics: &Metrics) -> Observer {
-        let seconds: Family<Labels, Histogram> = Family::new_with_constructor(|| Histogram::new(SECONDS));
-        let has_traces = options.telemetry().otlp_endpoint.is_some() || options.telemetry().trace_dir.is_some();
+        let seconds: Family<Labels, Histogram> =
+            Family::new_with_constructor(|| Histogram::new(SECONDS));
+        let has_traces =
+            options.telemetry().otlp_endpoint.is_some() || options.telemetry().trace_dir.is_some();
         Observer {
             requests: metrics.register(
                 "requests",
@@ -184,8 +206,16 @@ impl Observer {
                 "Time from a request's headers to its response's end",
                 seconds,
             ),
-            retries: metrics.register("retries", "Number of times that a request was tried again", Counter::default()),
-            connections: metrics.register("connections", "Number of open connections from clients", Gauge::default()),
+            retries: metrics.register(
+                "retries",
+                "Number of times that a request was tried again",
+                Counter::default(),
+            ),
+            connections: metrics.register(
+                "connections",
+                "Number of open connections from clients",
+                Gauge::default(),
+            ),
             closed: metrics.register(
                 "connections_closed",
                 "Number of connections closed early, by reason",
@@ -196,7 +226,11 @@ impl Observer {
                 "Number of mirrored requests and UDP datagrams that were not delivered, by kind",
                 Family::default(),
             ),
-            dropped_lines: metrics.register("access_log_dropped", "Number of requests not logged", Counter::default()),
+            dropped_lines: metrics.register(
+                "access_log_dropped",
+                "Number of requests not logged",
+                Counter::default(),
+            ),
             errors: Errors::default(),
             origins: Mutex::default(),
             log: options.access_log.then(Mutex::default),
@@ -219,7 +253,11 @@ impl Observer {
 
     /// Returns the recent errors of a namespace, or of all namespaces if `namespace` is empty.
     pub fn errors(&self, namespace: &str) -> Vec<Response> {
-        self.errors.of(namespace, |origin| self.requests.get(&Labels(Some(origin.clone()), Some("2xx"))).is_some())
+        self.errors.of(namespace, |origin| {
+            self.requests
+                .get(&Labels(Some(origin.clone()), Some("2xx")))
+                .is_some()
+        })
     }
 
     /// Removes the series of objects that are gone.
@@ -230,16 +268,22 @@ impl Observer {
         for origin in gone.iter().chain(left.difference(&present)) {
             self.seconds.remove(&Labels(Some(origin.clone()), None));
             for class in CLASSES {
-                self.requests.remove(&Labels(Some(origin.clone()), Some(class)));
+                self.requests
+                    .remove(&Labels(Some(origin.clone()), Some(class)));
             }
         }
         (*before, *left) = (present, gone);
     }
 
-    /// Starts a span if the client's trace is sampled, or by chance if it has none, and names it to the backend.
+    /// Starts a span if the client's trace is sampled, or by chance if it has none, and names it to
+    /// the backend.
     pub fn trace(&self, exchange: &mut Exchange, headers: &mut HeaderMap) {
-        let Some(ratio) = self.trace_ratio else { return };
-        let parent = headers.get("traceparent").and_then(|parent| parent.to_str().ok());
+        let Some(ratio) = self.trace_ratio else {
+            return;
+        };
+        let parent = headers
+            .get("traceparent")
+            .and_then(|parent| parent.to_str().ok());
         let is_sampled = |parent: &str| parent.ends_with(['1', '3', '5', '7', '9', 'b', 'd', 'f']);
         if !parent.map_or_else(|| rand::random::<f64>() < ratio, is_sampled) {
             return;
@@ -260,18 +304,38 @@ impl Observer {
     }
 
     pub fn finished(self: &Arc<Self>, exchange: &Exchange) {
-        let (status, elapsed) = (exchange.status.map_or(CANCELLED, |it| it.as_u16()), exchange.started.elapsed());
+        let (status, elapsed) = (
+            exchange.status.map_or(CANCELLED, |it| it.as_u16()),
+            exchange.started.elapsed(),
+        );
         let mut labels = Labels(exchange.origin.clone(), None);
-        self.seconds.get_or_create(&labels).observe(elapsed.as_secs_f64());
+        self.seconds
+            .get_or_create(&labels)
+            .observe(elapsed.as_secs_f64());
         labels.1 = Some(CLASSES[usize::from(status / 100).clamp(1, 5) - 1]);
         self.requests.get_or_create(&labels).inc();
         self.retries.inc_by(exchange.retries as u64);
-        exchange.span.record("http.response.status_code", i64::from(status));
+        exchange
+            .span
+            .record("http.response.status_code", i64::from(status));
         // A server that expects TLS responds to plain HTTP with 400.
         if exchange.error.is_some() || exchange.is_loop || matches!(status, 400 | 404) {
-            let Exchange { error, reason, protocol, endpoint, .. } = *exchange;
-            let kind = errors::Kind { origin: labels.0, status, error, reason, protocol };
-            self.errors.note(kind, (exchange.host(), exchange.uri.path()), endpoint);
+            let Exchange {
+                error,
+                reason,
+                protocol,
+                endpoint,
+                ..
+            } = *exchange;
+            let kind = errors::Kind {
+                origin: labels.0,
+                status,
+                error,
+                reason,
+                protocol,
+            };
+            self.errors
+                .note(kind, (exchange.host(), exchange.uri.path()), endpoint);
         }
         let Some(log) = &self.log else { return };
         let origin = exchange.origin.as_deref();
@@ -325,7 +389,13 @@ impl Observer {
     }
 
     pub async fn flush(&self) {
-        let Some(lines) = self.log.as_ref().map(|log| std::mem::take(&mut log.lock().lines)) else { return };
+        let Some(lines) = self
+            .log
+            .as_ref()
+            .map(|log| std::mem::take(&mut log.lock().lines))
+        else {
+            return;
+        };
         let dropped = self.dropped_lines.clone();
         let write = move || {
             if std::io::stdout().write_all(&lines).is_err() {

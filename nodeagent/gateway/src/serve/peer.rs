@@ -26,7 +26,8 @@ pub struct Peer {
     pub destination: SocketAddr,
     pub socket: Handle,
     pub tls: bool,
-    /// It is the gateway itself, which asks for a sign-on at `$host` on behalf of a client of that same host.
+    /// It is the gateway itself, which asks for a sign-on at `$host` on behalf of a client of that
+    /// same host.
     pub stands_for_client: bool,
     pub greeting: Option<Greeting>,
     /// The address and the destination's port, as headers have them.
@@ -40,7 +41,8 @@ pub struct Peer {
 impl Peer {
     pub fn new(server: Arc<Server>, address: IpAddr, destination: SocketAddr, slot: Slot) -> Peer {
         Peer {
-            address_value: HeaderValue::try_from(address.to_string()).expect("an address is a valid value"),
+            address_value: HeaderValue::try_from(address.to_string())
+                .expect("an address is a valid value"),
             port_value: destination.port().into(),
             activity: Activity::default(),
             requests: Arc::default(),
@@ -82,8 +84,17 @@ impl Record {
     pub fn begin<B: http_body::Body>(peer: Arc<Peer>, request: &Request<B>) -> Record {
         peer.activity.in_flight.fetch_add(1, Relaxed);
         peer.activity.progressed.store(true, Relaxed);
-        let (exchange, unread) = (Exchange::new(peer.address, request), peer.requests.begin(request));
-        Record { exchange, peer, unread, admitted: None, is_blocked: false }
+        let (exchange, unread) = (
+            Exchange::new(peer.address, request),
+            peer.requests.begin(request),
+        );
+        Record {
+            exchange,
+            peer,
+            unread,
+            admitted: None,
+            is_blocked: false,
+        }
     }
 
     pub fn set_blocked(&mut self, is_blocked: bool) {
@@ -105,7 +116,9 @@ impl Drop for Record {
         let activity = &self.peer.activity;
         activity.in_flight.fetch_sub(1, Relaxed);
         activity.progressed.store(true, Relaxed);
-        if self.exchange.status.is_none() && activity.cancelled.fetch_add(1, Relaxed) >= MAX_CANCELLED {
+        if self.exchange.status.is_none()
+            && activity.cancelled.fetch_add(1, Relaxed) >= MAX_CANCELLED
+        {
             activity.flooded.notify_one();
         }
         self.peer.server.observer.finished(&self.exchange);

@@ -1,4 +1,5 @@
-//! The connections to one endpoint: idle ones for HTTP/1.1, and for HTTP/2 as few shared ones as the endpoint's limit of streams allows.
+//! The connections to one endpoint: idle ones for HTTP/1.1, and for HTTP/2 as few shared ones as
+//! the endpoint's limit of streams allows.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,7 +38,14 @@ pub struct Transport {
 
 impl Transport {
     pub fn new(protocol: Protocol, way: Way, validation: Option<Arc<Validation>>) -> Transport {
-        Transport { protocol: Protocol { tls: protocol.tls || validation.is_some(), ..protocol }, way, validation }
+        Transport {
+            protocol: Protocol {
+                tls: protocol.tls || validation.is_some(),
+                ..protocol
+            },
+            way,
+            validation,
+        }
     }
 }
 
@@ -93,11 +101,14 @@ struct Shared {
 
 impl Shared {
     fn has_room(self: &Arc<Self>) -> bool {
-        self.connection.upgrade().is_some_and(|it| Arc::strong_count(self) <= it.lock().current_max_send_streams())
+        self.connection
+            .upgrade()
+            .is_some_and(|it| Arc::strong_count(self) <= it.lock().current_max_send_streams())
     }
 }
 
-/// A connection for one request. It is to be kept until the response has been read, and then goes back to its pool.
+/// A connection for one request. It is to be kept until the response has been read, and then goes
+/// back to its pool.
 pub struct Lease {
     sender: Option<Sender>,
     pub socket: Handle,
@@ -109,7 +120,12 @@ pub struct Lease {
 
 impl Pool {
     pub fn new(address: SocketAddr, transport: Transport) -> Pool {
-        Pool { address, transport, state: Mutex::default(), opening: tokio::sync::Mutex::default() }
+        Pool {
+            address,
+            transport,
+            state: Mutex::default(),
+            opening: tokio::sync::Mutex::default(),
+        }
     }
 
     pub fn retire(&self) {
@@ -126,14 +142,25 @@ impl Pool {
             let is_young = idle.opened.elapsed() < MAX_USE_TIME;
             match &idle.sender {
                 Sender::Http2(shared) if is_young && !shared.sender.is_closed() => {
-                    // hyper would keep a further request waiting until another stream ends, which may take hours.
+                    // hyper would keep a further request waiting until another stream ends, which
+                    // may take hours.
                     if shared.has_room() {
                         idle.is_fresh = true;
-                        return Some(self.lease(Sender::Http2(shared.clone()), idle.socket.clone(), idle.opened, true));
+                        return Some(self.lease(
+                            Sender::Http2(shared.clone()),
+                            idle.socket.clone(),
+                            idle.opened,
+                            true,
+                        ));
                     }
                 }
                 Sender::Http1(sender) if is_young && sender.is_ready() => {
-                    let Idle { sender, socket, opened, .. } = state.idle.remove(index);
+                    let Idle {
+                        sender,
+                        socket,
+                        opened,
+                        ..
+                    } = state.idle.remove(index);
                     return Some(self.lease(sender, socket, opened, true));
                 }
                 _ => drop(state.idle.remove(index)),
@@ -142,8 +169,21 @@ impl Pool {
         None
     }
 
-    fn lease(self: &Arc<Self>, sender: Sender, socket: Handle, opened: Instant, is_reused: bool) -> Lease {
-        Lease { sender: Some(sender), socket, opened, pool: Arc::downgrade(self), is_reused, is_prolonged: false }
+    fn lease(
+        self: &Arc<Self>,
+        sender: Sender,
+        socket: Handle,
+        opened: Instant,
+        is_reused: bool,
+    ) -> Lease {
+        Lease {
+            sender: Some(sender),
+            socket,
+            opened,
+            pool: Arc::downgrade(self),
+            is_reused,
+            is_prolonged: false,
+        }
     }
 
     pub async fn open(self: &Arc<Self>, server: &Arc<Server>) -> io::Result<Lease> {
@@ -154,15 +194,23 @@ impl Pool {
                 return Ok(lease);
             }
             let mut builder = http2::Builder::new(TokioExecutor::new());
-            // Many clients share the connection, and one that reads slowly must not use up its window.
-            builder.initial_stream_window_size(256 << 10).initial_connection_window_size(1 << 30);
-            builder.max_header_list_size(MAX_HEADER_BYTES).max_send_buf_size(64 << 10);
+            // Many clients share the connection, and one that reads slowly must not use up its
+            // window.
+            builder
+                .initial_stream_window_size(256 << 10)
+                .initial_connection_window_size(1 << 30);
+            builder
+                .max_header_list_size(MAX_HEADER_BYTES)
+                .max_send_buf_size(64 << 10);
             // Until the endpoint has told its limit. It would refuse the streams beyond that.
             builder.initial_max_send_streams(1);
             let (stream, socket) = self.stream(server).await?;
             let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             let connection = Arc::new(Mutex::new(connection));
-            let sender = Arc::new(Shared { sender, connection: Arc::downgrade(&connection) });
+            let sender = Arc::new(Shared {
+                sender,
+                connection: Arc::downgrade(&connection),
+            });
             keelson_process::spawn(std::future::poll_fn(move |context| {
                 Pin::new(&mut *connection.lock()).poll(context)
             }));
@@ -180,11 +228,20 @@ impl Pool {
     }
 
     async fn stream(&self, server: &Arc<Server>) -> io::Result<(TokioIo<Box<dyn Stream>>, Handle)> {
-        let Transport { protocol, way, validation } = &self.transport;
+        let Transport {
+            protocol,
+            way,
+            validation,
+        } = &self.transport;
         let name = match way {
             Way::Own | Way::OwnHost => {
                 return Ok((
-                    TokioIo::new((server.connect_to_itself)(server, self.address, protocol.tls, *way == Way::OwnHost)?),
+                    TokioIo::new((server.connect_to_itself)(
+                        server,
+                        self.address,
+                        protocol.tls,
+                        *way == Way::OwnHost,
+                    )?),
                     Handle::default(),
                 ));
             }
@@ -193,10 +250,18 @@ impl Pool {
         };
         let (stream, handle) = Socket::new(server.dialer.connect(self.address).await?);
         let stream = if let Some(validation) = validation {
-            let trusted = (validation.clone(), verify::authorities(validation, &server.secrets.load().authorities));
+            let trusted = (
+                validation.clone(),
+                verify::authorities(validation, &server.secrets.load().authorities),
+            );
             verify::encrypt(stream, trusted, protocol.http2, &server.signing).await?
         } else if protocol.tls {
-            dial::encrypt(stream, name.unwrap_or(self.address.ip().into()), protocol.http2).await?
+            dial::encrypt(
+                stream,
+                name.unwrap_or(self.address.ip().into()),
+                protocol.http2,
+            )
+            .await?
         } else {
             Box::new(stream)
         };
@@ -206,12 +271,17 @@ impl Pool {
     fn put(self: &Arc<Self>, sender: Sender, socket: Handle, opened: Instant) {
         let mut state = self.state.lock();
         if state.idle.len() < MAX_IDLE && state.retired_at.is_none_or(|retired| opened > retired) {
-            state.idle.push(Idle { sender, socket, opened, is_fresh: true });
+            state.idle.push(Idle {
+                sender,
+                socket,
+                opened,
+                is_fresh: true,
+            });
             if !std::mem::replace(&mut state.is_swept, true) {
                 let pool = Arc::downgrade(self);
-                keelson_process::spawn(
-                    async move { keelson_process::supervised!("idle-connections", sweep(&pool)).await },
-                );
+                keelson_process::spawn(async move {
+                    keelson_process::supervised!("idle-connections", sweep(&pool)).await
+                });
             }
         }
     }
@@ -223,7 +293,9 @@ async fn sweep(pool: &Weak<Pool>) {
         tokio::time::sleep(IDLE).await;
         let Some(pool) = pool.upgrade() else { return };
         let mut state = pool.state.lock();
-        state.idle.retain_mut(|idle| std::mem::take(&mut idle.is_fresh));
+        state
+            .idle
+            .retain_mut(|idle| std::mem::take(&mut idle.is_fresh));
         if state.idle.is_empty() {
             (state.idle, state.is_swept) = (Vec::new(), false);
             return;
@@ -232,7 +304,8 @@ async fn sweep(pool: &Weak<Pool>) {
 }
 
 impl Lease {
-    /// The kernel gives up a peer that reads nothing, however long the request's own timeout is. HTTP/2 is read all the time.
+    /// The kernel gives up a peer that reads nothing, however long the request's own timeout is.
+    /// HTTP/2 is read all the time.
     pub fn allow_pause(&mut self, longest: Duration) {
         self.is_prolonged = longest > DEAD_PEER && matches!(self.sender, Some(Sender::Http1(_)));
         if self.is_prolonged {
@@ -241,12 +314,19 @@ impl Lease {
     }
 
     /// The error has the request if nothing of it was sent.
-    #[expect(clippy::result_large_err, reason = "it is the error of hyper, and is matched at once")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "it is the error of hyper, and is matched at once"
+    )]
     pub async fn send(
         &mut self,
         request: Request<Upload>,
     ) -> Result<Response<Incoming>, TrySendError<Request<Upload>>> {
-        match self.sender.as_mut().expect("it is taken only when the lease is dropped") {
+        match self
+            .sender
+            .as_mut()
+            .expect("it is taken only when the lease is dropped")
+        {
             Sender::Http1(sender) => sender.try_send_request(request).await,
             Sender::Http2(shared) => shared.sender.clone().try_send_request(request).await,
         }
@@ -255,15 +335,22 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let (Some(Sender::Http1(mut sender)), Some(pool)) = (self.sender.take(), self.pool.upgrade()) else { return };
+        let (Some(Sender::Http1(mut sender)), Some(pool)) =
+            (self.sender.take(), self.pool.upgrade())
+        else {
+            return;
+        };
         let (socket, opened) = (self.socket.clone(), self.opened);
         if self.is_prolonged {
             socket.set_timeout(DEAD_PEER);
         }
         if sender.is_ready() {
             pool.put(Sender::Http1(sender), socket, opened);
-        } else if let (false, Ok(runtime)) = (sender.is_closed(), tokio::runtime::Handle::try_current()) {
-            // Its task has not yet seen that the exchange has ended, or will close it because the exchange was cut short.
+        } else if let (false, Ok(runtime)) =
+            (sender.is_closed(), tokio::runtime::Handle::try_current())
+        {
+            // Its task has not yet seen that the exchange has ended, or will close it because the
+            // exchange was cut short.
             keelson_process::spawn_on(&runtime, async move {
                 if let Ok(Ok(())) = tokio::time::timeout(IDLE, sender.ready()).await {
                     pool.put(Sender::Http1(sender), socket, opened);

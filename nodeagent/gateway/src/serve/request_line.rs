@@ -1,8 +1,10 @@
-//! Escapes what nginx takes in the target of an HTTP/1 request and hyper does not, such as the quotes of `curl 'host/?q={"a":1}'`.
+//! Escapes what nginx takes in the target of an HTTP/1 request and hyper does not, such as the
+//! quotes of `curl 'host/?q={"a":1}'`.
 //!
-//! To add a byte to a body would move the end of its request. So this touches bytes only while every request that hyper has begun
-//! is known to have been read to its end. hyper reads no more while it holds a complete head, so what it reads then belongs to a
-//! head, and that cannot end before a line does.
+//! To add a byte to a body would move the end of its request. So this touches bytes only while
+//! every request that hyper has begun is known to have been read to its end. hyper reads no more
+//! while it holds a complete head, so what it reads then belongs to a head, and that cannot end
+//! before a line does.
 
 use std::io;
 use std::pin::Pin;
@@ -67,7 +69,10 @@ impl Part {
             (_, ..=b' ') => Part::Rest,
             (same, _) => same,
         };
-        matches!((*self, byte), (Part::Path, b'<' | b'>' | b'`') | (Part::Query, b'<' | b'>' | b'"'))
+        matches!(
+            (*self, byte),
+            (Part::Path, b'<' | b'>' | b'`') | (Part::Query, b'<' | b'>' | b'"')
+        )
     }
 }
 
@@ -83,7 +88,13 @@ pub struct Escaping {
 
 impl Escaping {
     pub fn new(stream: Box<dyn Stream>, requests: Arc<Requests>) -> Escaping {
-        Escaping { stream, requests, after: 0, part: Part::Method, pending: Bytes::new() }
+        Escaping {
+            stream,
+            requests,
+            after: 0,
+            part: Part::Method,
+            pending: Bytes::new(),
+        }
     }
 
     /// None if the piece stays as it is.
@@ -119,7 +130,9 @@ impl AsyncRead for Escaping {
         if self.pending.is_empty() {
             let start = buffer.filled().len();
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            let Some(escaped) = self.escape(&buffer.filled()[start..]) else { return Poll::Ready(Ok(())) };
+            let Some(escaped) = self.escape(&buffer.filled()[start..]) else {
+                return Poll::Ready(Ok(()));
+            };
             self.pending = escaped.into();
             buffer.set_filled(start);
         }

@@ -36,19 +36,30 @@ pub fn host_of(client: IpAddr) -> IpAddr {
 
 impl Slots {
     pub fn new(capacity: usize) -> Arc<Slots> {
-        Arc::new(Slots { capacity, taken: Mutex::default() })
+        Arc::new(Slots {
+            capacity,
+            taken: Mutex::default(),
+        })
     }
 
     pub fn take(self: &Arc<Self>, client: IpAddr) -> Option<Slot> {
         let client = host_of(client);
         let mut taken = self.taken.lock();
-        let has_enough = || taken.by_client.get(&client).is_some_and(|own| *own >= FAIR_SHARE);
+        let has_enough = || {
+            taken
+                .by_client
+                .get(&client)
+                .is_some_and(|own| *own >= FAIR_SHARE)
+        };
         if taken.total >= self.capacity || (taken.total >= self.capacity / 2 && has_enough()) {
             return None;
         }
         taken.total += 1;
         *taken.by_client.entry(client).or_default() += 1;
-        Some(Slot { slots: self.clone(), client })
+        Some(Slot {
+            slots: self.clone(),
+            client,
+        })
     }
 }
 
@@ -70,7 +81,8 @@ mod tests {
     #[test]
     fn a_greedy_client_leaves_half_to_the_others() {
         let slots = Slots::new(1000);
-        let all_of = |last| std::iter::from_fn(|| slots.take([192, 0, 2, last].into())).collect::<Vec<_>>();
+        let all_of =
+            |last| std::iter::from_fn(|| slots.take([192, 0, 2, last].into())).collect::<Vec<_>>();
         let (greedy, second) = (all_of(1), all_of(2));
         assert_eq!((greedy.len(), second.len()), (500, FAIR_SHARE));
         drop((greedy, second));

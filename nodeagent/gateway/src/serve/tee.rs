@@ -1,5 +1,5 @@
-//! Copies a request's body for its mirrors while it is streamed. The request never waits for them: a copy that falls too far behind is
-//! broken off.
+//! Copies a request's body for its mirrors while it is streamed. The request never waits for them:
+//! a copy that falls too far behind is broken off.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +31,10 @@ impl Default for Allowance {
 
 impl Allowance {
     pub fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
+        self.0
+            .clone()
+            .try_acquire_many_owned(bytes.try_into().ok()?)
+            .ok()
     }
 }
 
@@ -52,13 +55,25 @@ pub struct Copied {
 
 pub fn branch(original: &Lingering, allowance: Allowance) -> (Branch, Copied) {
     let (sender, parts) = unbounded_channel();
-    let copied = Copied { parts, size: original.size_hint(), has_ended: original.is_end_stream() };
-    (Branch { parts: sender, allowance }, copied)
+    let copied = Copied {
+        parts,
+        size: original.size_hint(),
+        has_ended: original.is_end_stream(),
+    };
+    (
+        Branch {
+            parts: sender,
+            allowance,
+        },
+        copied,
+    )
 }
 
 impl Branch {
     fn send(&self, frame: &Frame<Bytes>) -> Option<()> {
-        let permit = self.allowance.take(FRAME_BYTES + frame.data_ref().map_or(0, Bytes::len))?;
+        let permit = self
+            .allowance
+            .take(FRAME_BYTES + frame.data_ref().map_or(0, Bytes::len))?;
         let copy = match frame.data_ref() {
             // A slice would hold the connection's whole buffer.
             Some(data) => Frame::data(Bytes::copy_from_slice(data)),
@@ -99,7 +114,9 @@ impl Body for Tee {
         };
         if is_last {
             // A mirror may have given up.
-            branches.drain(..).for_each(|branch| _ = branch.parts.send(None));
+            branches
+                .drain(..)
+                .for_each(|branch| _ = branch.parts.send(None));
         }
         Poll::Ready(frame)
     }
@@ -124,10 +141,14 @@ impl Body for Copied {
         if self.has_ended {
             return Poll::Ready(None);
         }
-        let part = ready!(self.parts.poll_recv(context)).ok_or("the copy of the body was broken off")?;
+        let part =
+            ready!(self.parts.poll_recv(context)).ok_or("the copy of the body was broken off")?;
         self.has_ended = part.is_none();
         if let Some(left) = self.size.exact() {
-            let sent = part.as_ref().and_then(|(frame, _)| frame.data_ref()).map_or(0, Bytes::len);
+            let sent = part
+                .as_ref()
+                .and_then(|(frame, _)| frame.data_ref())
+                .map_or(0, Bytes::len);
             self.size = SizeHint::with_exact(left.saturating_sub(sent as u64));
         }
         Poll::Ready(part.map(|(frame, _)| Ok(frame)))

@@ -1,5 +1,5 @@
-//! Work that a tenant can make costly. It runs on other threads than those that serve requests, one piece at a time for each
-//! namespace, so a namespace that has much of it delays only itself.
+//! Work that a tenant can make costly. It runs on other threads than those that serve requests, one
+//! piece at a time for each namespace, so a namespace that has much of it delays only itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +18,10 @@ pub struct Turns {
 
 impl Turns {
     pub fn new(threads: usize) -> Turns {
-        Turns { threads: Arc::new(Semaphore::new(threads)), queues: Mutex::default() }
+        Turns {
+            threads: Arc::new(Semaphore::new(threads)),
+            queues: Mutex::default(),
+        }
     }
 
     /// None if too much of the namespace's work waits already, or if this panicked.
@@ -30,14 +33,18 @@ impl Turns {
         let turn = self.queue(namespace)?.acquire_owned().await.ok()?;
         let thread = self.threads.clone().acquire_owned().await.ok()?;
         // The permits go with the work, which a client that hangs up does not stop.
-        keelson_process::spawn_blocking(move || (work(), drop((thread, turn))).0).await.ok()
+        keelson_process::spawn_blocking(move || (work(), drop((thread, turn))).0)
+            .await
+            .ok()
     }
 
     /// Each piece that waits or runs holds one reference to its queue.
     fn queue(&self, namespace: &Arc<str>) -> Option<Arc<Semaphore>> {
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| Arc::strong_count(queue) > 1);
-        let queue = queues.entry(namespace.clone()).or_insert_with(|| Arc::new(Semaphore::new(1)));
+        let queue = queues
+            .entry(namespace.clone())
+            .or_insert_with(|| Arc::new(Semaphore::new(1)));
         (Arc::strong_count(queue) <= MAX_WAITING).then(|| queue.clone())
     }
 }
@@ -50,14 +57,28 @@ mod tests {
 
     #[tokio::test]
     async fn a_namespace_with_ten_times_the_limit_fills_only_its_own_queue() {
-        let (turns, gate) = (Arc::new(Turns::new(2)), Arc::new(std::sync::Barrier::new(2)));
+        let (turns, gate) = (
+            Arc::new(Turns::new(2)),
+            Arc::new(std::sync::Barrier::new(2)),
+        );
         let (mut pieces, first) = (JoinSet::new(), Arc::new(std::sync::Once::new()));
         for _ in 0..10 * MAX_WAITING {
             let (turns, gate, first) = (turns.clone(), gate.clone(), first.clone());
-            pieces.spawn(async move { turns.run(&"busy".into(), move || first.call_once(|| _ = gate.wait())).await });
+            pieces.spawn(async move {
+                turns
+                    .run(&"busy".into(), move || first.call_once(|| _ = gate.wait()))
+                    .await
+            });
         }
         for _ in 0..9 * MAX_WAITING {
-            assert_eq!(pieces.join_next().await.expect("a piece").expect("no panic"), None);
+            assert_eq!(
+                pieces
+                    .join_next()
+                    .await
+                    .expect("a piece")
+                    .expect("no panic"),
+                None
+            );
         }
         assert_eq!(turns.run(&"calm".into(), || 7).await, Some(7));
         gate.wait();

@@ -44,9 +44,13 @@ impl Body for Source {
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
         match self.get_mut() {
             Source::Client(body) => Pin::new(body).poll_frame(context),
-            Source::Buffer(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+            Source::Buffer(body) => Pin::new(&mut **body)
+                .poll_frame(context)
+                .map_err(Into::into),
             Source::Tee(body) => Pin::new(&mut **body).poll_frame(context),
-            Source::Copy(body) => Pin::new(&mut **body).poll_frame(context).map_err(Into::into),
+            Source::Copy(body) => Pin::new(&mut **body)
+                .poll_frame(context)
+                .map_err(Into::into),
         }
     }
 
@@ -81,7 +85,11 @@ impl Upload {
     pub fn new(body: Source, limit: Option<u64>) -> Upload {
         Upload((!body.is_end_stream()).then(|| {
             let progress = Arc::new(Mutex::new((Stage::WaitingForBackend, Instant::now())));
-            Uploading { body, bytes_left: limit.unwrap_or(u64::MAX), progress }
+            Uploading {
+                body,
+                bytes_left: limit.unwrap_or(u64::MAX),
+                progress,
+            }
         }))
     }
 
@@ -95,7 +103,9 @@ impl Body for Upload {
     type Error = BoxError;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
-        let Some(upload) = &mut self.get_mut().0 else { return Poll::Ready(None) };
+        let Some(upload) = &mut self.get_mut().0 else {
+            return Poll::Ready(None);
+        };
         let Poll::Ready(frame) = Pin::new(&mut upload.body).poll_frame(context) else {
             upload.progress.lock().0 = Stage::WaitingForClient;
             return Poll::Pending;
@@ -103,12 +113,25 @@ impl Body for Upload {
         let (stage, frame) = match frame {
             None => (Stage::Sent, None),
             Some(Err(error)) => (Stage::Broken, Some(Err(error))),
-            Some(Ok(frame)) => match upload.bytes_left.checked_sub(frame.data_ref().map_or(0, Bytes::len) as u64) {
-                None => (Stage::TooLarge, Some(Err("the request's body is too large".into()))),
+            Some(Ok(frame)) => match upload
+                .bytes_left
+                .checked_sub(frame.data_ref().map_or(0, Bytes::len) as u64)
+            {
+                None => (
+                    Stage::TooLarge,
+                    Some(Err("the request's body is too large".into())),
+                ),
                 Some(left) => {
                     upload.bytes_left = left;
                     let is_last = frame.is_trailers() || upload.body.is_end_stream();
-                    (if is_last { Stage::Sent } else { Stage::WaitingForBackend }, Some(Ok(frame)))
+                    (
+                        if is_last {
+                            Stage::Sent
+                        } else {
+                            Stage::WaitingForBackend
+                        },
+                        Some(Ok(frame)),
+                    )
                 }
             },
         };
@@ -117,10 +140,14 @@ impl Body for Upload {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|upload| upload.body.is_end_stream())
+        self.0
+            .as_ref()
+            .is_none_or(|upload| upload.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.body.size_hint())
+        self.0
+            .as_ref()
+            .map_or(SizeHint::with_exact(0), |upload| upload.body.size_hint())
     }
 }

@@ -1,6 +1,7 @@
 //! Follows the API server, and puts what it says in force.
 //!
-//! While the controller publishes no state, there is nothing to serve: the gateway has one watch, no port and no timer.
+//! While the controller publishes no state, there is nothing to serve: the gateway has one watch,
+//! no port and no timer.
 
 mod backends;
 mod node;
@@ -67,7 +68,13 @@ impl Flagged {
             flag.store(true, SeqCst);
             wake();
         });
-        Flagged { watcher: Watcher { wake, ..watcher.clone() }, has_changed }
+        Flagged {
+            watcher: Watcher {
+                wake,
+                ..watcher.clone()
+            },
+            has_changed,
+        }
     }
 
     fn take(&self) -> bool {
@@ -76,14 +83,33 @@ impl Flagged {
 }
 
 /// Runs until the actor has ended for good.
-pub async fn run(process: &Process, client: Client, options: Options, server: Arc<Server>, ready: HealthCheck) {
+pub async fn run(
+    process: &Process,
+    client: Client,
+    options: Options,
+    server: Arc<Server>,
+    ready: HealthCheck,
+) {
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     let wake = Arc::new(move || wake.notify_one());
-    let watcher = Watcher { client: client.clone(), shutdown: process.shutdown.clone(), wake };
-    let context =
-        Context { options: Arc::new(options), server, watcher, runtime: Handle::current(), ready: ready.clone() };
-    let inbox = supervise(process, Spec::new("routes").mailbox_capacity(1), move || Syncer::new(context.clone()));
+    let watcher = Watcher {
+        client: client.clone(),
+        shutdown: process.shutdown.clone(),
+        wake,
+    };
+    let context = Context {
+        options: Arc::new(options),
+        server,
+        watcher,
+        runtime: Handle::current(),
+        ready: ready.clone(),
+    };
+    let inbox = supervise(
+        process,
+        Spec::new("routes").mailbox_capacity(1),
+        move || Syncer::new(context.clone()),
+    );
     let forward = async {
         while inbox.send(()).await.is_ok() {
             changed.notified().await;
@@ -94,8 +120,14 @@ pub async fn run(process: &Process, client: Client, options: Options, server: Ar
         sleep(Duration::from_secs(2)).await;
         while !process.health.is_ready() {
             let secrets = client.namespaced::<Secret>(published::NAMESPACE);
-            if secrets.list(&ListOptions::labels(published::LABEL)).await.is_err_and(|error| error.is_forbidden()) {
-                tracing::warn!("the API server does not let this node serve Ingresses; upgrade the servers");
+            if secrets
+                .list(&ListOptions::labels(published::LABEL))
+                .await
+                .is_err_and(|error| error.is_forbidden())
+            {
+                tracing::warn!(
+                    "the API server does not let this node serve Ingresses; upgrade the servers"
+                );
                 ready.set_ok();
             }
             sleep(RETRY).await;
@@ -147,7 +179,9 @@ impl Actor for Syncer {
         let is_settled = match self.state.clone() {
             Some(state) => {
                 self.is_withdrawn = false;
-                let active = self.active.get_or_insert_with(|| Active::start(&self.context));
+                let active = self
+                    .active
+                    .get_or_insert_with(|| Active::start(&self.context));
                 active.sync(&self.context, &mut self.sockets, &state).await
             }
             None => self.rest().await,
@@ -171,10 +205,21 @@ fn wake_after(watcher: &Watcher, delay: Duration) {
 impl Syncer {
     fn new(context: Context) -> Syncer {
         let secrets = Flagged::new(&context.watcher);
-        let published = secrets.watcher.watch(&Resource::of::<Secret>(), sources::published());
+        let published = secrets
+            .watcher
+            .watch(&Resource::of::<Secret>(), sources::published());
         let sockets = Sockets::inherit(SocketStore::inherited());
         wake_after(&context.watcher, sockets::MAX_WAIT);
-        Syncer { context, secrets, published, state: None, active: None, sockets, is_withdrawn: false, retry_at: None }
+        Syncer {
+            context,
+            secrets,
+            published,
+            state: None,
+            active: None,
+            sockets,
+            is_withdrawn: false,
+            retry_at: None,
+        }
     }
 
     async fn rest(&mut self) -> bool {
@@ -186,7 +231,8 @@ impl Syncer {
             server.observer.keep(&Default::default());
         }
         self.context.ready.set_ok();
-        self.is_withdrawn = self.is_withdrawn || node::report(&self.context, &Default::default()).await;
+        self.is_withdrawn =
+            self.is_withdrawn || node::report(&self.context, &Default::default()).await;
         self.is_withdrawn
     }
 }
@@ -206,9 +252,13 @@ impl Active {
         }
     }
 
-    /// False if something is to be tried again. A watch that has not synced yet wakes the actor when it has.
+    /// False if something is to be tried again. A watch that has not synced yet wakes the actor
+    /// when it has.
     async fn sync(&mut self, context: &Context, sockets: &mut Sockets, decided: &Decided) -> bool {
-        let Decided { state, reservations } = decided;
+        let Decided {
+            state,
+            reservations,
+        } = decided;
         self.sources.follow(&self.objects.watcher, &state.versions);
         let Some(node) = self.node.get().filter(|_| self.backends.have_synced()) else {
             return true;
@@ -216,29 +266,72 @@ impl Active {
         self.backends.follow_changes(context);
         let addresses = node::addresses(&node, context);
         if self.objects.take()
-            && let Some(Watched { mut objects, classes, port_routes, policies }) = self.sources.watched()
+            && let Some(Watched {
+                mut objects,
+                classes,
+                port_routes,
+                policies,
+            }) = self.sources.watched()
         {
             objects.node_addresses = addresses.clone();
-            self.owners.extend(state.owners.iter().map(|(host, owner)| (host.as_str().into(), owner.as_str().into())));
+            self.owners.extend(
+                state
+                    .owners
+                    .iter()
+                    .map(|(host, owner)| (host.as_str().into(), owner.as_str().into())),
+            );
             let mut plan = plan(&objects, &classes, &self.owners, reservations);
             let forwards = plan_forwards(&objects, &port_routes, &mut plan).forwards;
-            let of_hosts = plan.table.frontends.keys().map(|site| (Transport::Tcp, site.port));
-            self.wanted_ports = Some(of_hosts.chain(forwards.iter().map(|(port, _)| port)).collect());
-            (self.owners, self.has_other_controller) = (plan.owners, objects.have_other_controller());
-            let node_ports = addresses::node_ports(&classes, &objects.services).into_iter().collect();
-            let routes = Routes { table: plan.table, forwards, node_ports, ..Routes::default() };
-            self.backends.put_in_force(routes, plan.ingresses, Policies::of(&policies), context);
+            let of_hosts = plan
+                .table
+                .frontends
+                .keys()
+                .map(|site| (Transport::Tcp, site.port));
+            self.wanted_ports = Some(
+                of_hosts
+                    .chain(forwards.iter().map(|(port, _)| port))
+                    .collect(),
+            );
+            (self.owners, self.has_other_controller) =
+                (plan.owners, objects.have_other_controller());
+            let node_ports = addresses::node_ports(&classes, &objects.services)
+                .into_iter()
+                .collect();
+            let routes = Routes {
+                table: plan.table,
+                forwards,
+                node_ports,
+                ..Routes::default()
+            };
+            self.backends
+                .put_in_force(routes, plan.ingresses, Policies::of(&policies), context);
         }
-        let Some(wanted) = &self.wanted_ports else { return true };
+        let Some(wanted) = &self.wanted_ports else {
+            return true;
+        };
         let has_source = self.node.take_source_address(&node, context).await;
         let mut rivals = self.node.host_ports();
         // A reservation takes the ports from Services, as it takes its host from Ingresses.
-        let is_reserved =
-            |port| matches!(port, (Transport::Tcp, 80 | 443)) && !reservations.is_empty() && !self.has_other_controller;
-        rivals.extend(self.backends.service_ports(&addresses).into_iter().filter(|(port, _)| !is_reserved(*port)));
+        let is_reserved = |port| {
+            matches!(port, (Transport::Tcp, 80 | 443))
+                && !reservations.is_empty()
+                && !self.has_other_controller
+        };
+        rivals.extend(
+            self.backends
+                .service_ports(&addresses)
+                .into_iter()
+                .filter(|(port, _)| !is_reserved(*port)),
+        );
         let reported = published::all_ports_of(&node);
-        let (ports, are_settled) =
-            self.ports.sync(context, sockets, wanted, &rivals, &reported, self.has_other_controller);
+        let (ports, are_settled) = self.ports.sync(
+            context,
+            sockets,
+            wanted,
+            &rivals,
+            &reported,
+            self.has_other_controller,
+        );
         context.ready.set_ok();
         (ports == reported || node::report(context, &ports).await) && are_settled && has_source
     }

@@ -25,8 +25,16 @@ enum Open {
 }
 
 impl Open {
-    fn new(context: &Context, sockets: &mut Sockets, (transport, port): ListenerPort) -> io::Result<Open> {
-        let (server, runtime, address) = (&context.server, &context.runtime, context.options.bind_address);
+    fn new(
+        context: &Context,
+        sockets: &mut Sockets,
+        (transport, port): ListenerPort,
+    ) -> io::Result<Open> {
+        let (server, runtime, address) = (
+            &context.server,
+            &context.runtime,
+            context.options.bind_address,
+        );
         let open = match transport {
             Transport::Udp => Open::Udp(udp::Listener::open(server, runtime, address, port)?),
             Transport::Tcp => Open::Tcp(match sockets.take(address, port) {
@@ -34,7 +42,8 @@ impl Open {
                 None => Listener::open(server, runtime, address, port)?,
             }),
         };
-        let (Open::Tcp(Listener { address, .. }) | Open::Udp(udp::Listener { address, .. })) = &open;
+        let (Open::Tcp(Listener { address, .. }) | Open::Udp(udp::Listener { address, .. })) =
+            &open;
         tracing::info!(%address, protocol = transport.name(), "listening");
         Ok(open)
     }
@@ -43,8 +52,9 @@ impl Open {
 impl Ports {
     /// Returns the state of each wanted port, and false if one is to be tried again.
     ///
-    /// Whoever had a port first keeps it, so no tenant can take one from the gateway. The exception is a cluster whose
-    /// administrator has installed another controller: that one gets the ports that it asks for.
+    /// Whoever had a port first keeps it, so no tenant can take one from the gateway. The exception
+    /// is a cluster whose administrator has installed another controller: that one gets the ports
+    /// that it asks for.
     pub fn sync(
         &mut self,
         context: &Context,
@@ -60,7 +70,10 @@ impl Ports {
         let (mut states, mut are_settled) = (AllPorts::new(), true);
         for &port in wanted {
             let had_it = before.get(&port).is_some_and(|state| state == OPEN);
-            let state = if let Some(rival) = rivals.get(&port).filter(|_| !had_it || has_other_controller) {
+            let state = if let Some(rival) = rivals
+                .get(&port)
+                .filter(|_| !had_it || has_other_controller)
+            {
                 self.open.remove(&port);
                 format!("{LEFT_TO} {rival}")
             } else if let Entry::Vacant(closed) = self.open.entry(port) {
@@ -78,13 +91,24 @@ impl Ports {
                 OPEN.to_owned()
             };
             if state != OPEN && before.get(&port) != Some(&state) {
-                tracing::warn!(port = port.1, protocol = port.0.name(), reason = state, "a port is not open");
+                tracing::warn!(
+                    port = port.1,
+                    protocol = port.0.name(),
+                    reason = state,
+                    "a port is not open"
+                );
             }
             states.insert(port, state);
         }
         if self.last.as_ref() != Some(&states) {
             // UDP has no connections that could wait for the next process.
-            sockets.keep(self.open.values().filter_map(|open| if let Open::Tcp(it) = open { Some(it) } else { None }));
+            sockets.keep(self.open.values().filter_map(|open| {
+                if let Open::Tcp(it) = open {
+                    Some(it)
+                } else {
+                    None
+                }
+            }));
         }
         self.last = Some(states.clone());
         (states, are_settled)

@@ -43,42 +43,66 @@ impl From<Secret> for Published {
         let source = annotation(&metadata, SOURCE).and_then(|source| source.split_once('/'));
         let pair = get("tls.crt").zip(get("tls.key"));
         let meta = Meta::from(&metadata);
-        let state: Option<State> =
-            get(STATE_KEY).filter(|_| *meta.key.name == *STATE_SECRET).and_then(|it| serde_json::from_slice(it).ok());
+        let state: Option<State> = get(STATE_KEY)
+            .filter(|_| *meta.key.name == *STATE_SECRET)
+            .and_then(|it| serde_json::from_slice(it).ok());
         let reservations = get(reservations::KEY).and_then(|it| serde_json::from_slice(it).ok());
         Published {
             source: source.map(|(namespace, name)| ObjectKey::new(namespace, name)),
             // The controller has checked it, and tells its owner what is wrong.
-            certificate: pair.and_then(|(chain, key)| certificate::load(chain, key).ok()).map(Arc::new),
+            certificate: pair
+                .and_then(|(chain, key)| certificate::load(chain, key).ok())
+                .map(Arc::new),
             users: get("auth").map(|file| Arc::new(Users::new(file))),
             authority: get("ca.crt")
-                .and_then(|all| Authority::load(all, get("ca.crl").filter(|it| !it.is_empty())).ok())
+                .and_then(|all| {
+                    Authority::load(all, get("ca.crl").filter(|it| !it.is_empty())).ok()
+                })
                 .map(Arc::new),
-            decided: state.map(|state| Arc::new(Decided { state, reservations: reservations.unwrap_or_default() })),
+            decided: state.map(|state| {
+                Arc::new(Decided {
+                    state,
+                    reservations: reservations.unwrap_or_default(),
+                })
+            }),
             meta,
         }
     }
 }
 
-/// Puts certificates, users, CAs and challenges in force, and returns what else the controller has decided.
+/// Puts certificates, users, CAs and challenges in force, and returns what else the controller has
+/// decided.
 pub fn apply(published: &Snapshot<Published>, server: &Server) -> Option<Arc<Decided>> {
     let (mut secrets, mut decided) = (Secrets::default(), None);
     for one in published.values() {
-        secrets.certificates.extend(one.source.clone().zip(one.certificate.clone()));
-        secrets.users.extend(one.source.clone().zip(one.users.clone()));
-        secrets.authorities.extend(one.source.clone().zip(one.authority.clone()));
+        secrets
+            .certificates
+            .extend(one.source.clone().zip(one.certificate.clone()));
+        secrets
+            .users
+            .extend(one.source.clone().zip(one.users.clone()));
+        secrets
+            .authorities
+            .extend(one.source.clone().zip(one.authority.clone()));
         decided = decided.or(one.decided.clone());
     }
-    secrets.challenges = decided.as_ref().map(|it| it.state.challenges.clone()).unwrap_or_default();
+    secrets.challenges = decided
+        .as_ref()
+        .map(|it| it.state.challenges.clone())
+        .unwrap_or_default();
     let secrets = Arc::new(secrets);
     let before = server.secrets.swap(secrets.clone());
     // A backend's certificate is checked only when a connection is opened.
     for (_, backend) in server.routes.load().backends.values().flatten() {
         let has_changed = |source: &CaSource| {
-            let [old, new] = [&before, &secrets].map(|it| it.authorities.get(&source.published()).map(Arc::as_ptr));
+            let [old, new] = [&before, &secrets]
+                .map(|it| it.authorities.get(&source.published()).map(Arc::as_ptr));
             old != new
         };
-        if backend.validation().is_some_and(|validation| validation.authorities.iter().any(has_changed)) {
+        if backend
+            .validation()
+            .is_some_and(|validation| validation.authorities.iter().any(has_changed))
+        {
             backend.reconnect();
         }
     }

@@ -1,5 +1,6 @@
-//! Ports stay open while the gateway, or its actor, is restarted: a copy of each socket is in the supervisor's store, and the next
-//! life takes it from there. Connections wait in the kernel meanwhile.
+//! Ports stay open while the gateway, or its actor, is restarted: a copy of each socket is in the
+//! supervisor's store, and the next life takes it from there. Connections wait in the kernel
+//! meanwhile.
 
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -23,8 +24,16 @@ pub struct Sockets {
 
 impl Sockets {
     pub fn inherit(store: Option<SocketStore>) -> Sockets {
-        let inherited = store.iter().flat_map(SocketStore::take).map(Socket::from).collect();
-        Sockets { store, inherited, expires: Instant::now() + MAX_WAIT }
+        let inherited = store
+            .iter()
+            .flat_map(SocketStore::take)
+            .map(Socket::from)
+            .collect();
+        Sockets {
+            store,
+            inherited,
+            expires: Instant::now() + MAX_WAIT,
+        }
     }
 
     pub fn close_expired(&mut self) {
@@ -33,13 +42,19 @@ impl Sockets {
         }
     }
 
-    /// The inherited socket of a port. One with another address is closed, so that the port is free.
+    /// The inherited socket of a port. One with another address is closed, so that the port is
+    /// free.
     pub fn take(&mut self, address: Option<IpAddr>, port: u16) -> Option<Socket> {
         let bound = |socket: &Socket| socket.local_addr().ok()?.as_socket();
-        let index = self.inherited.iter().position(|socket| bound(socket).is_some_and(|it| it.port() == port))?;
+        let index = self
+            .inherited
+            .iter()
+            .position(|socket| bound(socket).is_some_and(|it| it.port() == port))?;
         let socket = self.inherited.swap_remove(index);
         let own = bound(&socket)?.ip();
-        address.map_or(own.is_unspecified(), |address| address == own).then_some(socket)
+        address
+            .map_or(own.is_unspecified(), |address| address == own)
+            .then_some(socket)
     }
 
     /// From now on, only these stay open.
@@ -61,13 +76,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_socket_is_inherited_for_its_own_address_and_not_for_long() {
         let inherit = || {
-            let (store, socket) =
-                (SocketStore::new().expect("a store"), TcpListener::bind("127.0.0.1:0").expect("a port"));
+            let (store, socket) = (
+                SocketStore::new().expect("a store"),
+                TcpListener::bind("127.0.0.1:0").expect("a port"),
+            );
             store.replace(&[socket.as_fd()]).expect("stored");
-            (Sockets::inherit(Some(store)), socket.local_addr().expect("an address").port())
+            (
+                Sockets::inherit(Some(store)),
+                socket.local_addr().expect("an address").port(),
+            )
         };
         let loopback = Some(Ipv4Addr::LOCALHOST.into());
-        for (address, later, is_taken) in [(loopback, 0, true), (None, 0, false), (loopback, 1, false)] {
+        for (address, later, is_taken) in
+            [(loopback, 0, true), (None, 0, false), (loopback, 1, false)]
+        {
             let (mut sockets, port) = inherit();
             tokio::time::advance(MAX_WAIT * later).await;
             sockets.close_expired();

@@ -1,6 +1,8 @@
-//! A reader's position in a log. However long the reader pauses, it goes on with the next line that is still on disk.
+//! A reader's position in a log. However long the reader pauses, it goes on with the next line that
+//! is still on disk.
 //!
-//! Names shift with every rotation, so the cursor holds its file open, and finds it among the others by its inode.
+//! Names shift with every rotation, so the cursor holds its file open, and finds it among the
+//! others by its inode.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -16,7 +18,8 @@ const READ: usize = 64 * 1024;
 const MAX_LINE_LENGTH: usize = 1024 * 1024;
 /// The length of the time with which a line begins. Such times sort as bytes.
 const TIME: usize = 30;
-/// So many numbers in a row may be missing among the rotated files, during a rotation or after a deletion.
+/// So many numbers in a row may be missing among the rotated files, during a rotation or after a
+/// deletion.
 const MAX_GAP: usize = 8;
 
 pub struct Cursor {
@@ -54,15 +57,27 @@ impl Cursor {
                 break;
             }
         }
-        let reached = parts.into_iter().map(|skipped| skipped.began).max().unwrap_or_default();
-        Ok(Cursor { path: path.to_owned(), part: chosen, offset, reached, rest: Vec::new() })
+        let reached = parts
+            .into_iter()
+            .map(|skipped| skipped.began)
+            .max()
+            .unwrap_or_default();
+        Ok(Cursor {
+            path: path.to_owned(),
+            part: chosen,
+            offset,
+            reached,
+            rest: Vec::new(),
+        })
     }
 
     /// Returns some whole lines with their newlines, or nothing at the present end of the log.
     pub fn read(&mut self) -> io::Result<Vec<u8>> {
         loop {
             if !self.fill()? {
-                let Some(next) = self.next_part()? else { return Ok(Vec::new()) };
+                let Some(next) = self.next_part()? else {
+                    return Ok(Vec::new());
+                };
                 // The logger may have written more before it went on to the next file.
                 if !self.fill()? {
                     (self.part, self.offset) = (Some(next), 0);
@@ -81,7 +96,9 @@ impl Cursor {
 
     /// Reads one piece; false at the end of the file.
     fn fill(&mut self) -> io::Result<bool> {
-        let Some(part) = &mut self.part else { return Ok(false) };
+        let Some(part) = &mut self.part else {
+            return Ok(false);
+        };
         let (began, size) = (read_at(&part.file, 0, TIME)?, part.file.metadata()?.len());
         if !began.starts_with(&part.began) {
             // The file was emptied, and may have grown past the offset since.
@@ -107,26 +124,43 @@ impl Cursor {
             return Ok(None);
         }
         let parts = parts(&self.path)?;
-        Ok(match parts.iter().position(|part| Some(part.identity) == own) {
-            Some(index) => parts.into_iter().nth(index + 1),
-            // The file was rotated out, or somebody deleted it and left older ones.
-            None => parts.into_iter().find(|part| !part.is_rotated || part.began > self.reached),
-        })
+        Ok(
+            match parts.iter().position(|part| Some(part.identity) == own) {
+                Some(index) => parts.into_iter().nth(index + 1),
+                // The file was rotated out, or somebody deleted it and left older ones.
+                None => parts
+                    .into_iter()
+                    .find(|part| !part.is_rotated || part.began > self.reached),
+            },
+        )
     }
 }
 
-/// The files of a log, the oldest first. The search goes the way in which a rotation moves them, so it misses none.
+/// The files of a log, the oldest first. The search goes the way in which a rotation moves them, so
+/// it misses none.
 fn parts(path: &Path) -> io::Result<Vec<Part>> {
     let (mut parts, mut number, mut last_found) = (Vec::<Part>::new(), 0, 0);
     while number <= last_found + MAX_GAP {
         let is_rotated = number > 0;
-        let name = if is_rotated { path.with_added_extension(number.to_string()) } else { path.to_owned() };
+        let name = if is_rotated {
+            path.with_added_extension(number.to_string())
+        } else {
+            path.to_owned()
+        };
         if let Some(file) = if_found(File::open(name))?
             && let Some(metadata) = Some(file.metadata()?).filter(Metadata::is_file)
         {
             let (identity, began) = (identity(&metadata), read_at(&file, 0, TIME)?);
             parts.retain(|part| part.identity != identity);
-            parts.insert(0, Part { file, identity, began, is_rotated });
+            parts.insert(
+                0,
+                Part {
+                    file,
+                    identity,
+                    began,
+                    is_rotated,
+                },
+            );
             last_found = number;
         }
         number += 1;
@@ -151,27 +185,50 @@ mod tests {
 
     /// Runs a script on a log of three files. `rotate TEXT` does what the logger does.
     fn change(directory: &Path, script: &str) {
-        let script = format!("rotate() {{ mv 0.log.1 0.log.2; mv 0.log 0.log.1; printf $1 >0.log; }}; {script}");
-        let status = std::process::Command::new("sh").args(["-ec", &script]).current_dir(directory).status();
+        let script = format!(
+            "rotate() {{ mv 0.log.1 0.log.2; mv 0.log 0.log.1; printf $1 >0.log; }}; {script}"
+        );
+        let status = std::process::Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(directory)
+            .status();
         assert!(status.expect("a shell").success());
     }
 
     fn log() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a directory");
-        change(directory.path(), r"printf 'a\nb\n' >0.log.2; printf 'c\nd\n' >0.log.1; echo e >0.log");
+        change(
+            directory.path(),
+            r"printf 'a\nb\n' >0.log.2; printf 'c\nd\n' >0.log.1; echo e >0.log",
+        );
         directory
     }
 
     fn rest_of(cursor: &mut Cursor) -> String {
-        let pieces = std::iter::from_fn(|| Some(cursor.read().expect("read")).filter(|lines| !lines.is_empty()));
-        pieces.flatten().filter(|byte| *byte != b'\n').map(char::from).collect()
+        let pieces = std::iter::from_fn(|| {
+            Some(cursor.read().expect("read")).filter(|lines| !lines.is_empty())
+        });
+        pieces
+            .flatten()
+            .filter(|byte| *byte != b'\n')
+            .map(char::from)
+            .collect()
     }
 
     #[test]
     fn a_tail_reaches_back_into_rotated_files() {
         let directory = log();
-        for (tail, lines) in [(None, "abcde"), (Some(0), ""), (Some(1), "e"), (Some(4), "bcde"), (Some(9), "abcde")] {
-            assert_eq!(rest_of(&mut Cursor::open(&directory.path().join("0.log"), tail).expect("opened")), lines);
+        for (tail, lines) in [
+            (None, "abcde"),
+            (Some(0), ""),
+            (Some(1), "e"),
+            (Some(4), "bcde"),
+            (Some(9), "abcde"),
+        ] {
+            assert_eq!(
+                rest_of(&mut Cursor::open(&directory.path().join("0.log"), tail).expect("opened")),
+                lines
+            );
         }
     }
 
@@ -187,7 +244,8 @@ mod tests {
             (0, r"printf torn >>0.log; rotate 'f\n'", "f"),
         ] {
             let directory = log();
-            let mut cursor = Cursor::open(&directory.path().join("0.log"), Some(tail)).expect("opened");
+            let mut cursor =
+                Cursor::open(&directory.path().join("0.log"), Some(tail)).expect("opened");
             change(directory.path(), script);
             assert_eq!(rest_of(&mut cursor), lines, "{script}");
         }

@@ -48,7 +48,11 @@ mod tests {
             writeln!(file, "{line}").expect("written");
         }
         for (lines, want) in [(0, 50_000), (1, 49_000), (20, 30_000), (50, 0), (99, 0)] {
-            assert_eq!(offset_of_last(&mut file, lines).expect("read"), (want, lines.min(50)), "{lines} lines");
+            assert_eq!(
+                offset_of_last(&mut file, lines).expect("read"),
+                (want, lines.min(50)),
+                "{lines} lines"
+            );
         }
         file.seek(SeekFrom::End(0)).expect("the end");
         write!(file, "unfinished").expect("written");

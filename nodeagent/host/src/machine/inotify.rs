@@ -1,7 +1,8 @@
 //! The kernel's limit on the inotify instances of one user.
 //!
-//! On cgroup v2 the shim of each container takes one of root's, to hear of OOM kills. The default of 128 is less than a full node has
-//! containers, and pods that run as root and the machine's own services share it.
+//! On cgroup v2 the shim of each container takes one of root's, to hear of OOM kills. The default
+//! of 128 is less than a full node has containers, and pods that run as root and the machine's own
+//! services share it.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +11,8 @@ const LIMIT: &str = "/proc/sys/fs/inotify/max_user_instances";
 /// An instance that nobody uses costs nothing.
 const INSTANCES: u64 = 8192;
 
-/// Raises the limit, unless it is as high already. Pods run without that, so a failure is only a warning.
+/// Raises the limit, unless it is as high already. Pods run without that, so a failure is only a
+/// warning.
 pub fn raise_limit() {
     if let Err(error) = raise(Path::new(LIMIT)) {
         tracing::warn!(%error, "cannot raise fs.inotify.max_user_instances; `keelson doctor` says whether it is too low");
@@ -18,8 +20,15 @@ pub fn raise_limit() {
 }
 
 fn raise(file: &Path) -> io::Result<()> {
-    let present: u64 = std::fs::read_to_string(file)?.trim().parse().map_err(io::Error::other)?;
-    if present < INSTANCES { keelson_files::overwrite(file, INSTANCES.to_string()) } else { Ok(()) }
+    let present: u64 = std::fs::read_to_string(file)?
+        .trim()
+        .parse()
+        .map_err(io::Error::other)?;
+    if present < INSTANCES {
+        keelson_files::overwrite(file, INSTANCES.to_string())
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! The agent's directory as pods know it.
 //!
-//! Published CSI drivers and backup agents mount `/var/lib/kubelet`. For pods that name stands for the agent's directory, so
-//! their manifests apply as they stand, also with several nodes on one machine. A node that is the machine also
-//! [has the directory itself](super::standard_paths).
+//! Published CSI drivers and backup agents mount `/var/lib/kubelet`. For pods that name stands for
+//! the agent's directory, so their manifests apply as they stand, also with several nodes on one
+//! machine. A node that is the machine also [has the directory itself](super::standard_paths).
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -34,7 +34,8 @@ pub fn of_pod(pod_directory: &Path) -> &Path {
     pod_directory.ancestors().nth(2).unwrap_or(pod_directory)
 }
 
-/// Lets mounts below `root` pass between the node and containers. Under systemd they do already. Blocks.
+/// Lets mounts below `root` pass between the node and containers. Under systemd they do already.
+/// Blocks.
 pub fn share(root: &Path) -> io::Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
@@ -46,17 +47,34 @@ pub fn share(root: &Path) -> io::Result<()> {
     }
     if holder.is_none_or(|holder| holder.point != *root) {
         let covered = std::fs::File::open(root)?;
-        mount(Some(root), root, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
-        // Volumes are mounted twice now, and the covered mounts would keep their pods' directories for ever.
+        mount(
+            Some(root),
+            root,
+            None::<&str>,
+            MsFlags::MS_BIND | MsFlags::MS_REC,
+            None::<&str>,
+        )?;
+        // Volumes are mounted twice now, and the covered mounts would keep their pods' directories
+        // for ever.
         let covered_path = PathBuf::from(format!("/proc/self/fd/{}", covered.as_raw_fd()));
-        for point in mounts::read()?.into_iter().map(|mount| mount.point).filter(|point| point != root) {
+        for point in mounts::read()?
+            .into_iter()
+            .map(|mount| mount.point)
+            .filter(|point| point != root)
+        {
             if let Ok(rest) = point.strip_prefix(root) {
                 // Each is listed twice, and gone the second time.
                 let _ = umount2(&covered_path.join(rest), MntFlags::MNT_DETACH);
             }
         }
     }
-    Ok(mount(None::<&str>, root, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
+    Ok(mount(
+        None::<&str>,
+        root,
+        None::<&str>,
+        MsFlags::MS_SHARED | MsFlags::MS_REC,
+        None::<&str>,
+    )?)
 }
 
 #[cfg(test)]
@@ -69,7 +87,11 @@ mod tests {
             ("/agent", "/var/lib/kubelet/plugins/", "/agent/plugins"),
             ("/agent", "/var/lib/kubelet", "/agent"),
             ("/agent", "/var/lib/kubelet2", "/var/lib/kubelet2"),
-            ("/var/lib/kubelet/a", "/var/lib/kubelet/a/pods", "/var/lib/kubelet/a/pods"),
+            (
+                "/var/lib/kubelet/a",
+                "/var/lib/kubelet/a/pods",
+                "/var/lib/kubelet/a/pods",
+            ),
         ] {
             assert_eq!(resolve(Path::new(root), Path::new(path)), Path::new(meant));
         }

@@ -1,4 +1,5 @@
-//! The machine under the node: what it has, where its mounts are, and when it is short of something.
+//! The machine under the node: what it has, where its mounts are, and when it is short of
+//! something.
 
 pub mod cpus;
 pub mod inotify;

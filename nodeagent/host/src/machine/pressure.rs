@@ -17,7 +17,11 @@ pub struct Pressure {
 
 impl Pressure {
     pub fn of(shortages: &[Shortage]) -> Pressure {
-        let has = |resource| shortages.iter().any(|shortage| shortage.resource == resource);
+        let has = |resource| {
+            shortages
+                .iter()
+                .any(|shortage| shortage.resource == resource)
+        };
         Pressure {
             memory: has(Resource::Memory),
             disk: has(Resource::Disk) || has(Resource::Inodes),
@@ -27,8 +31,15 @@ impl Pressure {
 
     /// The names of the node's conditions.
     pub fn conditions(self) -> Vec<&'static str> {
-        let all = [("MemoryPressure", self.memory), ("DiskPressure", self.disk), ("PIDPressure", self.pids)];
-        all.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| name).collect()
+        let all = [
+            ("MemoryPressure", self.memory),
+            ("DiskPressure", self.disk),
+            ("PIDPressure", self.pids),
+        ];
+        all.into_iter()
+            .filter(|(_, holds)| *holds)
+            .map(|(name, _)| name)
+            .collect()
     }
 }
 
@@ -81,8 +92,14 @@ impl Readings {
     pub fn read(root: &Path) -> io::Result<Readings> {
         let (used_pids, all_pids) = pids()?;
         Ok(Readings {
-            memory: Level { free: meminfo("MemAvailable")?, whole: meminfo("MemTotal")? },
-            pids: Level { free: all_pids.saturating_sub(used_pids), whole: all_pids },
+            memory: Level {
+                free: meminfo("MemAvailable")?,
+                whole: meminfo("MemTotal")?,
+            },
+            pids: Level {
+                free: all_pids.saturating_sub(used_pids),
+                whole: all_pids,
+            },
             ..Readings::of_disk(root)?
         })
     }
@@ -90,8 +107,15 @@ impl Readings {
     /// Only the space and the inodes of the disk that `path` lies on.
     pub fn of_disk(path: &Path) -> io::Result<Readings> {
         let (disk, (free, whole)) = (Disk::read(path)?, inodes(path)?);
-        let disk = Level { free: disk.available, whole: disk.capacity };
-        Ok(Readings { disk, inodes: Level { free, whole }, ..Readings::default() })
+        let disk = Level {
+            free: disk.available,
+            whole: disk.capacity,
+        };
+        Ok(Readings {
+            disk,
+            inodes: Level { free, whole },
+            ..Readings::default()
+        })
     }
 
     /// Returns the shortages in the order in which they are handled. Memory comes first, because
@@ -108,7 +132,11 @@ impl Readings {
         let short = |(resource, level, amount): (Resource, Level, Option<Amount>)| {
             let threshold = amount?.of(level.whole);
             let is_short = level.whole > 0 && level.free < threshold;
-            is_short.then_some(Shortage { resource, threshold, available: level.free })
+            is_short.then_some(Shortage {
+                resource,
+                threshold,
+                available: level.free,
+            })
         };
         all.into_iter().filter_map(short).collect()
     }
@@ -119,7 +147,8 @@ pub fn read(root: &Path, thresholds: &Thresholds) -> io::Result<Pressure> {
     Ok(Pressure::of(&Readings::read(root)?.shortages(thresholds)))
 }
 
-/// Conditions hold on for a while after their cause is gone: pods that came back at once would bring it back.
+/// Conditions hold on for a while after their cause is gone: pods that came back at once would
+/// bring it back.
 #[derive(Debug)]
 pub struct Lasting {
     period: Duration,
@@ -129,16 +158,21 @@ pub struct Lasting {
 
 impl Lasting {
     pub fn new(period: Duration) -> Lasting {
-        Lasting { period, seen: [None; 3] }
+        Lasting {
+            period,
+            seen: [None; 3],
+        }
     }
 
     pub fn evaluate(&mut self, short: Pressure, now: Instant) -> Pressure {
-        let [memory, disk, pids] = [(0, short.memory), (1, short.disk), (2, short.pids)].map(|(index, is_short)| {
-            if is_short {
-                self.seen[index] = Some(now);
-            }
-            is_short || self.seen[index].is_some_and(|seen| now.duration_since(seen) < self.period)
-        });
+        let [memory, disk, pids] =
+            [(0, short.memory), (1, short.disk), (2, short.pids)].map(|(index, is_short)| {
+                if is_short {
+                    self.seen[index] = Some(now);
+                }
+                is_short
+                    || self.seen[index].is_some_and(|seen| now.duration_since(seen) < self.period)
+            });
         Pressure { memory, disk, pids }
     }
 }
@@ -155,7 +189,12 @@ mod tests {
 
     #[test]
     fn memory_is_the_first_of_what_is_short() {
-        let texts = ["pid.available<10%", "nodefs.inodesFree<5%", "imagefs.available<15%", "memory.available<100Mi"];
+        let texts = [
+            "pid.available<10%",
+            "nodefs.inodesFree<5%",
+            "imagefs.available<15%",
+            "memory.available<100Mi",
+        ];
         let thresholds = Thresholds::parse(&texts.map(str::to_owned)).expect("thresholds");
         let level = |free, whole| Level { free, whole };
         let readings = Readings {
@@ -165,19 +204,44 @@ mod tests {
             pids: level(9, 100),
         };
         let shortages = readings.shortages(&thresholds);
-        let named: Vec<_> = shortages.iter().map(|one| (one.resource.name(), one.threshold, one.available)).collect();
-        assert_eq!(named, [("memory", 100 << 20, 50 << 20), ("ephemeral-storage", 15, 14), ("pids", 10, 9)]);
-        assert_eq!(Pressure::of(&shortages).conditions(), ["MemoryPressure", "DiskPressure", "PIDPressure"]);
+        let named: Vec<_> = shortages
+            .iter()
+            .map(|one| (one.resource.name(), one.threshold, one.available))
+            .collect();
+        assert_eq!(
+            named,
+            [
+                ("memory", 100 << 20, 50 << 20),
+                ("ephemeral-storage", 15, 14),
+                ("pids", 10, 9)
+            ]
+        );
+        assert_eq!(
+            Pressure::of(&shortages).conditions(),
+            ["MemoryPressure", "DiskPressure", "PIDPressure"]
+        );
     }
 
     #[test]
     fn a_condition_outlasts_its_cause() {
         let mut lasting = Lasting::new(Duration::from_secs(300));
-        let (begin, short) = (Instant::now(), Pressure { memory: true, ..Pressure::default() });
+        let (begin, short) = (
+            Instant::now(),
+            Pressure {
+                memory: true,
+                ..Pressure::default()
+            },
+        );
         let after = |seconds| begin + Duration::from_secs(seconds);
-        assert_eq!(lasting.evaluate(Pressure::default(), begin), Pressure::default());
+        assert_eq!(
+            lasting.evaluate(Pressure::default(), begin),
+            Pressure::default()
+        );
         assert_eq!(lasting.evaluate(short, after(10)), short);
         assert_eq!(lasting.evaluate(Pressure::default(), after(309)), short);
-        assert_eq!(lasting.evaluate(Pressure::default(), after(310)), Pressure::default());
+        assert_eq!(
+            lasting.evaluate(Pressure::default(), after(310)),
+            Pressure::default()
+        );
     }
 }

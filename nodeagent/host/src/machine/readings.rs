@@ -29,11 +29,15 @@ impl Disk {
     pub fn read(path: &Path) -> io::Result<Disk> {
         let status = statvfs(path)?;
         let unit = status.fragment_size();
-        Ok(Disk { capacity: status.blocks() * unit, available: status.blocks_available() * unit })
+        Ok(Disk {
+            capacity: status.blocks() * unit,
+            available: status.blocks_available() * unit,
+        })
     }
 }
 
-/// Files that can still be made on the file system of a path, and how many it holds at most; 0 where there is no bound.
+/// Files that can still be made on the file system of a path, and how many it holds at most; 0
+/// where there is no bound.
 pub fn inodes(path: &Path) -> io::Result<(u64, u64)> {
     let status = statvfs(path)?;
     Ok((status.files_available(), status.files()))
@@ -41,14 +45,19 @@ pub fn inodes(path: &Path) -> io::Result<(u64, u64)> {
 
 /// The sizes of the file system of a directory, whose server may hang.
 pub async fn status_within(directory: &Path, timeout: Duration) -> io::Result<Statvfs> {
-    let (key, inside) = (format!("the file system of {}", directory.display()), directory.join("."));
+    let (key, inside) = (
+        format!("the file system of {}", directory.display()),
+        directory.join("."),
+    );
     Ok(blocking_within(&key, timeout, move || statvfs(&inside)).await??)
 }
 
 /// The kernel says "No space left on device" also when a disk has space and lacks inodes.
 pub fn name_lack_of_inodes(error: io::Error, path: &Path) -> io::Error {
     match error.kind() {
-        kind @ io::ErrorKind::StorageFull => io::Error::new(kind, keelson_files::describe(path, &error)),
+        kind @ io::ErrorKind::StorageFull => {
+            io::Error::new(kind, keelson_files::describe(path, &error))
+        }
         _ => error,
     }
 }
@@ -58,7 +67,11 @@ impl Machine {
     pub fn read(root: &Path) -> io::Result<Machine> {
         let cpus = super::cpus::count()?;
         let memory_bytes = meminfo("MemTotal")?;
-        Ok(Machine { cpus, memory_bytes, disk_bytes: Disk::read(root)?.capacity })
+        Ok(Machine {
+            cpus,
+            memory_bytes,
+            disk_bytes: Disk::read(root)?.capacity,
+        })
     }
 }
 
@@ -71,33 +84,66 @@ pub fn meminfo(field: &str) -> io::Result<u64> {
             value.trim().strip_suffix(" kB")?.parse::<u64>().ok()
         })
         .map(|kib| kib * 1024)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("/proc/meminfo has no {field}")))
+        .ok_or_else(|| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("/proc/meminfo has no {field}"),
+            )
+        })
 }
 
 /// How long all CPUs together have been busy.
 pub fn busy() -> io::Result<Duration> {
     let text = std::fs::read_to_string("/proc/stat")?;
-    // user, nice, system, idle, iowait, irq, softirq, steal (proc(5)), in hundredths of a second. Time that a guest had is
-    // in user and nice, too.
-    let ticks =
-        text.lines().next().and_then(|line| line.strip_prefix("cpu ")).into_iter().flat_map(str::split_whitespace);
-    let busy = ticks.take(7).enumerate().filter(|(index, _)| !matches!(index, 3 | 4));
-    let hundredths: u64 = busy.filter_map(|(_, ticks)| ticks.parse::<u64>().ok()).sum();
+    // user, nice, system, idle, iowait, irq, softirq, steal (proc(5)), in hundredths of a second.
+    // Time that a guest had is in user and nice, too.
+    let ticks = text
+        .lines()
+        .next()
+        .and_then(|line| line.strip_prefix("cpu "))
+        .into_iter()
+        .flat_map(str::split_whitespace);
+    let busy = ticks
+        .take(7)
+        .enumerate()
+        .filter(|(index, _)| !matches!(index, 3 | 4));
+    let hundredths: u64 = busy
+        .filter_map(|(_, ticks)| ticks.parse::<u64>().ok())
+        .sum();
     Ok(Duration::from_millis(hundredths * 10))
 }
 
 /// Threads that exist, and how many may.
 pub fn pids() -> io::Result<(u64, u64)> {
-    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("{what} is not readable"));
+    let invalid = |what: &str| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{what} is not readable"),
+        )
+    };
     let load = std::fs::read_to_string("/proc/loadavg")?;
-    let used = load.split(' ').nth(3).and_then(|field| field.split_once('/')?.1.parse().ok());
-    used.zip(most_threads(Path::new("/proc/sys/kernel"))).ok_or_else(|| invalid("/proc/loadavg or pid_max"))
+    let used = load
+        .split(' ')
+        .nth(3)
+        .and_then(|field| field.split_once('/')?.1.parse().ok());
+    used.zip(most_threads(Path::new("/proc/sys/kernel")))
+        .ok_or_else(|| invalid("/proc/loadavg or pid_max"))
 }
 
-/// Both settings bound them. Under systemd `pid_max` is four million, far more than `threads-max` allows.
+/// Both settings bound them. Under systemd `pid_max` is four million, far more than `threads-max`
+/// allows.
 fn most_threads(settings: &Path) -> Option<u64> {
-    let read = |name| std::fs::read_to_string(settings.join(name)).ok()?.trim().parse().ok();
-    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
+    let read = |name| {
+        std::fs::read_to_string(settings.join(name))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
+    };
+    ["pid_max", "threads-max"]
+        .into_iter()
+        .filter_map(read)
+        .min()
 }
 
 #[cfg(test)]
@@ -107,7 +153,10 @@ mod tests {
     #[test]
     fn the_lower_bound_on_threads_counts() {
         let settings = tempfile::tempdir().expect("a directory");
-        for (name, value, most) in [("pid_max", "4194304\n", 4_194_304), ("threads-max", "62000\n", 62_000)] {
+        for (name, value, most) in [
+            ("pid_max", "4194304\n", 4_194_304),
+            ("threads-max", "62000\n", 62_000),
+        ] {
             std::fs::write(settings.path().join(name), value).expect("written");
             assert_eq!(most_threads(settings.path()), Some(most));
         }

@@ -34,12 +34,16 @@ pub struct Thresholds {
 }
 
 impl Thresholds {
-    /// From `memory.available<100Mi` and the like. A file system of the containers' own does not exist here.
+    /// From `memory.available<100Mi` and the like. A file system of the containers' own does not
+    /// exist here.
     pub fn parse(texts: &[String]) -> Result<Thresholds, String> {
         let mut thresholds = Thresholds::default();
         for text in texts.iter().filter(|text| !text.is_empty()) {
-            let (signal, amount) = text.split_once('<').ok_or_else(|| format!("{text:?} is not signal<amount"))?;
-            let amount = parse_amount(amount).ok_or_else(|| format!("{text:?} has no amount or percentage"))?;
+            let (signal, amount) = text
+                .split_once('<')
+                .ok_or_else(|| format!("{text:?} is not signal<amount"))?;
+            let amount = parse_amount(amount)
+                .ok_or_else(|| format!("{text:?} has no amount or percentage"))?;
             match signal {
                 "memory.available" => thresholds.memory_available = Some(amount),
                 "nodefs.available" => thresholds.disk_available = Some(amount),
@@ -61,10 +65,16 @@ fn parse_amount(text: &str) -> Option<Amount> {
         return Some(Amount::Bytes(0));
     }
     if let Some(percent) = text.strip_suffix('%') {
-        return percent.parse().ok().filter(|percent| (0.0..=100.0).contains(percent)).map(Amount::Percent);
+        return percent
+            .parse()
+            .ok()
+            .filter(|percent| (0.0..=100.0).contains(percent))
+            .map(Amount::Percent);
     }
     text.parse::<keelson_formats::quantity::Quantity>().ok()?;
-    u64::try_from(quantity_value(&Quantity(text.to_owned()))).ok().map(Amount::Bytes)
+    u64::try_from(quantity_value(&Quantity(text.to_owned())))
+        .ok()
+        .map(Amount::Bytes)
 }
 
 #[cfg(test)]
@@ -73,13 +83,24 @@ mod tests {
 
     #[test]
     fn thresholds_are_amounts_or_parts() {
-        let texts = ["memory.available<100Mi".to_owned(), "nodefs.available<10%".to_owned()];
+        let texts = [
+            "memory.available<100Mi".to_owned(),
+            "nodefs.available<10%".to_owned(),
+        ];
         let thresholds = Thresholds::parse(&texts).expect("thresholds");
         assert_eq!(thresholds.memory_available, Some(Amount::Bytes(100 << 20)));
-        assert_eq!(thresholds.disk_available.map(|amount| amount.of(1000)), Some(100));
+        assert_eq!(
+            thresholds.disk_available.map(|amount| amount.of(1000)),
+            Some(100)
+        );
         let off = Thresholds::parse(&["nodefs.available<100%".to_owned()]).expect("thresholds");
         assert_eq!(off.disk_available.map(|amount| amount.of(1000)), Some(0));
-        for wrong in ["memory.available", "memory.available<x", "luck<5%", "nodefs.available<200%"] {
+        for wrong in [
+            "memory.available",
+            "memory.available<x",
+            "luck<5%",
+            "nodefs.available<200%",
+        ] {
             assert!(Thresholds::parse(&[wrong.to_owned()]).is_err(), "{wrong}");
         }
     }

@@ -1,5 +1,5 @@
-//! What each pod was attached with, in one file an attachment: DEL and CHECK need the configuration and the result of
-//! their ADD, whatever has changed since.
+//! What each pod was attached with, in one file an attachment: DEL and CHECK need the configuration
+//! and the result of their ADD, whatever has changed since.
 
 use std::fs;
 use std::path::PathBuf;
@@ -49,7 +49,8 @@ impl Attachment {
 
     /// What the name of a damaged file still tells, which is enough for DEL.
     fn of_key(key: &str) -> Option<Self> {
-        let [container_id, network, interface] = key.split('@').collect::<Vec<_>>().try_into().ok()?;
+        let [container_id, network, interface] =
+            key.split('@').collect::<Vec<_>>().try_into().ok()?;
         Some(Attachment {
             network: network.to_owned(),
             container_id: container_id.to_owned(),
@@ -86,15 +87,25 @@ impl Attachments {
         Attachments { directory }
     }
 
-    /// Returns when it is on disk: after a power cut, the plugins still hold what they gave the pod.
+    /// Returns when it is on disk: after a power cut, the plugins still hold what they gave the
+    /// pod.
     pub async fn store(&self, attachment: &Attachment) -> Result<(), Error> {
-        let (directory, path) = (self.directory.clone(), self.directory.join(attachment.key()));
-        let (failed, text) = (Error::io("writing", path.clone()), json!(attachment).to_string());
+        let (directory, path) = (
+            self.directory.clone(),
+            self.directory.join(attachment.key()),
+        );
+        let (failed, text) = (
+            Error::io("writing", path.clone()),
+            json!(attachment).to_string(),
+        );
         let write = move || {
             Durable.create_directory(&directory, PARENTS)?;
             Durable.write(&path, text.as_bytes(), 0o644)
         };
-        crate::untrusted::blocking(write).await.flatten().map_err(failed)
+        crate::untrusted::blocking(write)
+            .await
+            .flatten()
+            .map_err(failed)
     }
 
     /// If a power cut brings it back, DEL runs once more.
@@ -113,8 +124,11 @@ impl Attachments {
     }
 
     fn read(&self, chosen: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, Error> {
-        let listed = if_found(fs::read_dir(&self.directory)).map_err(Error::io("listing", &self.directory))?;
-        let Some(entries) = listed else { return Ok(Vec::new()) };
+        let listed = if_found(fs::read_dir(&self.directory))
+            .map_err(Error::io("listing", &self.directory))?;
+        let Some(entries) = listed else {
+            return Ok(Vec::new());
+        };
         let mut found = Vec::new();
         for entry in entries {
             let entry = entry.map_err(Error::io("listing", &self.directory))?;
@@ -129,7 +143,9 @@ impl Attachments {
                 Ok(None) => continue,
                 Ok(attachment) => attachment,
                 Err(Failure::Damaged(_)) => None,
-                Err(Failure::Inconclusive(error)) => return Err(Error::io("reading", &path)(error)),
+                Err(Failure::Inconclusive(error)) => {
+                    return Err(Error::io("reading", &path)(error));
+                }
             };
             found.extend(attachment.or_else(|| {
                 tracing::warn!(path = %path.display(), "a network attachment is damaged");

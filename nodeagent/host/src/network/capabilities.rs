@@ -1,4 +1,5 @@
-//! What plugins are told of a pod if they declare the capability (<https://www.cni.dev/docs/conventions/>).
+//! What plugins are told of a pod if they declare the capability
+//! (<https://www.cni.dev/docs/conventions/>).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,11 +27,23 @@ impl Capabilities<'_> {
     pub fn values(&self) -> Map<String, Value> {
         let [servers, searches, options] = self.dns;
         let mut values = Map::new();
-        values.insert("dns".into(), json!({ "servers": servers, "searches": searches, "options": options }));
+        values.insert(
+            "dns".into(),
+            json!({ "servers": servers, "searches": searches, "options": options }),
+        );
         values.insert("cgroupPath".into(), self.cgroup.into());
-        values.insert("io.kubernetes.cri.pod-annotations".into(), json!(self.annotations));
+        values.insert(
+            "io.kubernetes.cri.pod-annotations".into(),
+            json!(self.annotations),
+        );
         if !self.subnets.is_empty() {
-            values.insert("ipRanges".into(), self.subnets.iter().map(|subnet| json!([{ "subnet": subnet }])).collect());
+            values.insert(
+                "ipRanges".into(),
+                self.subnets
+                    .iter()
+                    .map(|subnet| json!([{ "subnet": subnet }]))
+                    .collect(),
+            );
         }
         if !self.addresses.is_empty() {
             values.insert("ips".into(), json!(self.addresses));
@@ -43,12 +56,23 @@ impl Capabilities<'_> {
         let mut limits = Map::new();
         for direction in ["ingress", "egress"] {
             let name = format!("kubernetes.io/{direction}-bandwidth");
-            let Some(text) = self.annotations.get(&name) else { continue };
-            let rate = text.parse::<Quantity>().ok().map(|rate| rate.value()).filter(|rate| RATES.contains(rate));
-            let rate = rate.ok_or_else(|| format!("the annotation {name} must be a quantity from 1k to 1P"))?;
+            let Some(text) = self.annotations.get(&name) else {
+                continue;
+            };
+            let rate = text
+                .parse::<Quantity>()
+                .ok()
+                .map(|rate| rate.value())
+                .filter(|rate| RATES.contains(rate));
+            let rate = rate
+                .ok_or_else(|| format!("the annotation {name} must be a quantity from 1k to 1P"))?;
             limits.insert(format!("{direction}Rate"), rate.into());
-            // One second's worth, and at least a jumbo frame. containerd's is so large that megabytes pass before a limit holds.
-            limits.insert(format!("{direction}Burst"), rate.clamp(1 << 17, u32::MAX.into()).into());
+            // One second's worth, and at least a jumbo frame. containerd's is so large that
+            // megabytes pass before a limit holds.
+            limits.insert(
+                format!("{direction}Burst"),
+                rate.clamp(1 << 17, u32::MAX.into()).into(),
+            );
         }
         Ok((!limits.is_empty()).then_some(limits.into()))
     }

@@ -13,13 +13,19 @@ const FILE_LIMIT: u64 = 1 << 20;
 pub const OWN_CONFIGURATION: &str = "10-keelson.conflist";
 
 fn is_configuration(path: &Path) -> bool {
-    matches!(path.extension().and_then(|extension| extension.to_str()), Some("conf" | "conflist" | "json"))
+    matches!(
+        path.extension().and_then(|extension| extension.to_str()),
+        Some("conf" | "conflist" | "json")
+    )
 }
 
 /// Whether the first configuration of the directory, which is the one in force, is somebody else's.
 pub fn has_foreign_configuration(directory: &Path) -> std::io::Result<bool> {
     let files = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
-    Ok(files.filter(|file| is_configuration(file)).min().is_some_and(|first| !first.ends_with(OWN_CONFIGURATION)))
+    Ok(files
+        .filter(|file| is_configuration(file))
+        .min()
+        .is_some_and(|first| !first.ends_with(OWN_CONFIGURATION)))
 }
 
 #[derive(Clone, Debug)]
@@ -43,7 +49,9 @@ impl NetworkList {
     /// The first valid file by name; `.conf` and `.json` hold one plugin, `.conflist` a chain.
     pub fn first(directory: &Path) -> Result<Self, Error> {
         let mut files = Vec::new();
-        let missing = || Error::NoConfiguration { directory: directory.to_path_buf() };
+        let missing = || Error::NoConfiguration {
+            directory: directory.to_path_buf(),
+        };
         for entry in fs::read_dir(directory).map_err(|_| missing())? {
             let path = entry.map_err(Error::io("listing", directory))?.path();
             if is_configuration(&path) {
@@ -65,16 +73,26 @@ impl NetworkList {
     fn read(path: &Path) -> Result<Self, Error> {
         let metadata = fs::metadata(path).map_err(Error::io("reading", path))?;
         if metadata.len() > FILE_LIMIT {
-            return Err(Error::InvalidConfiguration(format!("{} is larger than {FILE_LIMIT} bytes", path.display())));
+            return Err(Error::InvalidConfiguration(format!(
+                "{} is larger than {FILE_LIMIT} bytes",
+                path.display()
+            )));
         }
         let text = keelson_formats::text::read_bytes(path).map_err(Error::io("reading", path))?;
         let source = serde_json::from_slice(&text)
             .map_err(|error| Error::InvalidConfiguration(format!("{}: {error}", path.display())))?;
-        Self::parse(&source).map_err(|error| Error::InvalidConfiguration(format!("{}: {error}", path.display())))
+        Self::parse(&source)
+            .map_err(|error| Error::InvalidConfiguration(format!("{}: {error}", path.display())))
     }
 
     pub fn parse(source: &Value) -> Result<Self, Error> {
-        let text = |key: &str| source.get(key).and_then(Value::as_str).unwrap_or_default().to_string();
+        let text = |key: &str| {
+            source
+                .get(key)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+                .to_string()
+        };
         let flag = |key: &str| match source.get(key) {
             Some(Value::Bool(flag)) => *flag,
             Some(Value::String(flag)) => flag.eq_ignore_ascii_case("true"),
@@ -87,13 +105,22 @@ impl NetworkList {
         };
         let mut plugins = Vec::with_capacity(configs.len());
         for config in configs {
-            let object =
-                config.as_object().ok_or_else(|| Error::InvalidConfiguration("a plugin is not an object".into()))?;
-            let kind = object.get("type").and_then(Value::as_str).unwrap_or_default();
+            let object = config
+                .as_object()
+                .ok_or_else(|| Error::InvalidConfiguration("a plugin is not an object".into()))?;
+            let kind = object
+                .get("type")
+                .and_then(Value::as_str)
+                .unwrap_or_default();
             if kind.is_empty() || kind.contains('/') {
-                return Err(Error::InvalidConfiguration(format!("plugin type {kind:?} is not a name")));
+                return Err(Error::InvalidConfiguration(format!(
+                    "plugin type {kind:?} is not a name"
+                )));
             }
-            plugins.push(Plugin { kind: kind.to_string(), config: object.clone() });
+            plugins.push(Plugin {
+                kind: kind.to_string(),
+                config: object.clone(),
+            });
         }
         if plugins.is_empty() {
             return Err(Error::InvalidConfiguration("no plugins in the list".into()));
@@ -114,7 +141,10 @@ impl NetworkList {
 
     /// Whether any of its plugins asks for this capability.
     pub fn declares(&self, capability: &str) -> bool {
-        self.plugins.iter().filter_map(|plugin| plugin.config.get("capabilities")).any(|all| all[capability] == true)
+        self.plugins
+            .iter()
+            .filter_map(|plugin| plugin.config.get("capabilities"))
+            .any(|all| all[capability] == true)
     }
 
     pub fn supports(&self, version: &str) -> bool {
@@ -123,13 +153,21 @@ impl NetworkList {
 }
 
 fn numbers(version: &str) -> Vec<u32> {
-    version.split('.').map(|part| part.parse().unwrap_or(0)).collect()
+    version
+        .split('.')
+        .map(|part| part.parse().unwrap_or(0))
+        .collect()
 }
 
 impl Plugin {
-    /// What the plugin reads: its own configuration with the list's name and version, the result so far, and the
-    /// values of the capabilities that it declares.
-    pub fn request(&self, list: &NetworkList, previous: Option<&Value>, capabilities: &Value) -> Value {
+    /// What the plugin reads: its own configuration with the list's name and version, the result so
+    /// far, and the values of the capabilities that it declares.
+    pub fn request(
+        &self,
+        list: &NetworkList,
+        previous: Option<&Value>,
+        capabilities: &Value,
+    ) -> Value {
         let mut config = self.config.clone();
         config.insert("name".into(), list.name.clone().into());
         config.insert("cniVersion".into(), list.cni_version.clone().into());

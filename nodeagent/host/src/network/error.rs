@@ -14,20 +14,37 @@ pub enum Error {
     PluginNotFound { plugin: String, path: String },
     /// The plugin's own error result.
     #[error("plugin type={plugin:?} failed ({command}): {message}")]
-    Plugin { plugin: String, command: &'static str, code: u64, message: String },
+    Plugin {
+        plugin: String,
+        command: &'static str,
+        code: u64,
+        message: String,
+    },
     #[error("plugin type={plugin:?} failed ({command}): no response within {seconds} s")]
-    Timeout { plugin: String, command: &'static str, seconds: u64 },
+    Timeout {
+        plugin: String,
+        command: &'static str,
+        seconds: u64,
+    },
     #[error("plugin type={plugin:?} printed no result")]
     NoResult { plugin: String },
     #[error("network result: {what}")]
     InvalidResult { what: String },
     #[error("{action} {}: {source}", path.display())]
-    Io { action: &'static str, path: PathBuf, source: io::Error },
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
 }
 
 impl Error {
     pub fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {
         let path = path.into();
-        move |source| Error::Io { action, path, source }
+        move |source| Error::Io {
+            action,
+            path,
+            source,
+        }
     }
 }

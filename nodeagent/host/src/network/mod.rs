@@ -1,8 +1,10 @@
-//! The pod network: CNI plugins run by the specification (<https://www.cni.dev/docs/spec/>), whoever made them.
+//! The pod network: CNI plugins run by the specification (<https://www.cni.dev/docs/spec/>),
+//! whoever made them.
 //!
-//! [`Network`] reads the first configuration of the configuration directory, runs its plugins in order for ADD (each
-//! gets the result of the one before) and in reverse for DEL, and keeps what it ran with in files, so that DEL and
-//! CHECK see the configuration and the result of their ADD even after a restart or an edited configuration.
+//! [`Network`] reads the first configuration of the configuration directory, runs its plugins in
+//! order for ADD (each gets the result of the one before) and in reverse for DEL, and keeps what it
+//! ran with in files, so that DEL and CHECK see the configuration and the result of their ADD even
+//! after a restart or an edited configuration.
 
 pub mod address_table;
 mod attachments;
@@ -75,21 +77,34 @@ impl Network {
         }
         for plugin in &list.plugins {
             let config = plugin.request(&list, None, &Value::Null);
-            self.plugins.run(&plugin.kind, &Invocation::of_network(Command::Status), &config).await?;
+            self.plugins
+                .run(
+                    &plugin.kind,
+                    &Invocation::of_network(Command::Status),
+                    &config,
+                )
+                .await?;
         }
         Ok(())
     }
 
-    /// Attaches; on failure what the plugins did is undone. The pod's addresses, in the order of the result.
-    /// `more` has the capabilities beside `portMappings`.
-    pub async fn add(&self, pod: &Pod<'_>, more: Option<&Capabilities<'_>>) -> Result<Vec<IpAddr>, Error> {
+    /// Attaches; on failure what the plugins did is undone. The pod's addresses, in the order of
+    /// the result. `more` has the capabilities beside `portMappings`.
+    pub async fn add(
+        &self,
+        pod: &Pod<'_>,
+        more: Option<&Capabilities<'_>>,
+    ) -> Result<Vec<IpAddr>, Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
         let mut attachment = Attachment::new(&list, pod);
         if let Some(more) = more {
             let mut values = more.values();
             if list.declares("bandwidth") {
-                values
-                    .extend(more.bandwidth().map_err(Error::InvalidConfiguration)?.map(|it| ("bandwidth".into(), it)));
+                values.extend(
+                    more.bandwidth()
+                        .map_err(Error::InvalidConfiguration)?
+                        .map(|it| ("bandwidth".into(), it)),
+                );
             }
             for (name, value) in values.into_iter().filter(|(name, _)| list.declares(name)) {
                 attachment.capabilities[name] = value;
@@ -120,16 +135,21 @@ impl Network {
         for plugin in &list.plugins {
             let config = plugin.request(list, result.as_ref(), &attachment.capabilities);
             let output = self.plugins.run(&plugin.kind, &invocation, &config).await?;
-            result = Some(output.ok_or_else(|| Error::NoResult { plugin: plugin.kind.clone() })?);
+            result = Some(output.ok_or_else(|| Error::NoResult {
+                plugin: plugin.kind.clone(),
+            })?);
         }
-        result.ok_or_else(|| Error::NoConfiguration { directory: self.options.conf_dir.clone() })
+        result.ok_or_else(|| Error::NoConfiguration {
+            directory: self.options.conf_dir.clone(),
+        })
     }
 
     /// Detaches with the configuration of the ADD. Nothing known of it: nothing to do.
     pub async fn del(&self, sandbox_id: &str) -> Result<(), Error> {
         for attachment in self.attachments.of_container(sandbox_id)? {
             if !attachment.config.is_null() {
-                self.delete_all(&NetworkList::parse(&attachment.config)?, &attachment).await?;
+                self.delete_all(&NetworkList::parse(&attachment.config)?, &attachment)
+                    .await?;
             } else if let Err(error) = self.delete_damaged(&attachment).await {
                 // No later attempt would know more.
                 warn!(sandbox = sandbox_id, %error, "cannot undo a damaged network attachment");
@@ -142,22 +162,34 @@ impl Network {
     /// The present configuration stands in for the lost one.
     async fn delete_damaged(&self, attachment: &Attachment) -> Result<(), Error> {
         let list = NetworkList::first(&self.options.conf_dir)?;
-        if list.name == attachment.network { self.delete_all(&list, attachment).await } else { Ok(()) }
+        if list.name == attachment.network {
+            self.delete_all(&list, attachment).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn delete_all(&self, list: &NetworkList, attachment: &Attachment) -> Result<(), Error> {
         let invocation = attachment.invocation(Command::Del);
-        for plugin in list.plugins.iter().rev().filter(|plugin| !self.was_uninstalled(plugin)) {
+        for plugin in list
+            .plugins
+            .iter()
+            .rev()
+            .filter(|plugin| !self.was_uninstalled(plugin))
+        {
             let config = plugin.request(list, attachment.result.as_ref(), &attachment.capabilities);
             self.plugins.run(&plugin.kind, &invocation, &config).await?;
         }
         Ok(())
     }
 
-    /// A service mesh takes its plugin out of the chain and deletes the binary, and its pods must still be able to end.
+    /// A service mesh takes its plugin out of the chain and deletes the binary, and its pods must
+    /// still be able to end.
     fn was_uninstalled(&self, plugin: &Plugin) -> bool {
-        let is_without_it = |list: NetworkList| list.plugins.iter().all(|other| other.kind != plugin.kind);
-        self.plugins.find(&plugin.kind).is_err() && NetworkList::first(&self.options.conf_dir).is_ok_and(is_without_it)
+        let is_without_it =
+            |list: NetworkList| list.plugins.iter().all(|other| other.kind != plugin.kind);
+        self.plugins.find(&plugin.kind).is_err()
+            && NetworkList::first(&self.options.conf_dir).is_ok_and(is_without_it)
     }
 
     /// Is the pod's network still as ADD made it? Networks that know no CHECK say yes.
@@ -169,7 +201,8 @@ impl Network {
             }
             let invocation = attachment.invocation(Command::Check);
             for plugin in &list.plugins {
-                let config = plugin.request(&list, attachment.result.as_ref(), &attachment.capabilities);
+                let config =
+                    plugin.request(&list, attachment.result.as_ref(), &attachment.capabilities);
                 self.plugins.run(&plugin.kind, &invocation, &config).await?;
             }
         }
@@ -188,14 +221,23 @@ impl Network {
 
     /// Returns the IDs of all that is attached.
     pub fn ids(&self) -> Result<Vec<String>, Error> {
-        Ok(self.attachments.all()?.into_iter().map(|attachment| attachment.container_id).collect())
+        Ok(self
+            .attachments
+            .all()?
+            .into_iter()
+            .map(|attachment| attachment.container_id)
+            .collect())
     }
 
-    /// Detaches every container that is not among `living`, and lets plugins that know GC drop what only they know of.
+    /// Detaches every container that is not among `living`, and lets plugins that know GC drop what
+    /// only they know of.
     pub async fn collect_garbage(&self, living: &HashSet<String>) -> Result<(), Error> {
         for attachment in self.attachments.all()? {
             if !living.contains(&attachment.container_id) {
-                debug!(container = attachment.container_id, "removing a left-over network attachment");
+                debug!(
+                    container = attachment.container_id,
+                    "removing a left-over network attachment"
+                );
                 self.del(&attachment.container_id).await?;
             }
         }
@@ -210,8 +252,11 @@ impl Network {
             .map(|attachment| json!({ "containerID": attachment.container_id, "ifname": attachment.interface }))
             .collect();
         for plugin in &list.plugins {
-            let config = Plugin::with_valid_attachments(plugin.request(&list, None, &Value::Null), &valid);
-            self.plugins.run(&plugin.kind, &Invocation::of_network(Command::Gc), &config).await?;
+            let config =
+                Plugin::with_valid_attachments(plugin.request(&list, None, &Value::Null), &valid);
+            self.plugins
+                .run(&plugin.kind, &Invocation::of_network(Command::Gc), &config)
+                .await?;
         }
         Ok(())
     }
@@ -220,21 +265,32 @@ impl Network {
 /// Returns the addresses of the pod's own interface from a CNI result. A plugin such as Multus
 /// reports additional interfaces too.
 fn addresses(result: &Value) -> Result<Vec<IpAddr>, Error> {
-    let interface = |ip: &Value| result["interfaces"].get(usize::try_from(ip["interface"].as_u64()?).ok()?);
+    let interface =
+        |ip: &Value| result["interfaces"].get(usize::try_from(ip["interface"].as_u64()?).ok()?);
     let mut ips: Vec<&Value> = result["ips"].as_array().into_iter().flatten().collect();
     let is_own = |ip: &&Value| interface(ip).is_none_or(|interface| interface["name"] == INTERFACE);
     if ips.iter().any(is_own) {
         ips.retain(is_own);
     }
     // As results before version 0.3.0 have them.
-    let old = [&result["ip4"]["ip"], &result["ip6"]["ip"]].into_iter().filter_map(Value::as_str);
+    let old = [&result["ip4"]["ip"], &result["ip6"]["ip"]]
+        .into_iter()
+        .filter_map(Value::as_str);
     let mut found: Vec<IpAddr> = Vec::with_capacity(ips.len());
-    for text in ips.iter().map(|ip| ip["address"].as_str().unwrap_or_default()).chain(old) {
+    for text in ips
+        .iter()
+        .map(|ip| ip["address"].as_str().unwrap_or_default())
+        .chain(old)
+    {
         let address = text.split('/').next().unwrap_or_default();
-        found.push(address.parse().map_err(|_| Error::InvalidResult { what: format!("{text:?} is not an address") })?);
+        found.push(address.parse().map_err(|_| Error::InvalidResult {
+            what: format!("{text:?} is not an address"),
+        })?);
     }
     if found.is_empty() {
-        return Err(Error::InvalidResult { what: "no IP address".into() });
+        return Err(Error::InvalidResult {
+            what: "no IP address".into(),
+        });
     }
     // Whatever order the plugins chose. A node whose first address is of IPv6 turns it round.
     found.sort_by_key(IpAddr::is_ipv6);

@@ -1,4 +1,5 @@
-//! Running a plugin: environment, configuration on its standard input, result or error on its standard output.
+//! Running a plugin: environment, configuration on its standard input, result or error on its
+//! standard output.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -14,7 +15,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 const OUTPUT_LIMIT: u64 = 1 << 20;
 /// How much of the end of a plugin's standard error its error has.
 const STDERR_LIMIT: usize = 700;
-/// How long standard error is read after the plugin has ended: a daemon that it started may keep it open.
+/// How long standard error is read after the plugin has ended: a daemon that it started may keep it
+/// open.
 const STDERR_TIMEOUT: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +54,13 @@ impl Invocation {
     /// Calls that concern no container.
     pub fn of_network(command: Command) -> Self {
         let (container_id, netns, interface, args) = Default::default();
-        Invocation { command, container_id, netns, interface, args }
+        Invocation {
+            command,
+            container_id,
+            netns,
+            interface,
+            args,
+        }
     }
 }
 
@@ -63,8 +71,14 @@ pub struct Plugins {
 
 impl Plugins {
     pub fn new(directories: Vec<PathBuf>) -> Self {
-        let texts: Vec<String> = directories.iter().map(|directory| directory.display().to_string()).collect();
-        Plugins { directories, path: texts.join(":") }
+        let texts: Vec<String> = directories
+            .iter()
+            .map(|directory| directory.display().to_string())
+            .collect();
+        Plugins {
+            directories,
+            path: texts.join(":"),
+        }
     }
 
     pub fn find(&self, kind: &str) -> Result<PathBuf, Error> {
@@ -72,14 +86,26 @@ impl Plugins {
             .iter()
             .map(|directory| directory.join(kind))
             .find(|path| path.is_file())
-            .ok_or_else(|| Error::PluginNotFound { plugin: kind.to_string(), path: self.path.clone() })
+            .ok_or_else(|| Error::PluginNotFound {
+                plugin: kind.to_string(),
+                path: self.path.clone(),
+            })
     }
 
     /// The result, where the plugin printed one.
-    pub async fn run(&self, kind: &str, invocation: &Invocation, config: &Value) -> Result<Option<Value>, Error> {
+    pub async fn run(
+        &self,
+        kind: &str,
+        invocation: &Invocation,
+        config: &Value,
+    ) -> Result<Option<Value>, Error> {
         let command = invocation.command.name();
         let mut stderr = Vec::new();
-        let limited = tokio::time::timeout(TIME_LIMIT, self.execute(kind, invocation, config, &mut stderr)).await;
+        let limited = tokio::time::timeout(
+            TIME_LIMIT,
+            self.execute(kind, invocation, config, &mut stderr),
+        )
+        .await;
         let (success, output) = limited.map_err(|_| Error::Timeout {
             plugin: kind.to_string(),
             command,
@@ -89,9 +115,11 @@ impl Plugins {
             if output.iter().all(u8::is_ascii_whitespace) {
                 return Ok(None);
             }
-            return serde_json::from_slice(&output)
-                .map(Some)
-                .map_err(|error| Error::InvalidResult { what: format!("of plugin {kind}: {error}") });
+            return serde_json::from_slice(&output).map(Some).map_err(|error| {
+                Error::InvalidResult {
+                    what: format!("of plugin {kind}: {error}"),
+                }
+            });
         }
         Err(error_of(kind, command, &output, &stderr))
     }
@@ -118,9 +146,21 @@ impl Plugins {
             .spawn()
             .map_err(Error::io("starting", &path))?;
         let missing = || std::io::Error::other("no pipe");
-        let mut stdin = child.stdin.take().ok_or_else(missing).map_err(Error::io("writing to", &path))?;
-        let stdout = child.stdout.take().ok_or_else(missing).map_err(Error::io("reading from", &path))?;
-        let mut stderr = child.stderr.take().ok_or_else(missing).map_err(Error::io("reading from", &path))?;
+        let mut stdin = child
+            .stdin
+            .take()
+            .ok_or_else(missing)
+            .map_err(Error::io("writing to", &path))?;
+        let stdout = child
+            .stdout
+            .take()
+            .ok_or_else(missing)
+            .map_err(Error::io("reading from", &path))?;
+        let mut stderr = child
+            .stderr
+            .take()
+            .ok_or_else(missing)
+            .map_err(Error::io("reading from", &path))?;
 
         let input = config.to_string();
         let write = async move {
@@ -129,7 +169,11 @@ impl Plugins {
         };
         let read = async move {
             let mut output = Vec::new();
-            stdout.take(OUTPUT_LIMIT).read_to_end(&mut output).await.map(|_| output)
+            stdout
+                .take(OUTPUT_LIMIT)
+                .read_to_end(&mut output)
+                .await
+                .map(|_| output)
         };
         let mut listen = std::pin::pin!(async {
             while stderr.read_buf(said).await.is_ok_and(|count| count > 0) {
@@ -140,7 +184,10 @@ impl Plugins {
         let mut run = std::pin::pin!(async {
             let ((), output) = tokio::join!(write, read);
             let output = output.map_err(Error::io("reading from", &path))?;
-            let status = child.wait().await.map_err(Error::io("waiting for", &path))?;
+            let status = child
+                .wait()
+                .await
+                .map_err(Error::io("waiting for", &path))?;
             Ok((status.success(), output))
         });
         tokio::select! {
@@ -169,6 +216,14 @@ fn error_of(kind: &str, command: &'static str, output: &[u8], stderr: &[u8]) -> 
         (_, "") => message,
         (message, stderr) => format!("{message}; stderr: {stderr:?}"),
     };
-    let code = printed.get("code").and_then(Value::as_u64).unwrap_or_default();
-    Error::Plugin { plugin: kind.to_string(), command, code, message }
+    let code = printed
+        .get("code")
+        .and_then(Value::as_u64)
+        .unwrap_or_default();
+    Error::Plugin {
+        plugin: kind.to_string(),
+        command,
+        code,
+        message,
+    }
 }

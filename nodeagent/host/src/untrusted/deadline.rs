@@ -1,6 +1,7 @@
 //! Calls to a mounted file system, whose server may never respond.
 //!
-//! Nothing can interrupt such a call. So the caller gives up, the thread stays, and no second one is started for the same key.
+//! Nothing can interrupt such a call. So the caller gives up, the thread stays, and no second one
+//! is started for the same key.
 
 use std::io;
 use std::sync::LazyLock;
@@ -12,8 +13,8 @@ use crate::fairness::KeyedSemaphore;
 /// How long a file system may take for a few calls.
 pub const FILE_SYSTEM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs `work` when the earlier work with this `key` has returned, and waits `timeout` for both. The key names what may hang, such
-/// as a path, and the error quotes it.
+/// Runs `work` when the earlier work with this `key` has returned, and waits `timeout` for both.
+/// The key names what may hang, such as a path, and the error quotes it.
 ///
 /// After an error of the kind `TimedOut` the outcome is unknown: the work may still take effect.
 pub async fn blocking_within<T: Send + 'static>(
@@ -21,7 +22,9 @@ pub async fn blocking_within<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    on_thread_within(key, timeout, erased(work)).await.map(typed)
+    on_thread_within(key, timeout, erased(work))
+        .await
+        .map(typed)
 }
 
 #[keelson_process::boxed]
@@ -31,8 +34,15 @@ async fn on_thread_within(key: &str, timeout: Duration, work: AnyWork) -> io::Re
         let permit = THREADS.acquire(key).await;
         on_thread(Box::new(move || (work(), permit).0)).await
     };
-    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, format!("{key} did not respond within {timeout:?}"));
-    tokio::time::timeout(timeout, run).await.map_err(timed_out)?
+    let timed_out = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("{key} did not respond within {timeout:?}"),
+        )
+    };
+    tokio::time::timeout(timeout, run)
+        .await
+        .map_err(timed_out)?
 }
 
 #[cfg(test)]
@@ -47,11 +57,19 @@ mod tests {
         assert_eq!(first.expect_err("it hangs").kind(), io::ErrorKind::TimedOut);
 
         let (started, has_started) = std::sync::mpsc::channel();
-        blocking_within("hung", short, move || started.send(())).await.expect_err("the first still hangs");
-        has_started.recv().expect_err("the second was dropped without a thread");
-        blocking_within("other", Duration::MAX, || ()).await.expect("another key");
+        blocking_within("hung", short, move || started.send(()))
+            .await
+            .expect_err("the first still hangs");
+        has_started
+            .recv()
+            .expect_err("the second was dropped without a thread");
+        blocking_within("other", Duration::MAX, || ())
+            .await
+            .expect("another key");
 
         drop(release);
-        blocking_within("hung", Duration::MAX, || ()).await.expect("the key is free again");
+        blocking_within("hung", Duration::MAX, || ())
+            .await
+            .expect("the key is free again");
     }
 }

@@ -1,4 +1,5 @@
-//! The blobs of images outside containerd: the node's copies of pushed images, and the way to the blobs of other nodes.
+//! The blobs of images outside containerd: the node's copies of pushed images, and the way to the
+//! blobs of other nodes.
 
 mod pace;
 mod peers;

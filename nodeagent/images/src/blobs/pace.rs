@@ -1,4 +1,5 @@
-//! How long a node waits for the pieces of a blob from another node. The time that it takes to store them does not count.
+//! How long a node waits for the pieces of a blob from another node. The time that it takes to
+//! store them does not count.
 
 use std::io;
 use std::time::Duration;
@@ -62,8 +63,15 @@ mod tests {
                 tokio::time::sleep(2 * STALL_TIMEOUT).await;
                 Ok(())
             };
-            let outcome = pace.demand(stream::iter(0..10).then(piece).boxed()).try_for_each(store_slowly).await;
-            assert_eq!(outcome.is_ok(), arrives, "{pace:?}: {kibibytes} KiB every {seconds} s");
+            let outcome = pace
+                .demand(stream::iter(0..10).then(piece).boxed())
+                .try_for_each(store_slowly)
+                .await;
+            assert_eq!(
+                outcome.is_ok(),
+                arrives,
+                "{pace:?}: {kibibytes} KiB every {seconds} s"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The blobs of the pushed images that this node holds, in the files `SCOPE/DIGEST`.
 //!
-//! A file gets its name only when it is durable and matches its digest. One that is found damaged later is removed, so that the API
-//! server has it copied again.
+//! A file gets its name only when it is durable and matches its digest. One that is found damaged
+//! later is removed, so that the API server has it copied again.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirEntry, File};
@@ -56,7 +56,11 @@ struct Upload {
 
 impl Store {
     pub fn new(directory: PathBuf, thresholds: Thresholds) -> Arc<Store> {
-        Arc::new(Store { directory, thresholds, scopes: Mutex::default() })
+        Arc::new(Store {
+            directory,
+            thresholds,
+            scopes: Mutex::default(),
+        })
     }
 
     /// Runs `work` on another thread, and alone on the files of the scope.
@@ -68,11 +72,20 @@ impl Store {
         let new = || Files {
             directory: self.directory.join(scope.as_str()),
             thresholds: self.thresholds,
-            max_bytes: if scope.is_cluster() { u64::MAX } else { MAX_BYTES_OF_NAMESPACE },
+            max_bytes: if scope.is_cluster() {
+                u64::MAX
+            } else {
+                MAX_BYTES_OF_NAMESPACE
+            },
             uploads: Vec::new(),
             active: Instant::now(),
         };
-        let files = self.scopes.lock().entry(scope.clone()).or_insert_with(|| Arc::new(new().into())).clone();
+        let files = self
+            .scopes
+            .lock()
+            .entry(scope.clone())
+            .or_insert_with(|| Arc::new(new().into()))
+            .clone();
         let mut files = files.lock_owned().await;
         keelson_process::spawn_blocking(move || work(&mut files)).await?
     }
@@ -81,15 +94,27 @@ impl Store {
     pub async fn scopes(&self) -> io::Result<Vec<Scope>> {
         let directory = self.directory.clone();
         let found = keelson_process::spawn_blocking(move || entries(&directory)).await??;
-        let found =
-            Vec::from_iter(found.iter().filter_map(|entry| entry.file_name().into_string().ok()?.try_into().ok()));
-        self.scopes.lock().retain(|scope, files| found.contains(scope) || Arc::strong_count(files) > 1);
+        let found = Vec::from_iter(
+            found
+                .iter()
+                .filter_map(|entry| entry.file_name().into_string().ok()?.try_into().ok()),
+        );
+        self.scopes
+            .lock()
+            .retain(|scope, files| found.contains(scope) || Arc::strong_count(files) > 1);
         Ok(found)
     }
 
-    /// Reads a blob from an offset. A stream of the whole blob ends with an error if that is damaged.
-    pub async fn open(self: Arc<Self>, scope: Scope, digest: Digest, from: u64) -> io::Result<Pieces> {
-        let mut file = tokio::fs::File::open(self.directory.join(scope.as_str()).join(digest.hex())).await?;
+    /// Reads a blob from an offset. A stream of the whole blob ends with an error if that is
+    /// damaged.
+    pub async fn open(
+        self: Arc<Self>,
+        scope: Scope,
+        digest: Digest,
+        from: u64,
+    ) -> io::Result<Pieces> {
+        let mut file =
+            tokio::fs::File::open(self.directory.join(scope.as_str()).join(digest.hex())).await?;
         file.seek(SeekFrom::Start(from)).await?;
         let mut pieces = ReaderStream::with_capacity(file, PIECE_BYTES);
         if from > 0 {
@@ -113,7 +138,9 @@ impl Files {
     /// Returns the blobs that are not here. Fails if they would not fit.
     pub fn missing(&mut self, mut blobs: Vec<Blob>) -> io::Result<Vec<Blob>> {
         blobs.retain(|blob| !self.has(blob));
-        let new = blobs.iter().filter(|blob| self.uploads.iter().all(|upload| upload.blob != **blob));
+        let new = blobs
+            .iter()
+            .filter(|blob| self.uploads.iter().all(|upload| upload.blob != **blob));
         if let Some(bytes) = new.map(|blob| blob.size).reduce(u64::saturating_add) {
             self.require_room(bytes)?;
         }
@@ -121,18 +148,26 @@ impl Files {
         Ok(blobs)
     }
 
-    /// Takes what is new of a chunk, and returns the offset of the first byte that is still missing. So a chunk can be sent twice, two
-    /// senders can share an upload, and a sender starts over after a restart of the agent.
+    /// Takes what is new of a chunk, and returns the offset of the first byte that is still
+    /// missing. So a chunk can be sent twice, two senders can share an upload, and a sender starts
+    /// over after a restart of the agent.
     pub fn write(&mut self, blob: &Blob, offset: u64, chunk: &[u8]) -> io::Result<u64> {
         if offset.saturating_add(chunk.len() as u64) > blob.size {
-            return Err(io::Error::other(format!("{} is larger than {} bytes", blob.digest, blob.size)));
+            return Err(io::Error::other(format!(
+                "{} is larger than {} bytes",
+                blob.digest, blob.size
+            )));
         }
         let mut upload = match self.uploads.iter().position(|upload| upload.blob == *blob) {
             Some(index) => self.uploads.remove(index),
             None if self.has(blob) => return Ok(blob.size),
             None => self.begin(blob)?,
         };
-        let new = upload.written.checked_sub(offset).and_then(|known| chunk.get(known as usize..)).unwrap_or_default();
+        let new = upload
+            .written
+            .checked_sub(offset)
+            .and_then(|known| chunk.get(known as usize..))
+            .unwrap_or_default();
         self.require_disk(new.len() as u64)?;
         upload.draft.write_all(new)?;
         upload.hasher.update(new);
@@ -143,7 +178,10 @@ impl Files {
         } else if upload.hasher.finish() == blob.digest {
             upload.draft.commit()?;
         } else {
-            return Err(io::Error::other(format!("the content of {} does not match that digest", blob.digest)));
+            return Err(io::Error::other(format!(
+                "the content of {} does not match that digest",
+                blob.digest
+            )));
         }
         self.active = Instant::now();
         Ok(written)
@@ -152,14 +190,17 @@ impl Files {
     pub fn read_chunk(&self, digest: &Digest, offset: u64) -> io::Result<Vec<u8>> {
         let (mut file, mut chunk) = (File::open(self.path(digest))?, Vec::new());
         file.seek(SeekFrom::Start(offset))?;
-        file.take(CHUNK_BYTES).read_to_end(&mut chunk).map(|_| chunk)
+        file.take(CHUNK_BYTES)
+            .read_to_end(&mut chunk)
+            .map(|_| chunk)
     }
 
     /// Walks an image up to the first document that is missing.
     pub fn walk(&self, top: &Blob) -> io::Result<Walk> {
         let mut walk = Walk::new(top).map_err(io::Error::other)?;
         while let Some(document) = walk.wanted()
-            && if_found(self.path(&document.digest).metadata())?.is_some_and(|file| file.len() == document.size)
+            && if_found(self.path(&document.digest).metadata())?
+                .is_some_and(|file| file.len() == document.size)
         {
             if let Err(why) = walk.read(&fs::read(self.path(&document.digest))?)
                 && !self.discard_if_damaged(&document.digest)?
@@ -171,10 +212,12 @@ impl Files {
     }
 
     pub fn has_image(&self, top: &Blob) -> bool {
-        self.walk(top).is_ok_and(|walk| walk.blobs.iter().all(|blob| self.has(blob)))
+        self.walk(top)
+            .is_ok_and(|walk| walk.blobs.iter().all(|blob| self.has(blob)))
     }
 
-    /// Removes all but the blobs of these images, unless a push or a copy was under way within `idle`.
+    /// Removes all but the blobs of these images, unless a push or a copy was under way within
+    /// `idle`.
     pub fn sweep(&mut self, kept: &[Blob], idle: Duration) -> io::Result<()> {
         if self.active.elapsed() < idle {
             return Ok(());
@@ -185,10 +228,18 @@ impl Files {
         }
         let mut paths = HashSet::new();
         for top in kept {
-            paths.extend(self.walk(top)?.blobs.iter().map(|blob| self.path(&blob.digest)));
+            paths.extend(
+                self.walk(top)?
+                    .blobs
+                    .iter()
+                    .map(|blob| self.path(&blob.digest)),
+            );
         }
         let all = entries(&self.directory)?;
-        all.iter().map(DirEntry::path).filter(|path| !paths.contains(path)).try_for_each(|path| Volatile.remove(&path))
+        all.iter()
+            .map(DirEntry::path)
+            .filter(|path| !paths.contains(path))
+            .try_for_each(|path| Volatile.remove(&path))
     }
 
     fn path(&self, digest: &Digest) -> PathBuf {
@@ -196,7 +247,9 @@ impl Files {
     }
 
     fn has(&self, blob: &Blob) -> bool {
-        self.path(&blob.digest).metadata().is_ok_and(|file| file.len() == blob.size)
+        self.path(&blob.digest)
+            .metadata()
+            .is_ok_and(|file| file.len() == blob.size)
     }
 
     fn begin(&mut self, blob: &Blob) -> io::Result<Upload> {
@@ -205,16 +258,30 @@ impl Files {
         }
         self.require_room(blob.size)?;
         Durable.create_directory(&self.directory, 0o700)?;
-        let draft = Durable.draft(&self.path(&blob.digest), 0o600)?.without_checksum();
-        Ok(Upload { blob: blob.clone(), draft, hasher: Hasher::default(), written: 0 })
+        let draft = Durable
+            .draft(&self.path(&blob.digest), 0o600)?
+            .without_checksum();
+        Ok(Upload {
+            blob: blob.clone(),
+            draft,
+            hasher: Hasher::default(),
+            written: 0,
+        })
     }
 
     fn require_room(&self, bytes: u64) -> io::Result<()> {
         let all = entries(&self.directory)?;
-        let stored = all.iter().map(|entry| entry.metadata().map_or(0, |file| file.len()));
-        let announced = self.uploads.iter().map(|upload| upload.blob.size - upload.written);
+        let stored = all
+            .iter()
+            .map(|entry| entry.metadata().map_or(0, |file| file.len()));
+        let announced = self
+            .uploads
+            .iter()
+            .map(|upload| upload.blob.size - upload.written);
         let limit = match stored.chain(announced).fold(bytes, u64::saturating_add) {
-            total if total > self.max_bytes => format!("{} GiB for a namespace", self.max_bytes >> 30),
+            total if total > self.max_bytes => {
+                format!("{} GiB for a namespace", self.max_bytes >> 30)
+            }
             _ if all.len() >= MAX_FILES => format!("{MAX_FILES} blobs"),
             _ => return self.require_disk(bytes),
         };
@@ -225,10 +292,24 @@ impl Files {
 
     /// Leaves 1 % of the disk above the eviction thresholds, so that a push evicts no pod.
     fn require_disk(&self, bytes: u64) -> io::Result<()> {
-        let disk = Disk::read(self.directory.ancestors().find(|above| above.exists()).unwrap_or(&self.directory))?;
-        let thresholds = [self.thresholds.disk_available, self.thresholds.image_disk_available];
-        let threshold = thresholds.into_iter().flatten().map(|amount| amount.of(disk.capacity)).max();
-        let room = disk.available.saturating_sub(threshold.unwrap_or(0) + disk.capacity / 100);
+        let disk = Disk::read(
+            self.directory
+                .ancestors()
+                .find(|above| above.exists())
+                .unwrap_or(&self.directory),
+        )?;
+        let thresholds = [
+            self.thresholds.disk_available,
+            self.thresholds.image_disk_available,
+        ];
+        let threshold = thresholds
+            .into_iter()
+            .flatten()
+            .map(|amount| amount.of(disk.capacity))
+            .max();
+        let room = disk
+            .available
+            .saturating_sub(threshold.unwrap_or(0) + disk.capacity / 100);
         if bytes > room {
             return Err(io::Error::other(format!(
                 "its disk has room for only {} MiB above the eviction threshold",
@@ -243,7 +324,11 @@ impl Files {
         let compare = || {
             let mut hasher = Hasher::default();
             io::copy(&mut File::open(self.path(digest))?, &mut hasher)?;
-            if hasher.finish() == *digest { Ok(()) } else { Err(io::Error::from(ErrorKind::InvalidData)) }
+            if hasher.finish() == *digest {
+                Ok(())
+            } else {
+                Err(io::Error::from(ErrorKind::InvalidData))
+            }
         };
         match examine(compare) {
             Ok(()) => Ok(false),
@@ -257,5 +342,8 @@ impl Files {
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {
-    if_found(fs::read_dir(directory))?.into_iter().flatten().collect()
+    if_found(fs::read_dir(directory))?
+        .into_iter()
+        .flatten()
+        .collect()
 }

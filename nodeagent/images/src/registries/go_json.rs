@@ -1,12 +1,14 @@
-//! Reads JSON objects as Go's `encoding/json` fills a struct, since containerd and the kubelet decide what these documents mean:
-//! names match in any case, `null` is like a missing field, and of several values the last counts.
+//! Reads JSON objects as Go's `encoding/json` fills a struct, since containerd and the kubelet
+//! decide what these documents mean: names match in any case, `null` is like a missing field, and
+//! of several values the last counts.
 
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// Elements of one list. A few bytes of JSON each would otherwise become a hundred times as much memory.
+/// Elements of one list. A few bytes of JSON each would otherwise become a hundred times as much
+/// memory.
 const MAX_ELEMENTS: usize = 50_000;
 
 /// The values that a document gives for one field, still unread.
@@ -20,7 +22,12 @@ impl<'a> Field<'a> {
     }
 
     pub fn of(value: &'a RawValue) -> Field<'a> {
-        Field(Some(value).filter(|value| value.get() != "null").into_iter().collect())
+        Field(
+            Some(value)
+                .filter(|value| value.get() != "null")
+                .into_iter()
+                .collect(),
+        )
     }
 
     pub fn is_present(&self) -> bool {
@@ -28,15 +35,26 @@ impl<'a> Field<'a> {
     }
 
     pub fn value<T: Deserialize<'a> + Default>(&self) -> serde_json::Result<T> {
-        self.0.last().map_or_else(|| Ok(T::default()), |value| serde_json::from_str(value.get()))
+        self.0.last().map_or_else(
+            || Ok(T::default()),
+            |value| serde_json::from_str(value.get()),
+        )
     }
 
-    pub fn list<T>(&self, read: impl Fn(&Field<'a>) -> serde_json::Result<T>) -> serde_json::Result<Vec<T>> {
+    pub fn list<T>(
+        &self,
+        read: impl Fn(&Field<'a>) -> serde_json::Result<T>,
+    ) -> serde_json::Result<Vec<T>> {
         let elements: Vec<&RawValue> = self.value()?;
         if elements.len() > MAX_ELEMENTS {
-            return Err(serde_json::Error::custom(format!("a list has more than {MAX_ELEMENTS} elements")));
+            return Err(serde_json::Error::custom(format!(
+                "a list has more than {MAX_ELEMENTS} elements"
+            )));
         }
-        elements.into_iter().map(|element| read(&Field::of(element))).collect()
+        elements
+            .into_iter()
+            .map(|element| read(&Field::of(element)))
+            .collect()
     }
 
     /// The fields of an object, by their names in lower case.
@@ -53,7 +71,10 @@ impl<'a> Field<'a> {
     }
 
     /// For an object that is a map: its names are data, and stay as they are.
-    pub fn for_each_entry(&self, mut visit: impl FnMut(String, &'a RawValue)) -> serde_json::Result<()> {
+    pub fn for_each_entry(
+        &self,
+        mut visit: impl FnMut(String, &'a RawValue),
+    ) -> serde_json::Result<()> {
         self.0.iter().try_for_each(|object| {
             serde_json::Deserializer::from_str(object.get()).deserialize_map(Entries(&mut visit))
         })

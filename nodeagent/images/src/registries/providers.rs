@@ -1,4 +1,5 @@
-//! Credential plugins: binaries that give the node short-lived passwords for a cloud's registry (KEP-2133).
+//! Credential plugins: binaries that give the node short-lived passwords for a cloud's registry
+//! (KEP-2133).
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,8 @@ impl Providers {
         struct File {
             providers: Option<Vec<Provider>>,
         }
-        let file: File = keelson_formats::yaml::from_slice(&std::fs::read(file)?, &Default::default())?;
+        let file: File =
+            keelson_formats::yaml::from_slice(&std::fs::read(file)?, &Default::default())?;
         let all = file.providers.ok_or("it names no providers")?;
         for provider in &all {
             durations::parse(&provider.default_cache_duration)?;
@@ -72,19 +74,28 @@ impl Providers {
                 .into());
             }
         }
-        Ok(Providers { directory: directory.to_owned(), all: all.into() })
+        Ok(Providers {
+            directory: directory.to_owned(),
+            all: all.into(),
+        })
     }
 
     /// For `host/path`. A plugin that fails gives none: the image may be public.
     pub async fn credentials(&self, repository: &str) -> Vec<RegistryAuth> {
         let mut credentials = Vec::new();
         for provider in self.all.iter() {
-            if !provider.match_images.iter().any(|pattern| pull_secrets::fits(pattern, repository)) {
+            if !provider
+                .match_images
+                .iter()
+                .any(|pattern| pull_secrets::fits(pattern, repository))
+            {
                 continue;
             }
             match provider.auth(&self.directory, repository).await {
                 Ok(auth) => credentials.extend(pull_secrets::of_plugin(auth, repository)),
-                Err(error) => tracing::warn!(plugin = provider.name, repository, %error, "a credential plugin failed"),
+                Err(error) => {
+                    tracing::warn!(plugin = provider.name, repository, %error, "a credential plugin failed")
+                }
             }
         }
         credentials
@@ -97,7 +108,10 @@ impl Provider {
         let mut responses = self.responses.lock().await;
         responses.retain(|_, response| response.since.elapsed() < response.life);
         let registry = repository.split('/').next().unwrap_or_default();
-        if let Some(response) = [repository, registry, ""].into_iter().find_map(|key| responses.get(key)) {
+        if let Some(response) = [repository, registry, ""]
+            .into_iter()
+            .find_map(|key| responses.get(key))
+        {
             return Ok(response.auth.clone());
         }
         let said = tokio::time::timeout(TIMEOUT, self.run(directory, repository)).await??;
@@ -105,28 +119,53 @@ impl Provider {
             Some("Image") => repository,
             Some("Registry") => registry,
             Some("Global") => "",
-            _ => return Err("its response has no cacheKeyType of Image, Registry or Global".into()),
+            _ => {
+                return Err("its response has no cacheKeyType of Image, Registry or Global".into());
+            }
         };
-        let life = durations::parse(said["cacheDuration"].as_str().unwrap_or(&self.default_cache_duration))?;
-        responses.insert(key.to_owned(), Reply { auth: said["auth"].clone(), since: Instant::now(), life });
+        let life = durations::parse(
+            said["cacheDuration"]
+                .as_str()
+                .unwrap_or(&self.default_cache_duration),
+        )?;
+        responses.insert(
+            key.to_owned(),
+            Reply {
+                auth: said["auth"].clone(),
+                since: Instant::now(),
+                life,
+            },
+        );
         Ok(said["auth"].clone())
     }
 
     async fn run(&self, directory: &Path, repository: &str) -> Result<Value, BoxError> {
         let mut child = tokio::process::Command::new(directory.join(&self.name))
             .args(self.args.iter().flatten())
-            .envs(self.env.iter().flatten().map(|variable| (&variable.name, &variable.value)))
+            .envs(
+                self.env
+                    .iter()
+                    .flatten()
+                    .map(|variable| (&variable.name, &variable.value)),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
-        let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or("its streams were not piped")?;
+        let (mut input, output) = child
+            .stdin
+            .take()
+            .zip(child.stdout.take())
+            .ok_or("its streams were not piped")?;
         let request = json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest", "image": repository});
         // A plugin with one response for all need not read it.
         let _ = input.write_all(format!("{request}\n").as_bytes()).await;
         drop(input);
         let mut response = Vec::new();
-        output.take(MAX_RESPONSE_LENGTH).read_to_end(&mut response).await?;
+        output
+            .take(MAX_RESPONSE_LENGTH)
+            .read_to_end(&mut response)
+            .await?;
         match child.wait().await? {
             status if status.success() => Ok(serde_json::from_slice(&response)?),
             status => Err(status.to_string().into()),

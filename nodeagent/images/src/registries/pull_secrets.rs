@@ -1,4 +1,5 @@
-//! Registry credentials from imagePullSecrets: `kubernetes.io/dockerconfigjson` and the older `kubernetes.io/dockercfg`.
+//! Registry credentials from imagePullSecrets: `kubernetes.io/dockerconfigjson` and the older
+//! `kubernetes.io/dockercfg`.
 
 use std::ffi::CString;
 use std::io::ErrorKind;
@@ -15,12 +16,17 @@ use super::reference::Reference;
 /// Credentials with the pattern of the repositories that they are for.
 type Entries = Vec<(String, RegistryAuth)>;
 
-/// The credentials in `secrets` that fit an image, the most specific first; without any, the pull is anonymous.
-pub fn for_image<'a>(image: &Reference, secrets: impl Iterator<Item = &'a Secret>) -> Vec<RegistryAuth> {
+/// The credentials in `secrets` that fit an image, the most specific first; without any, the pull
+/// is anonymous.
+pub fn for_image<'a>(
+    image: &Reference,
+    secrets: impl Iterator<Item = &'a Secret>,
+) -> Vec<RegistryAuth> {
     fitting(secrets.flat_map(entries), &image.repository())
 }
 
-/// The same from Docker's `config.json`s. One that is not there gives none; one that cannot be read is named in the log.
+/// The same from Docker's `config.json`s. One that is not there gives none; one that cannot be read
+/// is named in the log.
 pub fn of_files(files: &[PathBuf], repository: &str) -> Vec<RegistryAuth> {
     let read = |file: &PathBuf| {
         let entries = match keelson_formats::text::read_bytes(file) {
@@ -39,20 +45,38 @@ pub(super) fn of_plugin(auth: serde_json::Value, repository: &str) -> Vec<Regist
     fitting(entries.unwrap_or_default().into_iter(), repository)
 }
 
-fn fitting(entries: impl Iterator<Item = (String, RegistryAuth)>, repository: &str) -> Vec<RegistryAuth> {
-    let mut fitting: Entries = entries.filter(|(pattern, _)| fits(pattern, repository)).collect();
+fn fitting(
+    entries: impl Iterator<Item = (String, RegistryAuth)>,
+    repository: &str,
+) -> Vec<RegistryAuth> {
+    let mut fitting: Entries = entries
+        .filter(|(pattern, _)| fits(pattern, repository))
+        .collect();
     fitting.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.len()));
     fitting.into_iter().map(|(_, auth)| auth).collect()
 }
 
 fn entries(secret: &Secret) -> Entries {
     let is_legacy = secret.type_.as_deref() == Some("kubernetes.io/dockercfg");
-    let key = if is_legacy { ".dockercfg" } else { ".dockerconfigjson" };
-    let Some(data) = secret.data.as_ref().and_then(|data| data.get(key)) else { return Vec::new() };
+    let key = if is_legacy {
+        ".dockercfg"
+    } else {
+        ".dockerconfigjson"
+    };
+    let Some(data) = secret.data.as_ref().and_then(|data| data.get(key)) else {
+        return Vec::new();
+    };
     let text = keelson_formats::text::decode_lossy(&data.0);
-    let entries = if is_legacy { Field::document(&text).and_then(|auths| of_auths(&auths)) } else { of_config(&text) };
+    let entries = if is_legacy {
+        Field::document(&text).and_then(|auths| of_auths(&auths))
+    } else {
+        of_config(&text)
+    };
     // Not the error, which may quote a password.
-    let (namespace, name) = (secret.metadata.namespace.as_deref(), secret.metadata.name.as_deref());
+    let (namespace, name) = (
+        secret.metadata.namespace.as_deref(),
+        secret.metadata.name.as_deref(),
+    );
     entries
         .inspect_err(|_| tracing::warn!(namespace, secret = name, key, "cannot read a pull secret"))
         .unwrap_or_default()
@@ -75,7 +99,10 @@ fn of_auths(auths: &Field<'_>) -> serde_json::Result<Entries> {
 
 /// `https://index.docker.io/v1/` and the like as `host[:port][/path]`.
 fn normalize(server: &str) -> String {
-    let server = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
+    let server = server
+        .strip_prefix("https://")
+        .or_else(|| server.strip_prefix("http://"))
+        .unwrap_or(server);
     let mut parts: Vec<&str> = server.trim_end_matches('/').split('/').collect();
     if matches!(parts.get(1), Some(&("v1" | "v2"))) {
         parts.remove(1);
@@ -95,37 +122,71 @@ pub(super) fn fits(pattern: &str, repository: &str) -> bool {
     let pattern_labels: Vec<&str> = pattern_name.split('.').collect();
     let labels: Vec<&str> = name.split('.').collect();
     let hosts_fit = pattern_labels.len() == labels.len()
-        && pattern_labels.iter().zip(&labels).all(|(pattern, label)| label_fits(pattern, label));
-    let path_fits = pattern_path.is_empty() || path == pattern_path || path.starts_with(&format!("{pattern_path}/"));
+        && pattern_labels
+            .iter()
+            .zip(&labels)
+            .all(|(pattern, label)| label_fits(pattern, label));
+    let path_fits = pattern_path.is_empty()
+        || path == pattern_path
+        || path.starts_with(&format!("{pattern_path}/"));
     pattern_port == port && hosts_fit && path_fits
 }
 
 /// As a shell matches a file's name.
 fn label_fits(pattern: &str, label: &str) -> bool {
-    let Some((glob, name)) = CString::new(pattern).ok().zip(CString::new(label).ok()) else { return false };
+    let Some((glob, name)) = CString::new(pattern).ok().zip(CString::new(label).ok()) else {
+        return false;
+    };
     // SAFETY: both strings end in NUL and outlive the call.
     pattern == label || unsafe { libc::fnmatch(glob.as_ptr(), name.as_ptr(), 0) } == 0
 }
 
-/// First what the kubelet reads (`pkg/credentialprovider/config.go`): `auth`, or else `username` and `password`. Then the tokens
-/// that `docker login` may have left, which the kubelet ignores.
+/// First what the kubelet reads (`pkg/credentialprovider/config.go`): `auth`, or else `username`
+/// and `password`. Then the tokens that `docker login` may have left, which the kubelet ignores.
 fn credentials(entry: &Field<'_>) -> serde_json::Result<Vec<RegistryAuth>> {
-    let [auth, username, password, identity_token, registry_token, token] =
-        entry.fields(["auth", "username", "password", "identitytoken", "registrytoken", "token"])?;
+    let [
+        auth,
+        username,
+        password,
+        identity_token,
+        registry_token,
+        token,
+    ] = entry.fields([
+        "auth",
+        "username",
+        "password",
+        "identitytoken",
+        "registrytoken",
+        "token",
+    ])?;
     let login = decode(&auth.value::<String>()?).unwrap_or((username.value()?, password.value()?));
     let logins = [login, (String::new(), identity_token.value()?)].into_iter();
     let logins = logins.filter(|(username, password)| !username.is_empty() || !password.is_empty());
-    let tokens = [registry_token.value::<String>()?, token.value()?, identity_token.value()?].into_iter();
-    let tokens = tokens.filter(|token| !token.is_empty()).map(|token| RegistryAuth::Bearer { token });
-    Ok(logins.map(|(username, password)| RegistryAuth::Basic { username, password }).chain(tokens).collect())
+    let tokens = [
+        registry_token.value::<String>()?,
+        token.value()?,
+        identity_token.value()?,
+    ]
+    .into_iter();
+    let tokens = tokens
+        .filter(|token| !token.is_empty())
+        .map(|token| RegistryAuth::Bearer { token });
+    Ok(logins
+        .map(|(username, password)| RegistryAuth::Basic { username, password })
+        .chain(tokens)
+        .collect())
 }
 
 /// With or without padding, and also as `base64` wraps its lines.
 fn decode(auth: &str) -> Option<(String, String)> {
     let letters: String = auth.split_whitespace().collect();
-    let text = String::from_utf8(STANDARD_NO_PAD.decode(letters.trim_end_matches('=')).ok()?).ok()?;
+    let text =
+        String::from_utf8(STANDARD_NO_PAD.decode(letters.trim_end_matches('=')).ok()?).ok()?;
     let (username, password) = text.split_once(':')?;
-    Some((username.to_owned(), password.trim_end_matches('\0').to_owned()))
+    Some((
+        username.to_owned(),
+        password.trim_end_matches('\0').to_owned(),
+    ))
 }
 
 #[cfg(test)]
@@ -142,7 +203,10 @@ mod tests {
         let config = json!({ "auths": auths }).to_string().into_bytes();
         Secret {
             type_: Some("kubernetes.io/dockerconfigjson".to_owned()),
-            data: Some(BTreeMap::from([(".dockerconfigjson".to_owned(), ByteString(config))])),
+            data: Some(BTreeMap::from([(
+                ".dockerconfigjson".to_owned(),
+                ByteString(config),
+            )])),
             ..Secret::default()
         }
     }
@@ -163,10 +227,26 @@ mod tests {
     fn credentials_are_found_by_registry_and_path() {
         let auth = STANDARD.encode("ann:s3:cret");
         let table = [
-            ("nginx", json!({"https://index.docker.io/v1/": {"auth": auth}}), vec!["ann:s3:cret"]),
-            ("127.0.0.1:5000/app", json!({"127.0.0.1:5000": {"username": "u", "password": "p"}}), vec!["u:p"]),
-            ("127.0.0.1:5001/app", json!({"127.0.0.1:5000": {"username": "u", "password": "p"}}), vec![]),
-            ("a.example.com/x/y", json!({"*.example.com": {"username": "u", "password": "p"}}), vec!["u:p"]),
+            (
+                "nginx",
+                json!({"https://index.docker.io/v1/": {"auth": auth}}),
+                vec!["ann:s3:cret"],
+            ),
+            (
+                "127.0.0.1:5000/app",
+                json!({"127.0.0.1:5000": {"username": "u", "password": "p"}}),
+                vec!["u:p"],
+            ),
+            (
+                "127.0.0.1:5001/app",
+                json!({"127.0.0.1:5000": {"username": "u", "password": "p"}}),
+                vec![],
+            ),
+            (
+                "a.example.com/x/y",
+                json!({"*.example.com": {"username": "u", "password": "p"}}),
+                vec!["u:p"],
+            ),
             (
                 "r.example.com/team/app",
                 json!({"r.example.com": {"username": "all", "password": "1"},
@@ -174,15 +254,31 @@ mod tests {
                     "r.example.com/tea": {"username": "no", "password": "3"}}),
                 vec!["team:2", "all:1"],
             ),
-            ("nginx", json!({"docker.io": {"auth": "not base64!"}}), vec![]),
+            (
+                "nginx",
+                json!({"docker.io": {"auth": "not base64!"}}),
+                vec![],
+            ),
             (
                 "nginx",
                 json!({"docker.io": {"auth": "bWU6d2\n9yZA", "username": "old", "email": null}}),
                 vec!["me:word"],
             ),
-            ("nginx", json!({"docker.io": {"Username": "u", "Password": "p", "auth": null}, "x": null}), vec!["u:p"]),
-            ("r.io/team/app", json!({"https://r.io/v2/team": {"auth": auth}, "y": {"auth": 7}}), vec!["ann:s3:cret"]),
-            ("eu-1-a.r.io/app", json!({"*-?-*.r.io": {"auth": auth}}), vec!["ann:s3:cret"]),
+            (
+                "nginx",
+                json!({"docker.io": {"Username": "u", "Password": "p", "auth": null}, "x": null}),
+                vec!["u:p"],
+            ),
+            (
+                "r.io/team/app",
+                json!({"https://r.io/v2/team": {"auth": auth}, "y": {"auth": 7}}),
+                vec!["ann:s3:cret"],
+            ),
+            (
+                "eu-1-a.r.io/app",
+                json!({"*-?-*.r.io": {"auth": auth}}),
+                vec!["ann:s3:cret"],
+            ),
             (
                 "nginx",
                 json!({"docker.io": {"auth": auth, "identitytoken": "t"}}),
@@ -198,7 +294,10 @@ mod tests {
     fn a_secret_of_another_form_gives_nothing() {
         let image = Reference::parse("nginx").expect("a reference");
         let broken = Secret {
-            data: Some(BTreeMap::from([(".dockerconfigjson".to_owned(), ByteString(b"{".to_vec()))])),
+            data: Some(BTreeMap::from([(
+                ".dockerconfigjson".to_owned(),
+                ByteString(b"{".to_vec()),
+            )])),
             ..Secret::default()
         };
         assert!(for_image(&image, [&Secret::default(), &broken].into_iter()).is_empty());

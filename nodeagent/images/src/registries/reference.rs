@@ -1,6 +1,7 @@
 //! Image references: what a pod's spec may write, and its full form.
 //!
-//! The grammar is that of the distribution project (`[domain/]path[:tag][@digest]`), with Docker Hub's short names.
+//! The grammar is that of the distribution project (`[domain/]path[:tag][@digest]`), with Docker
+//! Hub's short names.
 
 use std::fmt;
 
@@ -15,7 +16,8 @@ pub struct Reference {
     pub digest: Option<String>,
 }
 
-/// Why a text is no image reference, in the words of the distribution library that upstream's messages quote.
+/// Why a text is no image reference, in the words of the distribution library that upstream's
+/// messages quote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("invalid reference format")]
@@ -37,7 +39,11 @@ pub enum Error {
 impl Reference {
     /// Parses a reference; one with neither tag nor digest means `:latest`.
     pub fn parse(text: &str) -> Result<Reference, Error> {
-        if text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte)) {
+        if text.len() == 64
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
+        {
             return Err(Error::Identifier);
         }
         let (rest, digest) = match text.split_once('@') {
@@ -59,15 +65,28 @@ impl Reference {
             return Err(Error::Format);
         }
         let official = domain == "docker.io" && !path.contains('/');
-        let path = if official { format!("library/{path}") } else { path.to_owned() };
+        let path = if official {
+            format!("library/{path}")
+        } else {
+            path.to_owned()
+        };
         if domain.len() + 1 + path.len() > 255 {
             return Err(Error::TooLong);
         }
         if let Some(digest) = &digest {
             check_digest(digest)?;
         }
-        let tag = if tag.is_none() && digest.is_none() { Some("latest".to_owned()) } else { tag };
-        Ok(Reference { domain: domain.to_owned(), path, tag, digest })
+        let tag = if tag.is_none() && digest.is_none() {
+            Some("latest".to_owned())
+        } else {
+            tag
+        };
+        Ok(Reference {
+            domain: domain.to_owned(),
+            path,
+            tag,
+            digest,
+        })
     }
 
     /// `domain/path`, without tag and digest.
@@ -96,8 +115,11 @@ pub fn familiar(text: &str) -> String {
 
 /// The part before the first slash is a domain if it looks like one; else the name is Docker Hub's.
 fn split_domain(name: &str) -> (&str, &str) {
-    let Some((first, rest)) = name.split_once('/') else { return ("docker.io", name) };
-    let looks_like_domain = first.contains(['.', ':']) || first == "localhost" || first.to_lowercase() != first;
+    let Some((first, rest)) = name.split_once('/') else {
+        return ("docker.io", name);
+    };
+    let looks_like_domain =
+        first.contains(['.', ':']) || first == "localhost" || first.to_lowercase() != first;
     match (looks_like_domain, first) {
         (false, _) => ("docker.io", name),
         (true, "index.docker.io") => ("docker.io", rest),
@@ -110,15 +132,22 @@ fn is_domain(domain: &str) -> bool {
         Some((host, port)) if !domain.ends_with(']') => (host, Some(port)),
         _ => (domain, None),
     };
-    let port_fits = port.is_none_or(|port| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()));
-    let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let port_fits =
+        port.is_none_or(|port| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()));
+    let address = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'));
     let host_fits = match address {
-        Some(address) => address.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b':'),
+        Some(address) => address
+            .bytes()
+            .all(|byte| byte.is_ascii_hexdigit() || byte == b':'),
         None => host.split('.').all(|label| {
             !label.is_empty()
                 && !label.starts_with('-')
                 && !label.ends_with('-')
-                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && label
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         }),
     };
     port_fits && host_fits
@@ -128,7 +157,9 @@ fn is_domain(domain: &str) -> bool {
 fn is_path_component(component: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let bytes = component.as_bytes();
-    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return false };
+    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
+        return false;
+    };
     if !is_word(*first) || !is_word(*last) {
         return false;
     }
@@ -152,14 +183,22 @@ fn is_path_component(component: &str) -> bool {
 
 fn is_tag(tag: &str) -> bool {
     let mut bytes = tag.bytes();
-    let begins = bytes.next().is_some_and(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    begins && tag.len() <= 128 && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'))
+    let begins = bytes
+        .next()
+        .is_some_and(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    begins
+        && tag.len() <= 128
+        && bytes.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'))
 }
 
 fn is_digest(digest: &str) -> bool {
-    let Some((algorithm, hex)) = digest.split_once(':') else { return false };
+    let Some((algorithm, hex)) = digest.split_once(':') else {
+        return false;
+    };
     let algorithm_fits = algorithm.starts_with(|first: char| first.is_ascii_alphabetic())
-        && algorithm.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'.' | b'-' | b'_'));
+        && algorithm
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'.' | b'-' | b'_'));
     algorithm_fits && hex.len() >= 32 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -200,10 +239,17 @@ mod tests {
             ("ghcr.io/o/a__b-c.d", "ghcr.io/o/a__b-c.d:latest"),
         ];
         for (text, want) in table {
-            assert_eq!(Reference::parse(text).map(|reference| reference.to_string()), Ok(want.to_owned()), "{text}");
+            assert_eq!(
+                Reference::parse(text).map(|reference| reference.to_string()),
+                Ok(want.to_owned()),
+                "{text}"
+            );
         }
         let pinned = Reference::parse(&format!("nginx@{digest}")).expect("a digest reference");
-        assert_eq!(pinned.to_string(), format!("docker.io/library/nginx@{digest}"));
+        assert_eq!(
+            pinned.to_string(),
+            format!("docker.io/library/nginx@{digest}")
+        );
     }
 
     #[test]
@@ -230,7 +276,11 @@ mod tests {
             ("md5", "a".repeat(32), Error::DigestAlgorithm),
         ];
         for (algorithm, hex, want) in digests {
-            assert_eq!(Reference::parse(&format!("nginx@{algorithm}:{hex}")), Err(want), "{algorithm}:{hex}");
+            assert_eq!(
+                Reference::parse(&format!("nginx@{algorithm}:{hex}")),
+                Err(want),
+                "{algorithm}:{hex}"
+            );
         }
         assert_eq!(Reference::parse(&"a".repeat(64)), Err(Error::Identifier));
         assert_eq!(Reference::parse(&"x".repeat(256)), Err(Error::TooLong));

@@ -1,5 +1,5 @@
-//! From a registry's `WWW-Authenticate` challenge to an `Authorization` header: Basic, or a token from the server that it names.
-//! <https://distribution.github.io/distribution/spec/auth/token/>
+//! From a registry's `WWW-Authenticate` challenge to an `Authorization` header: Basic, or a token
+//! from the server that it names. <https://distribution.github.io/distribution/spec/auth/token/>
 
 use std::collections::HashMap;
 
@@ -21,7 +21,10 @@ const TOKEN_RESPONSE_LIMIT: usize = 1 << 20;
 pub type Challenge = HashMap<String, String>;
 
 pub fn bearer_challenge(headers: &HeaderMap) -> Option<Challenge> {
-    headers.get_all(WWW_AUTHENTICATE).iter().find_map(|value| parse(value.to_str().ok()?))
+    headers
+        .get_all(WWW_AUTHENTICATE)
+        .iter()
+        .find_map(|value| parse(value.to_str().ok()?))
 }
 
 fn parse(header: &str) -> Option<Challenge> {
@@ -36,12 +39,18 @@ fn parse(header: &str) -> Option<Challenge> {
         if letters.as_str().starts_with('"') {
             letters.next();
             while let Some(letter) = letters.next().filter(|letter| *letter != '"') {
-                value.extend(if letter == '\\' { letters.next() } else { Some(letter) });
+                value.extend(if letter == '\\' {
+                    letters.next()
+                } else {
+                    Some(letter)
+                });
             }
         } else {
             value.extend(letters.by_ref().take_while(|letter| *letter != ','));
         }
-        parameters.entry(name.trim_matches([' ', '\t', ',']).to_lowercase()).or_insert(value);
+        parameters
+            .entry(name.trim_matches([' ', '\t', ',']).to_lowercase())
+            .or_insert(value);
         rest = letters.as_str();
     }
     Some(parameters)
@@ -64,34 +73,61 @@ fn header(scheme: &str, secret: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// Asks the challenge's server for a token to pull `repository`. A password without a user name is an OAuth refresh token.
+/// Asks the challenge's server for a token to pull `repository`. A password without a user name is
+/// an OAuth refresh token.
 pub async fn token(
     client: &reqwest::Client,
     challenge: &Challenge,
     repository: &str,
     credentials: &RegistryAuth,
 ) -> Result<HeaderValue, RegistryError> {
-    let realm = challenge.get("realm").and_then(|realm| Url::parse(realm).ok());
-    let realm = realm.ok_or_else(|| RegistryError::Other("no realm specified for token auth challenge".to_owned()))?;
-    let service = challenge.get("service").map(|service| ("service", service.as_str()));
+    let realm = challenge
+        .get("realm")
+        .and_then(|realm| Url::parse(realm).ok());
+    let realm = realm.ok_or_else(|| {
+        RegistryError::Other("no realm specified for token auth challenge".to_owned())
+    })?;
+    let service = challenge
+        .get("service")
+        .map(|service| ("service", service.as_str()));
     let own_scope = format!("repository:{repository}:pull");
-    let scopes: Vec<&str> = challenge.get("scope").unwrap_or(&own_scope).split(' ').collect();
+    let scopes: Vec<&str> = challenge
+        .get("scope")
+        .unwrap_or(&own_scope)
+        .split(' ')
+        .collect();
 
     let mut url = realm.clone();
-    url.query_pairs_mut().extend_pairs(service).extend_pairs(scopes.iter().map(|scope| ("scope", scope)));
-    let get = client.get(url).headers(direct(credentials).map(|value| (AUTHORIZATION, value)).into_iter().collect());
-    let RegistryAuth::Basic { username, password } = credentials else { return fetch(get).await };
+    url.query_pairs_mut()
+        .extend_pairs(service)
+        .extend_pairs(scopes.iter().map(|scope| ("scope", scope)));
+    let get = client.get(url).headers(
+        direct(credentials)
+            .map(|value| (AUTHORIZATION, value))
+            .into_iter()
+            .collect(),
+    );
+    let RegistryAuth::Basic { username, password } = credentials else {
+        return fetch(get).await;
+    };
 
     let grant: &[(&str, &str)] = match username.is_empty() {
         true => &[("grant_type", "refresh_token"), ("refresh_token", password)],
-        false => &[("grant_type", "password"), ("username", username), ("password", password)],
+        false => &[
+            ("grant_type", "password"),
+            ("username", username),
+            ("password", password),
+        ],
     };
     let form = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(grant)
         .extend_pairs(service)
         .extend_pairs([("client_id", "keelson"), ("scope", &scopes.join(" "))])
         .finish();
-    let post = client.post(realm).header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(form);
+    let post = client
+        .post(realm)
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+        .body(form);
     if username.is_empty() {
         return fetch(post).await;
     }
@@ -113,9 +149,13 @@ async fn fetch(request: RequestBuilder) -> Result<HeaderValue, RegistryError> {
     }
     let body = read_body(response, TOKEN_RESPONSE_LIMIT).await?;
     let body = keelson_formats::text::decode_lossy(&body);
-    let fields = Field::document(&body).and_then(|document| document.fields(["access_token", "token"]));
-    let token =
-        fields.into_iter().flatten().filter_map(|field| field.value::<String>().ok()).find(|one| !one.is_empty());
+    let fields =
+        Field::document(&body).and_then(|document| document.fields(["access_token", "token"]));
+    let token = fields
+        .into_iter()
+        .flatten()
+        .filter_map(|field| field.value::<String>().ok())
+        .find(|one| !one.is_empty());
     token
         .and_then(|token| header("Bearer", &token))
         .ok_or_else(|| refused("the token server's response holds no token"))
@@ -136,17 +176,29 @@ mod tests {
     #[test]
     fn a_challenge_gives_back_the_values_that_were_quoted_into_it() {
         assert_eq!(parse("Basic realm=\"r\""), None);
-        assert_eq!(parse("bearer Realm=http://a/t, service=s").expect("a challenge")["realm"], "http://a/t");
+        assert_eq!(
+            parse("bearer Realm=http://a/t, service=s").expect("a challenge")["realm"],
+            "http://a/t"
+        );
         let mut random = StdRng::seed_from_u64(7);
         for _ in 0..2000 {
             let mut text = || -> String {
                 let length = random.random_range(0..8);
-                (0..length).filter_map(|_| ['a', '"', '\\', ',', '=', ' ', ':'].choose(&mut random)).collect()
+                (0..length)
+                    .filter_map(|_| ['a', '"', '\\', ',', '=', ' ', ':'].choose(&mut random))
+                    .collect()
             };
             let (realm, scope) = (text(), text());
             let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
-            let header = format!("Bearer realm=\"{}\", scope=\"{}\"", quoted(&realm), quoted(&scope));
-            assert_eq!(parse(&header), Some([("realm".to_owned(), realm), ("scope".to_owned(), scope)].into()));
+            let header = format!(
+                "Bearer realm=\"{}\", scope=\"{}\"",
+                quoted(&realm),
+                quoted(&scope)
+            );
+            assert_eq!(
+                parse(&header),
+                Some([("realm".to_owned(), realm), ("scope".to_owned(), scope)].into())
+            );
         }
     }
 }

@@ -23,7 +23,10 @@ pub enum RegistryError {
 impl From<reqwest::Error> for RegistryError {
     fn from(mut error: reqwest::Error) -> RegistryError {
         // A redirect to a storage service carries its signature in the query.
-        error.url_mut().into_iter().for_each(|url| url.set_query(None));
+        error
+            .url_mut()
+            .into_iter()
+            .for_each(|url| url.set_query(None));
         RegistryError::Unavailable(format!("failed to do request: {}", chain(&error)))
     }
 }
@@ -33,14 +36,17 @@ impl RegistryError {
     pub async fn of_response(response: Response) -> RegistryError {
         let (status, mut url) = (response.status(), response.url().clone());
         url.set_query(None);
-        // Only a registry's own errors are shown: whoever names an image must not read other servers' pages by it.
+        // Only a registry's own errors are shown: whoever names an image must not read other
+        // servers' pages by it.
         let body: serde_json::Value = read_body(response, 64 << 10)
             .await
             .ok()
             .and_then(|body| serde_json::from_slice(&body).ok())
             .unwrap_or_default();
         let errors = body["errors"].as_array().into_iter().flatten();
-        let messages: Vec<&str> = errors.filter_map(|error| error["message"].as_str()).collect();
+        let messages: Vec<&str> = errors
+            .filter_map(|error| error["message"].as_str())
+            .collect();
         let mut text = format!("unexpected status from {url}: {status}");
         if !messages.is_empty() {
             text += " - Server message: ";
@@ -59,7 +65,10 @@ pub async fn read_body(mut response: Response, limit: usize) -> Result<Vec<u8>, 
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > limit {
-            return Err(RegistryError::Other(format!("{} is larger than {limit} bytes", response.url().path())));
+            return Err(RegistryError::Other(format!(
+                "{} is larger than {limit} bytes",
+                response.url().path()
+            )));
         }
         body.extend_from_slice(&chunk);
     }

@@ -53,21 +53,37 @@ impl Default for Host {
 }
 
 impl Host {
-    /// `/v2` is added to the URL's path unless it ends so, or `override_path` says that the API begins right there.
+    /// `/v2` is added to the URL's path unless it ends so, or `override_path` says that the API
+    /// begins right there.
     pub fn at(text: &str, override_path: bool) -> Result<Host, String> {
-        let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("https://{text}")) };
-        let url = url.ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url = if text.contains("://") {
+            Url::parse(text)
+        } else {
+            Url::parse(&format!("https://{text}"))
+        };
+        let url = url
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"));
         let url = url.ok_or_else(|| format!("{text:?} is not an http or https URL"))?;
         let path = url.path().trim_end_matches('/');
         Ok(Host {
             address: url[Position::BeforeHost..Position::AfterPort].to_owned(),
-            path: if override_path || path.ends_with("/v2") { path.to_owned() } else { format!("{path}/v2") },
+            path: if override_path || path.ends_with("/v2") {
+                path.to_owned()
+            } else {
+                format!("{path}/v2")
+            },
             is_http: url.scheme() == "http",
             ..Host::default()
         })
     }
 
     pub fn url(&self) -> String {
-        format!("{}://{}{}", if self.is_http { "http" } else { "https" }, self.address, self.path)
+        format!(
+            "{}://{}{}",
+            if self.is_http { "http" } else { "https" },
+            self.address,
+            self.path
+        )
     }
 }

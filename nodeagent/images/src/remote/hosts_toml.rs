@@ -9,40 +9,79 @@ use toml::{Table, Value};
 
 use super::host::{ClientCertificate, Host};
 
-/// The mirrors in the file's order, and last the registry itself. That one has no address unless the file names a `server`.
-/// `directory` is where relative paths begin.
+/// The mirrors in the file's order, and last the registry itself. That one has no address unless
+/// the file names a `server`. `directory` is where relative paths begin.
 pub fn parse(text: &str, directory: &Path) -> Result<Vec<Host>, String> {
     let mut top: Table = text.parse().map_err(|error: toml::de::Error| {
-        let line = error.span().map_or(0, |span| text.bytes().take(span.start).filter(|byte| *byte == b'\n').count());
+        let line = error.span().map_or(0, |span| {
+            text.bytes()
+                .take(span.start)
+                .filter(|byte| *byte == b'\n')
+                .count()
+        });
         // Not the error's own text, which quotes the line: that may hold a token.
         format!("line {}: {}", line + 1, error.message())
     })?;
     let mut hosts = Vec::new();
-    for (url, settings) in top.get("host").map(|mirrors| table(mirrors, "host")).transpose()?.into_iter().flatten() {
+    for (url, settings) in top
+        .get("host")
+        .map(|mirrors| table(mirrors, "host"))
+        .transpose()?
+        .into_iter()
+        .flatten()
+    {
         let mirror = table(settings, url).and_then(|settings| host(url, settings, directory));
-        hosts.push(Host { is_mirror: true, ..mirror.map_err(|why| format!("host {url:?}: {why}"))? });
+        hosts.push(Host {
+            is_mirror: true,
+            ..mirror.map_err(|why| format!("host {url:?}: {why}"))?
+        });
     }
     top.retain(|key, _| key != "host");
     let server = top.remove("server");
-    hosts.push(host(server.as_ref().map_or(Ok(""), |server| string(server, "server"))?, &top, directory)?);
+    hosts.push(host(
+        server
+            .as_ref()
+            .map_or(Ok(""), |server| string(server, "server"))?,
+        &top,
+        directory,
+    )?);
     Ok(hosts)
 }
 
 fn host(url: &str, settings: &Table, directory: &Path) -> Result<Host, String> {
-    let override_path = settings.get("override_path").map_or(Ok(false), |value| boolean(value, "override_path"))?;
-    let mut host = if url.is_empty() { Host::default() } else { Host::at(url, override_path)? };
+    let override_path = settings
+        .get("override_path")
+        .map_or(Ok(false), |value| boolean(value, "override_path"))?;
+    let mut host = if url.is_empty() {
+        Host::default()
+    } else {
+        Host::at(url, override_path)?
+    };
     for (key, value) in settings {
         match key.to_lowercase().as_str() {
             "override_path" => {}
             "skip_verify" => host.skip_verify = boolean(value, key)?,
-            "ca" => host.ca = strings(value, key)?.into_iter().map(|file| directory.join(file)).collect(),
+            "ca" => {
+                host.ca = strings(value, key)?
+                    .into_iter()
+                    .map(|file| directory.join(file))
+                    .collect()
+            }
             "client" => {
-                host.client = list(value).iter().map(|pair| client(pair, directory)).collect::<Result<_, _>>()?
+                host.client = list(value)
+                    .iter()
+                    .map(|pair| client(pair, directory))
+                    .collect::<Result<_, _>>()?
             }
             "dial_timeout" => host.dial_timeout = durations::parse(string(value, key)?)?,
             "capabilities" => {
-                let all: Vec<String> = strings(value, key)?.into_iter().map(str::to_lowercase).collect();
-                let is_known = |name: &&String| ["pull", "resolve", "push", "referrers"].contains(&name.as_str());
+                let all: Vec<String> = strings(value, key)?
+                    .into_iter()
+                    .map(str::to_lowercase)
+                    .collect();
+                let is_known = |name: &&String| {
+                    ["pull", "resolve", "push", "referrers"].contains(&name.as_str())
+                };
                 if let Some(unknown) = all.iter().find(|name| !is_known(name)) {
                     return Err(format!("unknown capability {unknown:?}"));
                 }
@@ -52,8 +91,11 @@ fn host(url: &str, settings: &Table, directory: &Path) -> Result<Host, String> {
             "header" => {
                 for (name, values) in table(value, key)? {
                     for value in strings(values, name)? {
-                        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-                        let (name, value) = header.ok_or_else(|| format!("header {name:?} is not valid in HTTP"))?;
+                        let header = HeaderName::try_from(name)
+                            .ok()
+                            .zip(HeaderValue::try_from(value).ok());
+                        let (name, value) = header
+                            .ok_or_else(|| format!("header {name:?} is not valid in HTTP"))?;
                         host.headers.append(name, value);
                     }
                 }
@@ -68,20 +110,31 @@ fn host(url: &str, settings: &Table, directory: &Path) -> Result<Host, String> {
 
 /// One file with a certificate and its key, or a pair of files.
 fn client(value: &Value, directory: &Path) -> Result<ClientCertificate, String> {
-    let files: Vec<PathBuf> = strings(value, "client")?.into_iter().map(|file| directory.join(file)).collect();
+    let files: Vec<PathBuf> = strings(value, "client")?
+        .into_iter()
+        .map(|file| directory.join(file))
+        .collect();
     match (value.is_str(), files.as_slice()) {
-        (true, [both]) => Ok(ClientCertificate { certificate: both.clone(), key: both.clone() }),
+        (true, [both]) => Ok(ClientCertificate {
+            certificate: both.clone(),
+            key: both.clone(),
+        }),
         (false, [certificate, key]) => {
             // containerd's documentation writes a missing key as "".
             let key = if key == directory { certificate } else { key };
-            Ok(ClientCertificate { certificate: certificate.clone(), key: key.clone() })
+            Ok(ClientCertificate {
+                certificate: certificate.clone(),
+                key: key.clone(),
+            })
         }
         _ => Err("client must be a file, or a list of [certificate, key] pairs".to_owned()),
     }
 }
 
 fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
 fn strings<'a>(value: &'a Value, key: &str) -> Result<Vec<&'a str>, String> {
@@ -89,15 +142,21 @@ fn strings<'a>(value: &'a Value, key: &str) -> Result<Vec<&'a str>, String> {
 }
 
 fn string<'a>(value: &'a Value, key: &str) -> Result<&'a str, String> {
-    value.as_str().ok_or_else(|| format!("{key} must be a string"))
+    value
+        .as_str()
+        .ok_or_else(|| format!("{key} must be a string"))
 }
 
 fn boolean(value: &Value, key: &str) -> Result<bool, String> {
-    value.as_bool().ok_or_else(|| format!("{key} must be true or false"))
+    value
+        .as_bool()
+        .ok_or_else(|| format!("{key} must be true or false"))
 }
 
 fn table<'a>(value: &'a Value, key: &str) -> Result<&'a Table, String> {
-    value.as_table().ok_or_else(|| format!("{key} must be a table"))
+    value
+        .as_table()
+        .ok_or_else(|| format!("{key} must be a table"))
 }
 
 #[cfg(test)]
@@ -130,13 +189,28 @@ mod tests {
             let hosts = parse(&text, Path::new("/certs")).expect("valid");
             let urls: Vec<String> = hosts.iter().map(Host::url).collect();
             let mirrors = "http://mirror:5000/v2 https://blobs.only/v2 https://plain/v2 https://has.a/path/v2";
-            assert_eq!(urls.join(" "), format!("{mirrors} https://cache/v2/project https://registry-1.docker.io/v2"));
+            assert_eq!(
+                urls.join(" "),
+                format!("{mirrors} https://cache/v2/project https://registry-1.docker.io/v2")
+            );
             let mirror = &hosts[0];
-            assert!(mirror.skip_verify && mirror.can_resolve && mirror.is_mirror && !hosts[5].is_mirror);
-            assert_eq!(mirror.ca, [Path::new("/certs/own.pem"), Path::new("/etc/other.pem")]);
-            let keys: Vec<_> = mirror.client.iter().map(|client| client.key.display().to_string()).collect();
+            assert!(
+                mirror.skip_verify && mirror.can_resolve && mirror.is_mirror && !hosts[5].is_mirror
+            );
+            assert_eq!(
+                mirror.ca,
+                [Path::new("/certs/own.pem"), Path::new("/etc/other.pem")]
+            );
+            let keys: Vec<_> = mirror
+                .client
+                .iter()
+                .map(|client| client.key.display().to_string())
+                .collect();
             assert_eq!(keys, ["/certs/a.key", "/certs/b.pem", "/certs/c.pem"]);
-            assert_eq!((mirror.headers.len(), mirror.dial_timeout.as_secs()), (3, 1));
+            assert_eq!(
+                (mirror.headers.len(), mirror.dial_timeout.as_secs()),
+                (3, 1)
+            );
             assert!(hosts[1].can_pull && !hosts[1].can_resolve);
         }
     }
@@ -145,7 +219,10 @@ mod tests {
     fn a_mistake_is_named() {
         for (text, wanted) in [
             ("\n[host.\"a\"\n", "line 2: "),
-            ("[host.a]\ncapabilities = ['pul']", "host \"a\": unknown capability \"pul\""),
+            (
+                "[host.a]\ncapabilities = ['pul']",
+                "host \"a\": unknown capability \"pul\"",
+            ),
             ("skip_verify = 'true'", "skip_verify must be true or false"),
             ("server = 'ftp://a'", "\"ftp://a\" is not"),
         ] {
@@ -156,16 +233,24 @@ mod tests {
 
     #[test]
     fn whatever_a_file_holds_is_read_to_its_end() {
-        let pieces = ["[", "]", "\"", "'", "=", "host.", "server", "#", "\n", " ", ",", "http://a", "ca", "ü"];
+        let pieces = [
+            "[", "]", "\"", "'", "=", "host.", "server", "#", "\n", " ", ",", "http://a", "ca", "ü",
+        ];
         let mut seed: u64 = 7;
         for _ in 0..2000 {
             let mut text = String::new();
             for _ in 0..12 {
-                seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                seed = seed
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1_442_695_040_888_963_407);
                 text.push_str(pieces[(seed >> 33) as usize % pieces.len()]);
             }
-            let ends_with_the_registry = |hosts: Vec<Host>| hosts.last().is_some_and(|host| !host.is_mirror);
-            assert!(parse(&text, Path::new("/")).map_or(true, ends_with_the_registry), "{text}");
+            let ends_with_the_registry =
+                |hosts: Vec<Host>| hosts.last().is_some_and(|host| !host.is_mirror);
+            assert!(
+                parse(&text, Path::new("/")).map_or(true, ends_with_the_registry),
+                "{text}"
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The client of registries, after containerd's `core/remotes/docker`: the first host that may resolve a tag says which digest
-//! it stands for, and each manifest and blob comes from the first host that has it.
+//! The client of registries, after containerd's `core/remotes/docker`: the first host that may
+//! resolve a tag says which digest it stands for, and each manifest and blob comes from the first
+//! host that has it.
 //!
 //! It is our own, because it must follow containerd's `hosts.toml`, challenges and retries.
 
@@ -52,12 +53,16 @@ pub struct Failure {
 
 impl From<RegistryError> for Failure {
     fn from(error: RegistryError) -> Failure {
-        Failure { error, notes: Vec::new() }
+        Failure {
+            error,
+            notes: Vec::new(),
+        }
     }
 }
 
 impl Remote {
-    /// `credentials` are for the registry itself. A mirror gets the node's own for it, if there are any.
+    /// `credentials` are for the registry itself. A mirror gets the node's own for it, if there are
+    /// any.
     pub async fn new(
         registry: &str,
         repository: &str,
@@ -67,12 +72,26 @@ impl Remote {
         let (name, settings) = (registry.to_owned(), registries.clone());
         let configure = move || {
             let (hosts, problems) = hosts::find(&name, &settings);
-            (hosts.into_iter().map(|host| (session::client(&host), host)).collect::<Vec<_>>(), problems)
+            (
+                hosts
+                    .into_iter()
+                    .map(|host| (session::client(&host), host))
+                    .collect::<Vec<_>>(),
+                problems,
+            )
         };
         let configured = keelson_process::spawn_blocking(configure).await;
-        let (hosts, problems) = configured.unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]));
-        for problem in problems.iter().chain(hosts.iter().filter_map(|(client, _)| client.as_ref().err())) {
-            tracing::warn!(registry, problem, "the configuration of a registry has a mistake");
+        let (hosts, problems) =
+            configured.unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]));
+        for problem in problems
+            .iter()
+            .chain(hosts.iter().filter_map(|(client, _)| client.as_ref().err()))
+        {
+            tracing::warn!(
+                registry,
+                problem,
+                "the configuration of a registry has a mistake"
+            );
         }
         let mut sessions = Vec::new();
         for (client, mut host) in hosts {
@@ -80,42 +99,67 @@ impl Remote {
                 host.is_http = !tls::is_spoken_at(&host.address).await;
             }
             let mut all = match host.is_mirror {
-                true => registries.credentials(&format!("{}/{repository}", host.address)).await,
+                true => {
+                    registries
+                        .credentials(&format!("{}/{repository}", host.address))
+                        .await
+                }
                 false => credentials.to_vec(),
             };
             all.resize(all.len().clamp(1, MAX_CREDENTIALS), RegistryAuth::Anonymous);
             for credentials in all {
-                let session = Session::new(host.clone(), client.clone(), (registry, repository), credentials);
+                let session = Session::new(
+                    host.clone(),
+                    client.clone(),
+                    (registry, repository),
+                    credentials,
+                );
                 sessions.push((Arc::new(session), Mutex::new(None)));
             }
         }
-        Remote { sessions, problems, resolved: Mutex::new(None) }
+        Remote {
+            sessions,
+            problems,
+            resolved: Mutex::new(None),
+        }
     }
 
-    /// The digest that a tag or a digest stands for, and the credentials to which a host has said so.
+    /// The digest that a tag or a digest stands for, and the credentials to which a host has said
+    /// so.
     pub async fn resolve(&self, object: &str) -> Result<(String, RegistryAuth), Failure> {
         let (path, is_digest) = (&format!("manifests/{object}"), object.contains(':'));
         let ask = |session: Arc<Session>| async move {
-            // HEAD costs nothing where downloads are counted. Not every registry knows it, and its errors have no text.
+            // HEAD costs nothing where downloads are counted. Not every registry knows it, and its
+            // errors have no text.
             let stated = match session.request(Method::HEAD, path, 0).await {
                 Ok(_) if is_digest => Some(object.to_owned()),
                 Ok(response) => stated_digest(&response),
-                Err(error @ (RegistryError::NotFound | RegistryError::Unavailable(_))) => return Err(error),
+                Err(error @ (RegistryError::NotFound | RegistryError::Unavailable(_))) => {
+                    return Err(error);
+                }
                 Err(_) => None,
             };
             let digest = match stated {
                 Some(digest) => digest,
                 None => {
-                    let content =
-                        error::read_body(session.request(Method::GET, path, 0).await?, MANIFEST_LIMIT).await?;
+                    let content = error::read_body(
+                        session.request(Method::GET, path, 0).await?,
+                        MANIFEST_LIMIT,
+                    )
+                    .await?;
                     let computed = format!("sha256:{}", hex::encode(Sha256::digest(&content)));
                     *self.resolved.lock() = Some((computed.clone(), content));
-                    if is_digest { object.to_owned() } else { computed }
+                    if is_digest {
+                        object.to_owned()
+                    } else {
+                        computed
+                    }
                 }
             };
             Ok((digest, session.credentials.clone()))
         };
-        self.first(|host| host.can_pull && (host.can_resolve || is_digest), ask).await
+        self.first(|host| host.can_pull && (host.can_resolve || is_digest), ask)
+            .await
     }
 
     /// An index or a manifest, verified.
@@ -125,10 +169,14 @@ impl Remote {
         }
         let path = &format!("manifests/{}", valid(digest)?);
         let ask = |session: Arc<Session>| async move {
-            let content = error::read_body(session.request(Method::GET, path, 0).await?, MANIFEST_LIMIT).await?;
+            let content =
+                error::read_body(session.request(Method::GET, path, 0).await?, MANIFEST_LIMIT)
+                    .await?;
             match has_digest(&content, digest) {
                 true => Ok(content),
-                false => Err(RegistryError::Other(format!("the content of manifest {digest} has another digest"))),
+                false => Err(RegistryError::Other(format!(
+                    "the content of manifest {digest} has another digest"
+                ))),
             }
         };
         self.first(|host| host.can_pull, ask).await
@@ -138,15 +186,27 @@ impl Remote {
     pub async fn blob(&self, blob: &Descriptor) -> Result<crate::pieces::Pieces, Failure> {
         let path = &format!("blobs/{}", valid(&blob.digest)?);
         let size = u64::try_from(blob.size).unwrap_or_default();
-        self.first(|host| host.can_pull, |session| steady::download(session, path.clone(), size)).await
+        self.first(
+            |host| host.can_pull,
+            |session| steady::download(session, path.clone(), size),
+        )
+        .await
     }
 
-    /// Returns true if a host would send this blob. An error rules no host out, because not every registry knows HEAD.
+    /// Returns true if a host would send this blob. An error rules no host out, because not every
+    /// registry knows HEAD.
     pub async fn has_blob(&self, blob: &Descriptor) -> bool {
-        let Ok(digest) = valid(&blob.digest) else { return false };
+        let Ok(digest) = valid(&blob.digest) else {
+            return false;
+        };
         for (session, out) in &self.sessions {
             let is_usable = session.host.can_pull && out.lock().is_none();
-            if is_usable && session.request(Method::HEAD, &format!("blobs/{digest}"), 0).await.is_ok() {
+            if is_usable
+                && session
+                    .request(Method::HEAD, &format!("blobs/{digest}"), 0)
+                    .await
+                    .is_ok()
+            {
                 return true;
             }
         }
@@ -158,8 +218,15 @@ impl Remote {
         is_fit: impl Fn(&host::Host) -> bool,
         ask: impl Fn(Arc<Session>) -> Asking,
     ) -> Result<T, Failure> {
-        let mut failure = Failure { error: RegistryError::NotFound, notes: self.problems.clone() };
-        for (session, out) in self.sessions.iter().filter(|(session, _)| is_fit(&session.host)) {
+        let mut failure = Failure {
+            error: RegistryError::NotFound,
+            notes: self.problems.clone(),
+        };
+        for (session, out) in self
+            .sessions
+            .iter()
+            .filter(|(session, _)| is_fit(&session.host))
+        {
             let known = out.lock().clone();
             let error = match known {
                 Some(error) => error,
@@ -172,7 +239,9 @@ impl Remote {
                 },
             };
             match session.host.is_mirror {
-                true => failure.notes.push(format!("mirror {}: {error}", session.host.url())),
+                true => failure
+                    .notes
+                    .push(format!("mirror {}: {error}", session.host.url())),
                 false => failure.error = error,
             }
         }
@@ -199,17 +268,29 @@ impl Remote {
 }
 
 fn stated_digest(response: &reqwest::Response) -> Option<String> {
-    let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
+    let digest = response
+        .headers()
+        .get("docker-content-digest")?
+        .to_str()
+        .ok()?;
     valid(digest).ok().map(str::to_owned)
 }
 
 /// It becomes a part of URLs and of image names.
 fn valid(digest: &str) -> Result<&str, RegistryError> {
     let is_valid = digest.split_once(':').is_some_and(|(algorithm, value)| {
-        matches!((algorithm, value.len()), ("sha256", 64) | ("sha384", 96) | ("sha512", 128))
-            && value.bytes().all(|byte| byte.is_ascii_hexdigit())
+        matches!(
+            (algorithm, value.len()),
+            ("sha256", 64) | ("sha384", 96) | ("sha512", 128)
+        ) && value.bytes().all(|byte| byte.is_ascii_hexdigit())
     });
-    if is_valid { Ok(digest) } else { Err(RegistryError::Other(format!("{digest:.140} is not a valid digest"))) }
+    if is_valid {
+        Ok(digest)
+    } else {
+        Err(RegistryError::Other(format!(
+            "{digest:.140} is not a valid digest"
+        )))
+    }
 }
 
 fn has_digest(content: &[u8], digest: &str) -> bool {

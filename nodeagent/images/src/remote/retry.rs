@@ -16,10 +16,14 @@ pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::
 /// The last response, whatever its status.
 pub async fn send(request: RequestBuilder, attempts: u32) -> reqwest::Result<Response> {
     for attempt in 1..attempts {
-        let Some(copy) = request.try_clone() else { break };
+        let Some(copy) = request.try_clone() else {
+            break;
+        };
         let result = copy.send().await;
         let asked = match &result {
-            Ok(response) if matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504) => retry_after(response),
+            Ok(response) if matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504) => {
+                retry_after(response)
+            }
             Err(error) if error.is_request() && !error.is_connect() && !error.is_timeout() => None,
             Err(error) if is_refused(error) => None,
             _ => return result,
@@ -37,10 +41,19 @@ pub async fn send(request: RequestBuilder, attempts: u32) -> reqwest::Result<Res
 fn is_refused(error: &reqwest::Error) -> bool {
     let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
     causes.any(|cause| {
-        cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
+        cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
     })
 }
 
 fn retry_after(response: &Response) -> Option<Duration> {
-    response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+    response
+        .headers()
+        .get(RETRY_AFTER)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+        .map(Duration::from_secs)
 }

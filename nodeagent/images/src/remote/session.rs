@@ -1,4 +1,5 @@
-//! Requests for one repository to one host with one set of credentials. It keeps its token, which is nobody else's.
+//! Requests for one repository to one host with one set of credentials. It keeps its token, which
+//! is nobody else's.
 
 use std::time::Duration;
 
@@ -47,53 +48,103 @@ impl Session {
         (registry, repository): (&str, &str),
         credentials: RegistryAuth,
     ) -> Session {
-        let token = authorization::direct(&credentials).filter(|_| matches!(credentials, RegistryAuth::Bearer { .. }));
+        let token = authorization::direct(&credentials)
+            .filter(|_| matches!(credentials, RegistryAuth::Bearer { .. }));
         let (registry, repository) = (registry.to_owned(), repository.to_owned());
-        Session { host, credentials, client, registry, repository, authorization: Mutex::new(token) }
+        Session {
+            host,
+            credentials,
+            client,
+            registry,
+            repository,
+            authorization: Mutex::new(token),
+        }
     }
 
-    /// `path` follows the repository's name; `offset` asks for the content from that byte on. Only a success is returned.
-    pub async fn request(&self, method: Method, path: &str, offset: u64) -> Result<Response, RegistryError> {
-        let client = self.client.as_ref().map_err(|why| RegistryError::Other(why.clone()))?;
+    /// `path` follows the repository's name; `offset` asks for the content from that byte on. Only
+    /// a success is returned.
+    pub async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        offset: u64,
+    ) -> Result<Response, RegistryError> {
+        let client = self
+            .client
+            .as_ref()
+            .map_err(|why| RegistryError::Other(why.clone()))?;
         let url = self.url(path)?;
         let send = |url: Url, authorization: Option<HeaderValue>| {
-            let accepted = [&INDEX_TYPES[..], &MANIFEST_TYPES[..], &["*/*"][..]].concat().join(", ");
+            let accepted = [&INDEX_TYPES[..], &MANIFEST_TYPES[..], &["*/*"][..]]
+                .concat()
+                .join(", ");
             let mut request = client.request(method.clone(), url).header(ACCEPT, accepted);
             if offset > 0 {
                 request = request.header(RANGE, format!("bytes={offset}-"));
             }
-            let request = request.headers(authorization.map(|value| (AUTHORIZATION, value)).into_iter().collect());
-            retry::send(request, if self.host.is_mirror { MIRROR_ATTEMPTS } else { retry::ATTEMPTS })
+            let request = request.headers(
+                authorization
+                    .map(|value| (AUTHORIZATION, value))
+                    .into_iter()
+                    .collect(),
+            );
+            retry::send(
+                request,
+                if self.host.is_mirror {
+                    MIRROR_ATTEMPTS
+                } else {
+                    retry::ATTEMPTS
+                },
+            )
         };
         let known = self.authorization.lock().clone();
         let mut response = send(url.clone(), known.clone()).await?;
 
-        // Any request may be the first that needs authorization, and a token may run out in the middle of a pull.
-        if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) {
+        // Any request may be the first that needs authorization, and a token may run out in the
+        // middle of a pull.
+        if matches!(
+            response.status(),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND
+        ) {
             let challenge = authorization::bearer_challenge(response.headers());
             let is_redirected = response.url().origin() != url.origin();
-            let credentials = if is_redirected { &RegistryAuth::Anonymous } else { &self.credentials };
+            let credentials = if is_redirected {
+                &RegistryAuth::Anonymous
+            } else {
+                &self.credentials
+            };
             let fresh = match challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
-                Some(challenge) => Some(authorization::token(client, &challenge, &self.repository, credentials).await?),
+                Some(challenge) => Some(
+                    authorization::token(client, &challenge, &self.repository, credentials).await?,
+                ),
                 None => authorization::direct(credentials).filter(|_| known.is_none()),
             };
             if fresh.is_some() {
-                let target = if is_redirected { response.url().clone() } else { url };
+                let target = if is_redirected {
+                    response.url().clone()
+                } else {
+                    url
+                };
                 response = send(target, fresh.clone()).await?;
                 if !is_redirected {
                     *self.authorization.lock() = fresh;
                 }
             }
         }
-        if response.status().is_success() { Ok(response) } else { Err(RegistryError::of_response(response).await) }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(RegistryError::of_response(response).await)
+        }
     }
 
     fn url(&self, path: &str) -> Result<Url, RegistryError> {
         let text = format!("{}/{}/{path}", self.host.url(), self.repository);
-        let mut url = Url::parse(&text).map_err(|error| RegistryError::Other(format!("{text}: {error}")))?;
+        let mut url =
+            Url::parse(&text).map_err(|error| RegistryError::Other(format!("{text}: {error}")))?;
         // The `ns` parameter tells a mirror of several registries which registry is meant.
-        let is_docker_hub =
-            (self.registry.as_str(), self.host.address.as_str()) == ("docker.io", "registry-1.docker.io");
+        let is_docker_hub = (self.registry.as_str(), self.host.address.as_str())
+            == ("docker.io", "registry-1.docker.io");
         if self.host.address != self.registry && !is_docker_hub {
             url.query_pairs_mut().append_pair("ns", &self.registry);
         }

@@ -10,7 +10,11 @@ use super::error::RegistryError;
 use super::session::Session;
 use crate::pieces::{Pieces, resuming, skip};
 
-pub async fn download(session: Arc<Session>, path: String, size: u64) -> Result<Pieces, RegistryError> {
+pub async fn download(
+    session: Arc<Session>,
+    path: String,
+    size: u64,
+) -> Result<Pieces, RegistryError> {
     let first = open(&session, &path, 0).await?;
     let reopen = move |from| {
         let (session, path) = (session.clone(), path.clone());
@@ -21,6 +25,16 @@ pub async fn download(session: Arc<Session>, path: String, size: u64) -> Result<
 
 async fn open(session: &Session, path: &str, from: u64) -> Result<Pieces, RegistryError> {
     let response = session.request(Method::GET, path, from).await?;
-    let unwanted = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
-    Ok(skip(response.bytes_stream().map_err(|error| io::Error::other(RegistryError::from(error))).boxed(), unwanted))
+    let unwanted = if response.status() == StatusCode::PARTIAL_CONTENT {
+        0
+    } else {
+        from
+    };
+    Ok(skip(
+        response
+            .bytes_stream()
+            .map_err(|error| io::Error::other(RegistryError::from(error)))
+            .boxed(),
+        unwanted,
+    ))
 }

@@ -28,8 +28,9 @@ pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
     }
     let mut identities = Vec::new();
     for client in &host.client {
-        let unreadable =
-            |error: &dyn std::fmt::Display| format!("cannot use the key {}: {error}", client.key.display());
+        let unreadable = |error: &dyn std::fmt::Display| {
+            format!("cannot use the key {}: {error}", client.key.display())
+        };
         let key = text::read_bytes(&client.key).map_err(|error| unreadable(&error))?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| unreadable(&error))?;
         let identity = CertifiedKey::from_der(certificates(&client.certificate)?, key, &provider);
@@ -39,16 +40,21 @@ pub fn client_config(host: &Host) -> Result<ClientConfig, String> {
         true => verifier::any_certificate(),
         false => verifier::checking(move |presented| verify(presented, &configured)),
     };
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?.dangerous();
-    Ok(builder.with_custom_certificate_verifier(verifier).with_client_cert_resolver(Arc::new(Identities(identities))))
+    Ok(builder
+        .with_custom_certificate_verifier(verifier)
+        .with_client_cert_resolver(Arc::new(Identities(identities))))
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = text::read_bytes(file).map_err(rustls::pki_types::pem::Error::Io);
     match pem.and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>()) {
         Ok(all) if all.is_empty() => Err(format!("{} holds no certificate in PEM", file.display())),
-        all => all.map_err(|error| format!("cannot read the certificate {}: {error}", file.display())),
+        all => {
+            all.map_err(|error| format!("cannot read the certificate {}: {error}", file.display()))
+        }
     }
 }
 
@@ -62,7 +68,11 @@ impl ResolvesClientCert for Identities {
             x509_parser::parse_x509_certificate(certificate)
                 .is_ok_and(|(_, parsed)| issuers.contains(&parsed.issuer().as_raw()))
         };
-        self.0.iter().find(|identity| identity.cert.iter().any(names)).or(self.0.first()).cloned()
+        self.0
+            .iter()
+            .find(|identity| identity.cert.iter().any(names))
+            .or(self.0.first())
+            .cloned()
     }
 
     fn has_certs(&self) -> bool {
@@ -71,7 +81,10 @@ impl ResolvesClientCert for Identities {
 }
 
 /// `configured` are trusted beside the system's CAs.
-fn verify(presented: &Presented<'_>, configured: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
+fn verify(
+    presented: &Presented<'_>,
+    configured: &[CertificateDer<'static>],
+) -> Result<(), rustls::Error> {
     // Read only now: plain HTTP needs none, and they take no memory between pulls.
     let mut trusted = rustls_native_certs::load_native_certs().certs;
     trusted.extend(configured.iter().cloned());
@@ -82,15 +95,27 @@ fn verify(presented: &Presented<'_>, configured: &[CertificateDer<'static>]) -> 
     Bundle::new(trusted).verify_server(presented)
 }
 
-/// Such a server responds to plain HTTP with an alert or with 400. Without a port, it is one that listens on 443.
+/// Such a server responds to plain HTTP with an alert or with 400. Without a port, it is one that
+/// listens on 443.
 pub async fn is_spoken_at(address: &str) -> bool {
     let probe = async {
-        if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-            return dial(&format!("{address}:443"), PROBE_TIMEOUT).await.map(|_| true);
+        if address
+            .rsplit_once(':')
+            .is_none_or(|(_, port)| port.parse::<u16>().is_err())
+        {
+            return dial(&format!("{address}:443"), PROBE_TIMEOUT)
+                .await
+                .map(|_| true);
         }
-        let response = keelson_process::send_get(dial(address, PROBE_TIMEOUT).await?, address, "/v2/").await;
+        let response =
+            keelson_process::send_get(dial(address, PROBE_TIMEOUT).await?, address, "/v2/").await;
         // A TLS server may also just break the connection off.
-        Ok(response.ok().is_none_or(|response| response.status() == 400))
+        Ok(response
+            .ok()
+            .is_none_or(|response| response.status() == 400))
     };
-    matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(true)))
+    matches!(
+        tokio::time::timeout(PROBE_TIMEOUT, probe).await,
+        Ok(Ok(true))
+    )
 }

@@ -1,4 +1,5 @@
-//! The cluster DNS address: the node has it on its loopback link, so that packets of its pods end here.
+//! The cluster DNS address: the node has it on its loopback link, so that packets of its pods end
+//! here.
 
 use std::net::IpAddr;
 
@@ -14,13 +15,19 @@ const LOOPBACK: u32 = 1;
 pub async fn ensure(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
     let connection = keelson_process::spawn(connection);
-    let mut request = links.address().add_ip(LOOPBACK, address, IpNet::from(address).prefix_len());
+    let mut request = links
+        .address()
+        .add_ip(LOOPBACK, address, IpNet::from(address).prefix_len());
     if address.is_ipv6() {
-        // Usable at once, and deprecated: every node has the address, so none may choose it as the source of its own traffic.
+        // Usable at once, and deprecated: every node has the address, so none may choose it as the
+        // source of its own traffic.
         let mut lifetimes = AddressCacheInfo::default();
         (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
         request.message_mut().header.flags = AddressHeaderFlags::NoDad;
-        request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
+        request
+            .message_mut()
+            .attributes
+            .push(AddressAttribute::CacheInfo(lifetimes));
     }
     let added = request.execute().await;
     connection.abort();
@@ -31,7 +38,11 @@ pub async fn ensure(address: IpAddr) -> Result<(), Error> {
 pub async fn remove(address: IpAddr) -> Result<(), Error> {
     let (connection, links, _) = rtnetlink::new_connection().map_err(|_| Error::RequestFailed)?;
     let connection = keelson_process::spawn(connection);
-    let removed = links.address().del_ip(LOOPBACK, address, IpNet::from(address).prefix_len()).execute().await;
+    let removed = links
+        .address()
+        .del_ip(LOOPBACK, address, IpNet::from(address).prefix_len())
+        .execute()
+        .await;
     connection.abort();
     tolerate(&[nix::libc::EADDRNOTAVAIL], removed).map(drop)
 }

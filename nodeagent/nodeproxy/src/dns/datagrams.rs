@@ -1,7 +1,9 @@
-//! The server's listener for datagrams: a thread of its own, so that no other work of the process keeps a query waiting.
+//! The server's listener for datagrams: a thread of its own, so that no other work of the process
+//! keeps a query waiting.
 //!
-//! The last byte of a client's address chooses the socket that gets its queries, and the sockets are served in turn. So a
-//! pod that asks without end fills its own queue, and the others find theirs empty.
+//! The last byte of a client's address chooses the socket that gets its queries, and the sockets
+//! are served in turn. So a pod that asks without end fills its own queue, and the others find
+//! theirs empty.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::libc::{self, sock_filter, sock_fprog};
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, setsockopt, socket, sockopt};
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockType, SockaddrStorage, setsockopt, socket, sockopt,
+};
 use tokio::net::UdpSocket;
 
 use super::server::{Server, Step, Transport};
@@ -37,7 +41,11 @@ pub fn bind(address: IpAddr, port: u16) -> io::Result<Vec<std::net::UdpSocket>> 
 }
 
 fn bind_one(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let family = if address.is_ipv4() {
+        AddressFamily::Inet
+    } else {
+        AddressFamily::Inet6
+    };
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let socket = socket(family, SockType::Datagram, flags, None)?;
     setsockopt(&socket, sockopt::ReusePort, &true)?;
@@ -48,21 +56,39 @@ fn bind_one(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// The kernel numbers the sockets of an address as they are bound, and asks this BPF program for a packet's number.
+/// The kernel numbers the sockets of an address as they are bound, and asks this BPF program for a
+/// packet's number.
 fn choose_by_client(socket: &std::net::UdpSocket) -> io::Result<()> {
-    let last_byte = if socket.local_addr()?.is_ipv4() { 15 } else { 23 };
-    let step = |code: u32, k: i32| sock_filter { code: code as u16, jt: 0, jf: 0, k: k as u32 };
+    let last_byte = if socket.local_addr()?.is_ipv4() {
+        15
+    } else {
+        23
+    };
+    let step = |code: u32, k: i32| sock_filter {
+        code: code as u16,
+        jt: 0,
+        jf: 0,
+        k: k as u32,
+    };
     let mut steps = [
-        step(libc::BPF_LD | libc::BPF_B | libc::BPF_ABS, libc::SKF_NET_OFF + last_byte),
+        step(
+            libc::BPF_LD | libc::BPF_B | libc::BPF_ABS,
+            libc::SKF_NET_OFF + last_byte,
+        ),
         step(libc::BPF_RET | libc::BPF_A, 0),
     ];
-    let program = sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    let program = sock_fprog {
+        len: steps.len() as u16,
+        filter: steps.as_mut_ptr(),
+    };
     Ok(setsockopt(socket, sockopt::AttachReusePortCbpf, &program)?)
 }
 
 /// Serves until the process ends.
 pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let within = runtime.enter();
     for socket in sockets {
         let (server, socket) = (server.clone(), Arc::new(UdpSocket::from_std(socket)?));
@@ -72,7 +98,8 @@ pub fn serve(server: Arc<Server>, sockets: Vec<std::net::UdpSocket>) -> io::Resu
     }
     drop(within);
     let thread = std::thread::Builder::new().name("dns".to_owned());
-    thread.spawn(move || runtime.block_on(keelson_process::liveness::event_loop("the DNS thread")))?;
+    thread
+        .spawn(move || runtime.block_on(keelson_process::liveness::event_loop("the DNS thread")))?;
     Ok(())
 }
 
@@ -84,7 +111,11 @@ async fn serve_one(server: Arc<Server>, socket: Arc<UdpSocket>) {
         };
         match served {
             Ok(()) => tokio::task::yield_now().await,
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+                ) => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot receive DNS queries");
                 tokio::time::sleep(AFTER_ERROR).await;
@@ -99,12 +130,19 @@ fn serve_some(server: &Server, socket: &Arc<UdpSocket>) -> io::Result<()> {
     let mut out = Vec::with_capacity(MAX_QUERY_BYTES);
     for _ in 0..IN_A_ROW {
         let (length, client) = socket.try_recv_from(&mut packet)?;
-        match server.respond(&packet[..length], client.ip(), Transport::Datagram, &mut out) {
+        match server.respond(
+            &packet[..length],
+            client.ip(),
+            Transport::Datagram,
+            &mut out,
+        ) {
             Step::Nothing => {}
             Step::Send => send(socket, &out, client),
             Step::Ask(open) => {
                 let socket = socket.clone();
-                server.ask(*open, client.ip(), move |reply| send(&socket, reply, client));
+                server.ask(*open, client.ip(), move |reply| {
+                    send(&socket, reply, client)
+                });
             }
         }
     }
@@ -127,11 +165,17 @@ mod tests {
         let sockets = bind(IpAddr::from([127, 0, 0, 1]), 0).expect("bound");
         let server = sockets[0].local_addr().expect("an address");
         for last in [2, 3, 255 - 1] {
-            let client = std::net::UdpSocket::bind((IpAddr::from([127, 0, 0, last]), 0)).expect("bound");
+            let client =
+                std::net::UdpSocket::bind((IpAddr::from([127, 0, 0, last]), 0)).expect("bound");
             client.send_to(&[last], server).expect("sent");
             let mut packet = [0; 2];
-            let (length, from) = sockets[usize::from(last)].recv_from(&mut packet).expect("it is there already");
-            assert_eq!((&packet[..length], from), (&[last][..], client.local_addr().expect("an address")));
+            let (length, from) = sockets[usize::from(last)]
+                .recv_from(&mut packet)
+                .expect("it is there already");
+            assert_eq!(
+                (&packet[..length], from),
+                (&[last][..], client.local_addr().expect("an address"))
+            );
         }
     }
 }

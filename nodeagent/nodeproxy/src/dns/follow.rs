@@ -1,4 +1,5 @@
-//! Keeps the index equal to the cluster, and a copy of it on disk for a start without an API server.
+//! Keeps the index equal to the cluster, and a copy of it on disk for a start without an API
+//! server.
 
 use std::io::{self, BufRead as _, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -38,7 +39,9 @@ impl Change {
         match self {
             Change::Namespace(name, exists) => index.set_namespace(&name, exists),
             Change::Service(namespace, name, facts) => index.set_service(&namespace, &name, facts),
-            Change::Slice(namespace, service, name, facts) => index.set_slice(&namespace, &service, &name, facts),
+            Change::Slice(namespace, service, name, facts) => {
+                index.set_slice(&namespace, &service, &name, facts)
+            }
         }
     }
 
@@ -48,14 +51,23 @@ impl Change {
 
     fn of_service(service: &Service, exists: bool) -> Change {
         let key = service.key();
-        let facts = if exists { ServiceFacts::of(service) } else { None };
+        let facts = if exists {
+            ServiceFacts::of(service)
+        } else {
+            None
+        };
         Change::Service(key.namespace.to_string(), key.name.to_string(), facts)
     }
 
     fn of_slice(slice: &EndpointSlice, exists: bool) -> Option<Change> {
         let key = slice.key();
         let facts = exists.then(|| SliceFacts::of(slice));
-        Some(Change::Slice(key.namespace.to_string(), service_of(slice)?.to_owned(), key.name.to_string(), facts))
+        Some(Change::Slice(
+            key.namespace.to_string(),
+            service_of(slice)?.to_owned(),
+            key.name.to_string(),
+            facts,
+        ))
     }
 }
 
@@ -83,7 +95,11 @@ pub fn load(directory: &Path) -> Index {
 
 /// Follows the cluster until the process stops.
 pub async fn run(context: &Context, server: &Server) {
-    let synced = tokio::join!(context.services.synced(), context.endpoint_slices.synced(), context.namespaces.synced());
+    let synced = tokio::join!(
+        context.services.synced(),
+        context.endpoint_slices.synced(),
+        context.namespaces.synced()
+    );
     if synced != (true, true, true) {
         return;
     }
@@ -131,7 +147,9 @@ pub async fn run(context: &Context, server: &Server) {
             let mut list = changes.list.into_iter().peekable();
             while list.peek().is_some() {
                 let mut index = server.index.write();
-                list.by_ref().take(CHUNK).for_each(|change| change.apply(&mut index));
+                list.by_ref()
+                    .take(CHUNK)
+                    .for_each(|change| change.apply(&mut index));
             }
         }
         write_at.get_or_insert_with(|| Instant::now() + WRITE_EVERY);
@@ -170,14 +188,22 @@ fn rebuild(context: &Context, server: &Server) {
     drop(old);
 }
 
-fn for_each_present(context: &Context, mut each: impl FnMut(Change) -> io::Result<()>) -> io::Result<()> {
+fn for_each_present(
+    context: &Context,
+    mut each: impl FnMut(Change) -> io::Result<()>,
+) -> io::Result<()> {
     for namespace in context.namespaces.store().values() {
         each(Change::of_namespace(namespace, true))?;
     }
     for service in context.services.store().values() {
         each(Change::of_service(service, true))?;
     }
-    for change in context.endpoint_slices.store().values().filter_map(|slice| Change::of_slice(slice, true)) {
+    for change in context
+        .endpoint_slices
+        .store()
+        .values()
+        .filter_map(|slice| Change::of_slice(slice, true))
+    {
         each(change)?;
     }
     Ok(())
@@ -195,11 +221,16 @@ fn write_file(context: &Context) -> io::Result<()> {
     let directory: &PathBuf = &context.options.state_dir;
     Durable.create_directory(directory, 0o700)?;
     // The names of all Services and pods are not for the machine's other users.
-    std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+    std::fs::set_permissions(
+        directory,
+        std::os::unix::fs::PermissionsExt::from_mode(0o700),
+    )?;
     let mut file = BufWriter::new(Durable.draft(&directory.join(FILE), 0o600)?);
     for_each_present(context, |change| {
         serde_json::to_writer(&mut file, &change)?;
         file.write_all(b"\n")
     })?;
-    file.into_inner().map_err(io::IntoInnerError::into_error)?.commit()
+    file.into_inner()
+        .map_err(io::IntoInnerError::into_error)?
+        .commit()
 }

@@ -30,15 +30,29 @@ struct Listening {
 
 /// Runs until the process stops.
 pub async fn run(context: Context, server: Arc<Server>) -> Result<(), BoxError> {
-    let checks =
-        context.options.cluster_dns.iter().map(|address| context.process.health.check(format!("dns-{address}")));
+    let checks = context
+        .options
+        .cluster_dns
+        .iter()
+        .map(|address| context.process.health.check(format!("dns-{address}")));
     let checks: Vec<HealthCheck> = checks.collect();
-    // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor lives.
+    // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor
+    // lives.
     let monitor = unsafe { AsyncFd::register(Monitor::open()?) }?;
     let connection = Connection::open()?;
-    let mut listening = Listening { context, server, connection, open: Vec::new(), are_rules_written: false };
+    let mut listening = Listening {
+        context,
+        server,
+        connection,
+        open: Vec::new(),
+        are_rules_written: false,
+    };
     // The sockets stay as they are.
-    keelson_process::supervised!("dns-addresses", keep_listening(&mut listening, &monitor, &checks)).await
+    keelson_process::supervised!(
+        "dns-addresses",
+        keep_listening(&mut listening, &monitor, &checks)
+    )
+    .await
 }
 
 async fn keep_listening(
@@ -46,7 +60,10 @@ async fn keep_listening(
     monitor: &AsyncFd<Monitor>,
     checks: &[HealthCheck],
 ) -> Result<(), BoxError> {
-    let (shutdown, own_port) = (listening.context.process.shutdown.clone(), listening.connection.port()?);
+    let (shutdown, own_port) = (
+        listening.context.process.shutdown.clone(),
+        listening.connection.port()?,
+    );
     let mut last_error = String::new();
     loop {
         let pause = match listening.ensure().await {
@@ -91,7 +108,14 @@ async fn others_wrote(monitor: &AsyncFd<Monitor>, own_port: u32) -> Result<(), B
 impl Listening {
     /// Does what is left to do until the server responds at all addresses.
     async fn ensure(&mut self) -> Result<(), BoxError> {
-        for (index, address) in self.context.options.cluster_dns.clone().into_iter().enumerate() {
+        for (index, address) in self
+            .context
+            .options
+            .cluster_dns
+            .clone()
+            .into_iter()
+            .enumerate()
+        {
             address::ensure(address).await?;
             if index == self.open.len() {
                 self.listen(address).await?;
@@ -105,16 +129,41 @@ impl Listening {
     }
 
     async fn listen(&mut self, address: IpAddr) -> Result<(), BoxError> {
-        let (mut listener, mut sockets) = (TcpListener::bind((address, 0)).await?, datagrams::bind(address, 0)?);
-        let udp = sockets.first().ok_or("no socket was bound")?.local_addr()?.port();
-        let mut ports = Ports { address, tcp: listener.local_addr()?.port(), udp };
-        if let Err(error) = rules::write(&mut self.connection, &[self.open.as_slice(), &[ports]].concat()) {
+        let (mut listener, mut sockets) = (
+            TcpListener::bind((address, 0)).await?,
+            datagrams::bind(address, 0)?,
+        );
+        let udp = sockets
+            .first()
+            .ok_or("no socket was bound")?
+            .local_addr()?
+            .port();
+        let mut ports = Ports {
+            address,
+            tcp: listener.local_addr()?.port(),
+            udp,
+        };
+        if let Err(error) = rules::write(
+            &mut self.connection,
+            &[self.open.as_slice(), &[ports]].concat(),
+        ) {
             tracing::warn!(%address, %error, "the kernel does not rewrite ports, so the cluster DNS takes port 53 itself");
-            (listener, sockets) = (TcpListener::bind((address, PORT)).await?, datagrams::bind(address, PORT)?);
-            ports = Ports { address, tcp: PORT, udp: PORT };
+            (listener, sockets) = (
+                TcpListener::bind((address, PORT)).await?,
+                datagrams::bind(address, PORT)?,
+            );
+            ports = Ports {
+                address,
+                tcp: PORT,
+                udp: PORT,
+            };
         }
         datagrams::serve(self.server.clone(), sockets)?;
-        keelson_process::spawn(streams::serve(self.server.clone(), listener, self.context.process.shutdown.clone()));
+        keelson_process::spawn(streams::serve(
+            self.server.clone(),
+            listener,
+            self.context.process.shutdown.clone(),
+        ));
         self.open.push(ports);
         tracing::info!(%address, "serving the cluster DNS");
         Ok(())

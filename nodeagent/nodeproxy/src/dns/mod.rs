@@ -1,11 +1,12 @@
-//! The cluster's DNS server on this node: it serves pods of the node at the address that their resolv.conf names.
+//! The cluster's DNS server on this node: it serves pods of the node at the address that their
+//! resolv.conf names.
 //!
-//! What the cluster has is served from an index that follows the cluster ([`cluster`]); everything else is asked of the
-//! servers that the node itself has ([`others`]). An administrator's rules come before both ([`custom`]). All of it works without an
-//! API server, with what was known last.
+//! What the cluster has is served from an index that follows the cluster ([`cluster`]); everything
+//! else is asked of the servers that the node itself has ([`others`]). An administrator's rules
+//! come before both ([`custom`]). All of it works without an API server, with what was known last.
 //!
-//! It uses hickory's packets and not its server, so that a response is encoded once for all clients, and each pod has a queue of
-//! its own.
+//! It uses hickory's packets and not its server, so that a response is encoded once for all
+//! clients, and each pod has a queue of its own.
 
 mod address;
 mod cluster;
@@ -54,13 +55,23 @@ pub async fn run(context: Context, failures: Arc<Failures>) -> Result<(), BoxErr
     // Nobody copies the domain, so its version only has to grow.
     let serial = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as u32;
     let domain = &options.cluster_domain;
-    let zone = Zone::new(domain, addresses.clone(), serial).ok_or_else(|| format!("{domain:?} is no domain"))?;
+    let zone = Zone::new(domain, addresses.clone(), serial)
+        .ok_or_else(|| format!("{domain:?} is no domain"))?;
     let servers = Servers::new(resolv_conf(options), addresses, options.stub_domain.clone());
     let others = Arc::new(Others::new(servers, Handle::current()));
     let cached = others.clone();
-    context.process.metrics.on_scrape(move || cached.measure_cache());
+    context
+        .process
+        .metrics
+        .on_scrape(move || cached.measure_cache());
     let index = follow::load(&options.state_dir);
-    let server = Arc::new(Server::new(zone, index, others, failures, &context.process.metrics));
+    let server = Arc::new(Server::new(
+        zone,
+        index,
+        others,
+        failures,
+        &context.process.metrics,
+    ));
     *server.rules.write() = custom::follow::load(options);
     let following = async {
         tokio::join!(
@@ -72,7 +83,8 @@ pub async fn run(context: Context, failures: Arc<Failures>) -> Result<(), BoxErr
     tokio::try_join!(listening::run(context.clone(), server.clone()), following).map(drop)
 }
 
-/// The proxy's own `--resolv-conf`, or else the agent's, to which the agent keeps a symlink in the proxy's runtime directory.
+/// The proxy's own `--resolv-conf`, or else the agent's, to which the agent keeps a symlink in the
+/// proxy's runtime directory.
 fn resolv_conf(options: &Options) -> PathBuf {
     let link = options.runtime_dir.join("resolv.conf");
     if options.resolv_conf == Path::new("/etc/resolv.conf") {

@@ -4,13 +4,16 @@ use std::net::IpAddr;
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record};
-use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder, BinEncodable as _, BinEncoder};
+use hickory_proto::serialize::binary::{
+    BinDecodable as _, BinDecoder, BinEncodable as _, BinEncoder,
+};
 
 use super::request::Request;
 use super::response::{HEADER, MAX_PACKET, Mark, OPT_LENGTH, Response};
 
-/// The library's encoder points to earlier names only for its first 120, after which a third as many addresses would fit
-/// into a packet. So each encoder writes this many records, of three names at most.
+/// The library's encoder points to earlier names only for its first 120, after which a third as
+/// many addresses would fit into a packet. So each encoder writes this many records, of three names
+/// at most.
 const OF_ONE_ENCODER: usize = 32;
 const TYPE_AND_CLASS: usize = 4;
 
@@ -23,13 +26,24 @@ pub struct Records {
 
 impl Records {
     /// Records of the name that was asked for.
-    pub fn answers_to(request: &Request, ttl: u32, data: impl IntoIterator<Item = RData>) -> Records {
+    pub fn answers_to(
+        request: &Request,
+        ttl: u32,
+        data: impl IntoIterator<Item = RData>,
+    ) -> Records {
         let name = request.name();
-        let answers = data.into_iter().map(|data| Record::from_rdata(name.clone(), ttl, data)).collect();
-        Records { answers, ..Records::default() }
+        let answers = data
+            .into_iter()
+            .map(|data| Record::from_rdata(name.clone(), ttl, data))
+            .collect();
+        Records {
+            answers,
+            ..Records::default()
+        }
     }
 
-    /// An authoritative response without an error, of as many records as the longest packet has room for.
+    /// An authoritative response without an error, of as many records as the longest packet has
+    /// room for.
     pub fn encode(&self, request: &Request) -> Response {
         let sections = [&self.answers, &self.authorities, &self.additionals];
         let all: Vec<&Record> = sections.into_iter().flatten().collect();
@@ -55,7 +69,12 @@ impl Records {
 }
 
 /// Writes records whose names may point to the one that was asked for. None when one has no room.
-fn append(packet: &mut Vec<u8>, asked: &Name, records: &[&Record], marks: &mut Vec<Mark>) -> Option<()> {
+fn append(
+    packet: &mut Vec<u8>,
+    asked: &Name,
+    records: &[&Record],
+    marks: &mut Vec<Mark>,
+) -> Option<()> {
     let end = packet.len();
     let mut encoder = BinEncoder::with_offset(packet, HEADER as u32);
     encoder.set_max_size((MAX_PACKET - OPT_LENGTH) as u16);
@@ -64,16 +83,22 @@ fn append(packet: &mut Vec<u8>, asked: &Name, records: &[&Record], marks: &mut V
     for record in records {
         let begin = encoder.offset();
         record.emit(&mut encoder).ok()?;
-        let mut written = BinDecoder::new(encoder.slice_of(0, encoder.offset())).clone(begin as u16);
+        let mut written =
+            BinDecoder::new(encoder.slice_of(0, encoder.offset())).clone(begin as u16);
         Name::read(&mut written).ok()?;
-        marks.push(Mark { ttl_at: (written.index() + TYPE_AND_CLASS) as u16, end: encoder.offset() as u16 });
+        marks.push(Mark {
+            ttl_at: (written.index() + TYPE_AND_CLASS) as u16,
+            end: encoder.offset() as u16,
+        });
     }
     Some(())
 }
 
 /// Addresses of one family for the name that was asked for.
 pub fn of_addresses(request: &Request, addresses: &[IpAddr], ttl: u32) -> Response {
-    let mut response = Records::answers_to(request, ttl, addresses.iter().copied().map(RData::from)).encode(request);
+    let mut response =
+        Records::answers_to(request, ttl, addresses.iter().copied().map(RData::from))
+            .encode(request);
     if response.marks.len() > 1 {
         response.turning = response.body.len() / response.marks.len();
     }

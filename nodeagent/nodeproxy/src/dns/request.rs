@@ -1,6 +1,9 @@
-//! What a client asks: the one query of its packet, in a form in which parts of its name are looked up without a copy.
+//! What a client asks: the one query of its packet, in a form in which parts of its name are looked
+//! up without a copy.
 
-use hickory_proto::op::{Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::op::{
+    Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode,
+};
 use hickory_proto::rr::{DNSClass, Name, RecordType};
 use hickory_proto::serialize::binary::BinDecodable as _;
 
@@ -39,14 +42,21 @@ pub struct Request {
 
 impl Request {
     pub fn read(packet: &[u8]) -> Result<Request, Unreadable> {
-        let Header { metadata, counts } = Header::from_bytes(packet).map_err(|_| Unreadable::Silence)?;
+        let Header { metadata, counts } =
+            Header::from_bytes(packet).map_err(|_| Unreadable::Silence)?;
         if metadata.message_type == MessageType::Response {
             return Err(Unreadable::Silence);
         }
         if metadata.op_code != OpCode::Query {
             return Err(Unreadable::Code(ResponseCode::NotImp));
         }
-        if counts.queries != 1 || counts.answers.max(counts.authorities).max(counts.additionals) > MAX_RECORDS {
+        if counts.queries != 1
+            || counts
+                .answers
+                .max(counts.authorities)
+                .max(counts.additionals)
+                > MAX_RECORDS
+        {
             return Err(MALFORMED);
         }
         let mut message = Message::from_vec(packet).map_err(|_| MALFORMED)?;
@@ -68,15 +78,34 @@ impl Request {
             labels += 1;
         }
         key.extend(u16::from(query.query_type).to_be_bytes());
-        let mut request = Request { header, query, edns, key, starts, labels };
-        let flags = [header.authentic_data, header.checking_disabled, request.is_dnssec_ok()];
-        request.key.push(flags.into_iter().fold(0, |all, flag| all << 1 | u8::from(flag)));
+        let mut request = Request {
+            header,
+            query,
+            edns,
+            key,
+            starts,
+            labels,
+        };
+        let flags = [
+            header.authentic_data,
+            header.checking_disabled,
+            request.is_dnssec_ok(),
+        ];
+        request.key.push(
+            flags
+                .into_iter()
+                .fold(0, |all, flag| all << 1 | u8::from(flag)),
+        );
         request
     }
 
     /// The same query about another name.
     pub fn about(&self, name: Name) -> Request {
-        Request::new(self.header, Query::query(name, self.kind()), self.edns.clone())
+        Request::new(
+            self.header,
+            Query::query(name, self.kind()),
+            self.edns.clone(),
+        )
     }
 
     /// Which records are wanted.
@@ -85,15 +114,18 @@ impl Request {
     }
 
     pub fn is_dnssec_ok(&self) -> bool {
-        self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok)
+        self.edns
+            .as_ref()
+            .is_some_and(|edns| edns.flags().dnssec_ok)
     }
 
-    /// What this server says about itself, to the client or on its behalf. Nothing if the client speaks no EDNS: there are
-    /// old ones that take offence.
+    /// What this server says about itself, to the client or on its behalf. Nothing if the client
+    /// speaks no EDNS: there are old ones that take offence.
     pub fn own_edns(&self) -> Option<Edns> {
         self.edns.as_ref().map(|_| {
             let mut edns = Edns::new();
-            edns.set_max_payload(DATAGRAM).set_dnssec_ok(self.is_dnssec_ok());
+            edns.set_max_payload(DATAGRAM)
+                .set_dnssec_ok(self.is_dnssec_ok());
             edns
         })
     }
@@ -121,7 +153,8 @@ impl Request {
     /// How many labels come before a domain; None for names elsewhere.
     pub fn labels_before(&self, domain: &Name) -> Option<usize> {
         let before = self.labels.checked_sub(domain.iter().len())?;
-        let is_same = |(label, index): (&[u8], usize)| label.eq_ignore_ascii_case(self.label(index));
+        let is_same =
+            |(label, index): (&[u8], usize)| label.eq_ignore_ascii_case(self.label(index));
         domain.iter().zip(before..).all(is_same).then_some(before)
     }
 
@@ -132,6 +165,10 @@ impl Request {
 
     /// The largest datagram that the client takes.
     pub fn datagram(&self) -> usize {
-        usize::from(self.edns.as_ref().map_or(512, |edns| edns.max_payload().clamp(512, 4096)))
+        usize::from(
+            self.edns
+                .as_ref()
+                .map_or(512, |edns| edns.max_payload().clamp(512, 4096)),
+        )
     }
 }

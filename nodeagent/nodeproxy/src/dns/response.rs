@@ -1,7 +1,7 @@
 //! A response, encoded once: what follows the question section, as every client gets it.
 //!
-//! The names in it point into the question section, which each client gets back as it wrote it. So the same bytes serve all who
-//! ask the same, whatever the case of their letters.
+//! The names in it point into the question section, which each client gets back as it wrote it. So
+//! the same bytes serve all who ask the same, whatever the case of their letters.
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
@@ -44,13 +44,20 @@ pub fn refuse(packet: &[u8], code: ResponseCode, out: &mut Vec<u8>) -> Result<()
     out.clear();
     let mut metadata = Metadata::response_from_request(&Header::from_bytes(packet)?.metadata);
     metadata.response_code = code;
-    Header { metadata, counts: HeaderCounts::default() }.emit(&mut BinEncoder::new(out))
+    Header {
+        metadata,
+        counts: HeaderCounts::default(),
+    }
+    .emit(&mut BinEncoder::new(out))
 }
 
 impl Response {
     /// No records, only a code.
     pub fn empty(code: ResponseCode) -> Response {
-        Response { code, ..Response::default() }
+        Response {
+            code,
+            ..Response::default()
+        }
     }
 
     pub fn has_records(&self) -> bool {
@@ -62,8 +69,8 @@ impl Response {
         size_of::<Response>() + self.body.len() + size_of_val(&*self.marks)
     }
 
-    /// Writes the packet for a client: of `limit` bytes at most, after `age` seconds in a cache. Of several addresses of
-    /// equal rank the one whose `turn` it is comes first.
+    /// Writes the packet for a client: of `limit` bytes at most, after `age` seconds in a cache. Of
+    /// several addresses of equal rank the one whose `turn` it is comes first.
     pub fn write(
         &self,
         request: &Request,
@@ -72,14 +79,25 @@ impl Response {
         turn: usize,
         out: &mut Vec<u8>,
     ) -> Result<(), ProtoError> {
-        let room = limit - if request.edns.is_some() { OPT_LENGTH } else { 0 };
-        let fitting = &self.marks[..self.marks.partition_point(|mark| usize::from(mark.end) <= room)];
+        let room = limit
+            - if request.edns.is_some() {
+                OPT_LENGTH
+            } else {
+                0
+            };
+        let fitting = &self.marks[..self
+            .marks
+            .partition_point(|mark| usize::from(mark.end) <= room)];
         out.clear();
         let mut encoder = BinEncoder::new(out);
         self.header(request, fitting.len()).emit(&mut encoder)?;
         request.query.emit(&mut encoder)?;
-        let length = fitting.last().map_or(0, |last| usize::from(last.end) - encoder.offset());
-        let (before, after) = self.body.split_at(turn % self.marks.len().max(1) * self.turning);
+        let length = fitting
+            .last()
+            .map_or(0, |last| usize::from(last.end) - encoder.offset());
+        let (before, after) = self
+            .body
+            .split_at(turn % self.marks.len().max(1) * self.turning);
         let after = &after[..after.len().min(length)];
         encoder.emit_vec(after)?;
         encoder.emit_vec(&before[..length - after.len()])?;
@@ -110,6 +128,14 @@ impl Response {
         // Additional records are optional, so the client need not ask again for them.
         metadata.truncation = self.is_truncated || records < self.counts[0] + self.counts[1];
         let additionals = additionals + u16::from(request.edns.is_some());
-        Header { metadata, counts: HeaderCounts { queries: 1, answers, authorities, additionals } }
+        Header {
+            metadata,
+            counts: HeaderCounts {
+                queries: 1,
+                answers,
+                authorities,
+                additionals,
+            },
+        }
     }
 }

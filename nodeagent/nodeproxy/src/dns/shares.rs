@@ -28,7 +28,11 @@ pub struct Share {
 
 impl Shares {
     pub fn new(of_one: usize, of_all: usize) -> Shares {
-        Shares { taken: Arc::default(), of_one, of_all }
+        Shares {
+            taken: Arc::default(),
+            of_one,
+            of_all,
+        }
     }
 
     /// A slot for a client; None if it, or all together, have as many as there may be.
@@ -43,7 +47,10 @@ impl Shares {
         }
         *own += 1;
         taken.all += 1;
-        Some(Share { taken: self.taken.clone(), client })
+        Some(Share {
+            taken: self.taken.clone(),
+            client,
+        })
     }
 }
 

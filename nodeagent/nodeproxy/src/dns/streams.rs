@@ -37,7 +37,9 @@ async fn accept(server: &Arc<Server>, listener: &TcpListener, shutdown: &Shutdow
         match accepted {
             Ok((stream, client)) => {
                 // A client that has too many connections loses the new one.
-                let Some(share) = shares.take(client.ip()) else { continue };
+                let Some(share) = shares.take(client.ip()) else {
+                    continue;
+                };
                 let server = server.clone();
                 keelson_process::spawn(async move {
                     let _share = share;

@@ -1,8 +1,9 @@
 //! Closes the ways by which IPv6 would lead past policies, which know pods by their addresses.
 //!
-//! Every pod has a link-local address and hears multicast, also in a cluster without IPv6, and any process may send from an
-//! address that it does not have (`IPV6_FREEBIND`). So at an isolated pod's port of the bridge, IPv6 passes only with the pod's
-//! own address, and is then for the policies to decide. The CNI plugin writes that address into the alias of the port.
+//! Every pod has a link-local address and hears multicast, also in a cluster without IPv6, and any
+//! process may send from an address that it does not have (`IPV6_FREEBIND`). So at an isolated
+//! pod's port of the bridge, IPv6 passes only with the pod's own address, and is then for the
+//! policies to decide. The CNI plugin writes that address into the alias of the port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,14 +11,16 @@ use std::net::IpAddr;
 use keelson_nftables::dump::{Fingerprint, fingerprint};
 use keelson_nftables::fields::{Field, icmp, ip6, meta};
 use keelson_nftables::{
-    Batch, Chain, Data, DataType, Element, Error, Family, Hook, IpVersion, Rule, Set, Table, Verdict, priority,
+    Batch, Chain, Data, DataType, Element, Error, Family, Hook, IpVersion, Rule, Set, Table,
+    Verdict, priority,
 };
 use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
 
 use super::policy::Direction;
 
 pub const TABLE: &str = "keelson-pod-ports";
-/// Reports of Multicast Listener Discovery, versions 1 and 2. Without them a bridge that snoops sends a pod no solicitations.
+/// Reports of Multicast Listener Discovery, versions 1 and 2. Without them a bridge that snoops
+/// sends a pod no solicitations.
 const LISTENER_REPORTS: [u8; 2] = [131, 143];
 
 /// The addresses of the pod behind each port, by the port's name.
@@ -37,7 +40,8 @@ pub async fn read() -> Result<Ports, rtnetlink::Error> {
     if !std::path::Path::new("/proc/sys/net/ipv6").exists() {
         return Ok(Ports::new());
     }
-    let (connection, netlink, _) = rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
+    let (connection, netlink, _) =
+        rtnetlink::new_connection().map_err(|_| rtnetlink::Error::RequestFailed)?;
     tokio::select! {
         links = keelson_netlink::links(&netlink) => Ok(links?.into_iter().filter_map(port).collect()),
         _ = connection => Err(rtnetlink::Error::RequestFailed),
@@ -53,7 +57,11 @@ fn port(link: LinkMessage) -> Option<(String, Vec<IpAddr>)> {
             _ => {}
         }
     }
-    let addresses = alias?.strip_prefix("pod ")?.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
+    let addresses = alias?
+        .strip_prefix("pod ")?
+        .split(' ')
+        .map(|word| word.parse().ok())
+        .collect::<Option<_>>()?;
     Some((name?, addresses))
 }
 
@@ -67,18 +75,30 @@ impl BridgePorts {
     pub fn write(&mut self, ports: &Ports, isolated: &Isolated) -> Result<(), Error> {
         let of = |direction| {
             let mut ports = ports.clone();
-            ports.retain(|_, addresses| addresses.iter().any(|address| isolated.contains(&(direction, *address))));
+            ports.retain(|_, addresses| {
+                addresses
+                    .iter()
+                    .any(|address| isolated.contains(&(direction, *address)))
+            });
             (direction, ports)
         };
         let wanted = BTreeMap::from(Direction::BOTH.map(of));
         let (table, mut batch) = (Table::new(Family::Bridge, TABLE), Batch::default());
-        let (found, is_needed) = (fingerprint(&table, None)?, wanted.values().any(|ports| !ports.is_empty()));
-        if found == self.fingerprint && found.is_some() == is_needed && self.written.as_ref() == Some(&wanted) {
+        let (found, is_needed) = (
+            fingerprint(&table, None)?,
+            wanted.values().any(|ports| !ports.is_empty()),
+        );
+        if found == self.fingerprint
+            && found.is_some() == is_needed
+            && self.written.as_ref() == Some(&wanted)
+        {
             return Ok(());
         }
         if is_needed {
             batch.add_table(&table);
-            wanted.iter().for_each(|(direction, ports)| close(&mut batch, &table, *direction, ports));
+            wanted
+                .iter()
+                .for_each(|(direction, ports)| close(&mut batch, &table, *direction, ports));
         } else if found.is_some() {
             batch.delete_table(&table);
         }
@@ -98,18 +118,35 @@ fn close(batch: &mut Batch, table: &Table, direction: Direction, ports: &Ports) 
     };
     let name = direction.name();
     let isolated = Set::new(format!("isolated-{name}"), &[DataType::Interface]);
-    let own = Set::new(format!("addresses-{name}"), &[DataType::Interface, DataType::Ipv6Address]);
+    let own = Set::new(
+        format!("addresses-{name}"),
+        &[DataType::Interface, DataType::Ipv6Address],
+    );
     for set in [&isolated, &own] {
         batch.add_set(table, set);
         batch.flush_set(table, &set.name);
     }
-    batch.add_elements(table, &isolated, ports.keys().map(|port| Element::new(Data::interface(port))));
-    let pairs = ports.iter().flat_map(|(port, addresses)| addresses.iter().map(move |address| (port, *address)));
+    batch.add_elements(
+        table,
+        &isolated,
+        ports.keys().map(|port| Element::new(Data::interface(port))),
+    );
+    let pairs = ports
+        .iter()
+        .flat_map(|(port, addresses)| addresses.iter().map(move |address| (port, *address)));
     let pairs = pairs.filter(|(_, address)| address.is_ipv6());
-    batch.add_elements(table, &own, pairs.map(|(port, address)| Element::new(Data::interface(port).and(address))));
+    batch.add_elements(
+        table,
+        &own,
+        pairs.map(|(port, address)| Element::new(Data::interface(port).and(address))),
+    );
 
-    // Before br_netfilter, which is at 0, and before the table of Services takes frames off the bridge.
-    batch.add_chain(table, &Chain::filter(name, hook, priority::BRIDGE_DESTINATION_NAT - 10));
+    // Before br_netfilter, which is at 0, and before the table of Services takes frames off the
+    // bridge.
+    batch.add_chain(
+        table,
+        &Chain::filter(name, hook, priority::BRIDGE_DESTINATION_NAT - 10),
+    );
     batch.flush_chain(table, name);
     let ipv6 = || Rule::new().is(meta::PROTOCOL, IpVersion::V6.ether_type());
     let mut passing = vec![
@@ -119,9 +156,15 @@ fn close(batch: &mut Batch, table: &Table, direction: Direction, ports: &Ports) 
         ipv6().neighbor_discovery(),
     ];
     if direction == Direction::Egress {
-        let report = |kind| ipv6().is(meta::L4PROTO, libc::IPPROTO_ICMPV6 as u8).is(icmp::TYPE, kind);
+        let report = |kind| {
+            ipv6()
+                .is(meta::L4PROTO, libc::IPPROTO_ICMPV6 as u8)
+                .is(icmp::TYPE, kind)
+        };
         passing.extend(LISTENER_REPORTS.map(report));
     }
-    passing.into_iter().for_each(|rule| batch.add_rule(table, name, &rule.verdict(Verdict::Accept)));
+    passing
+        .into_iter()
+        .for_each(|rule| batch.add_rule(table, name, &rule.verdict(Verdict::Accept)));
     batch.add_rule(table, name, &Rule::new().verdict(Verdict::Drop));
 }

@@ -1,4 +1,5 @@
-//! The pods and namespaces that policies speak of, as the watches and the node's agent tell of them.
+//! The pods and namespaces that policies speak of, as the watches and the node's agent tell of
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -14,7 +15,8 @@ pub struct Cluster {
     pods: BTreeMap<ObjectKey, Arc<Pod>>,
     /// The pods of this node.
     local: BTreeSet<ObjectKey>,
-    /// Addresses that the agent has given to pods of this node, until the API server shows them too.
+    /// Addresses that the agent has given to pods of this node, until the API server shows them
+    /// too.
     announced: HashMap<ObjectKey, Vec<IpAddr>>,
     namespaces: HashMap<Box<str>, LabelList>,
 }
@@ -36,7 +38,10 @@ impl Cluster {
 
     /// As the API server shows it. Gives the pod as it counts from now, and as it did before.
     pub fn put_pod(&mut self, mut pod: Arc<Pod>) -> (Arc<Pod>, Option<Arc<Pod>>) {
-        let is_another = self.pods.get(&pod.key).is_some_and(|known| known.uid != pod.uid);
+        let is_another = self
+            .pods
+            .get(&pod.key)
+            .is_some_and(|known| known.uid != pod.uid);
         if pod.ended || is_another || self.announced.get(&pod.key) == Some(&pod.addresses) {
             self.announced.remove(&pod.key);
         }
@@ -46,14 +51,19 @@ impl Cluster {
         self.insert(pod)
     }
 
-    /// As the agent has made it, which the API server may not show yet. `None` while nothing is known of the pod.
+    /// As the agent has made it, which the API server may not show yet. `None` while nothing is
+    /// known of the pod.
     pub fn announce(
         &mut self,
         key: &ObjectKey,
         uid: &str,
         addresses: &[IpAddr],
     ) -> Option<(Arc<Pod>, Option<Arc<Pod>>)> {
-        let mut pod = self.pods.get(key).filter(|known| *known.uid == *uid)?.clone();
+        let mut pod = self
+            .pods
+            .get(key)
+            .filter(|known| *known.uid == *uid)?
+            .clone();
         if pod.addresses != addresses {
             self.announced.insert(key.clone(), addresses.to_vec());
             Arc::make_mut(&mut pod).addresses = addresses.to_vec();
@@ -93,7 +103,9 @@ impl Cluster {
 
     pub fn pods_of<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<Pod>> {
         let range = self.pods.range(ObjectKey::new(namespace, "")..);
-        range.take_while(move |(key, _)| *key.namespace == *namespace).map(|(_, pod)| pod)
+        range
+            .take_while(move |(key, _)| *key.namespace == *namespace)
+            .map(|(_, pod)| pod)
     }
 
     /// Returns the pod that has each address on this node. An address may already belong to a new

@@ -22,14 +22,16 @@ use super::policy::Policy;
 use super::ruleset::Ruleset;
 use crate::context::Context;
 
-/// How often the kernel is asked whether anything in nftables has changed, which is one short message.
+/// How often the kernel is asked whether anything in nftables has changed, which is one short
+/// message.
 const POLL: Duration = Duration::from_secs(2);
 /// How often the tables and the bridge's ports are checked in any case.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// How soon the kernel gets again what it refused.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Enforces the cluster's policies on this node until the process stops. The rules outlive the process.
+/// Enforces the cluster's policies on this node until the process stops. The rules outlive the
+/// process.
 pub async fn enforce(context: Context) -> Result<(), BoxError> {
     // On a thread that may wait for the kernel.
     keelson_process::spawn(async move {
@@ -42,15 +44,25 @@ async fn enforce_anew(context: Context) -> Result<(), BoxError> {
     let gate = Gate::open(&context.options.runtime_dir)?;
     let kernels = IpVersion::BOTH.map(|version| Kernel::new(version, &context.options.cluster_dns));
     let (ports, isolated) = (BridgePorts::default(), Isolated::new());
-    Enforcer { context, gate, kernels, ports, isolated, are_ports_stale: true, waiting: Vec::new(), generation: None }
-        .run()
-        .await
+    Enforcer {
+        context,
+        gate,
+        kernels,
+        ports,
+        isolated,
+        are_ports_stale: true,
+        waiting: Vec::new(),
+        generation: None,
+    }
+    .run()
+    .await
 }
 
 struct Enforcer {
     context: Context,
     gate: Gate,
-    /// For [`IpVersion::BOTH`]. Pods' addresses say which of them has rules, so no flag can leave a family open.
+    /// For [`IpVersion::BOTH`]. Pods' addresses say which of them has rules, so no flag can leave a
+    /// family open.
     kernels: [Kernel; 2],
     ports: BridgePorts,
     isolated: Isolated,
@@ -80,8 +92,11 @@ enum Ending {
 
 impl Enforcer {
     async fn run(mut self) -> Result<(), BoxError> {
-        let policies: Informer<NetworkPolicy> =
-            Informer::start(&self.context.client, InformerOptions::default(), &self.context.process.shutdown);
+        let policies: Informer<NetworkPolicy> = Informer::start(
+            &self.context.client,
+            InformerOptions::default(),
+            &self.context.process.shutdown,
+        );
         if !policies.synced().await {
             return Ok(());
         }
@@ -90,9 +105,20 @@ impl Enforcer {
                 return Ok(());
             }
             let api = self.context.client.resource::<Pod>(&Pod::resource(), "");
-            let pods = Informer::start_on(api, InformerOptions::default(), &self.context.process.shutdown);
-            let api = self.context.client.resource::<Gateway>(&Gateway::resource(), "");
-            let gateways = Informer::start_on(api, InformerOptions::default(), &self.context.process.shutdown);
+            let pods = Informer::start_on(
+                api,
+                InformerOptions::default(),
+                &self.context.process.shutdown,
+            );
+            let api = self
+                .context
+                .client
+                .resource::<Gateway>(&Gateway::resource(), "");
+            let gateways = Informer::start_on(
+                api,
+                InformerOptions::default(),
+                &self.context.process.shutdown,
+            );
             let namespaces = &self.context.namespaces;
             if !pods.synced().await || !gateways.synced().await || !namespaces.synced().await {
                 return Ok(());
@@ -109,7 +135,8 @@ impl Enforcer {
         }
     }
 
-    /// Leaves nothing in the kernel and no pod waiting until there is a policy. False when the process stops before.
+    /// Leaves nothing in the kernel and no pod waiting until there is a policy. False when the
+    /// process stops before.
     async fn rest(&mut self, policies: &Informer<NetworkPolicy>) -> Result<bool, BoxError> {
         let mut changes = policies.subscribe();
         let mut is_clear = self.write(Default::default());
@@ -177,12 +204,18 @@ impl Enforcer {
     /// Tells the planner of the addresses of waiting pods. Returns those that it knows.
     fn announce(&mut self, planner: &mut Planner) -> Vec<Request> {
         self.waiting.retain(|request| !request.response.is_closed());
-        let is_known = |request: &mut Request| planner.announce(&request.pod, &request.uid, &request.addresses);
+        let is_known = |request: &mut Request| {
+            planner.announce(&request.pod, &request.uid, &request.addresses)
+        };
         self.waiting.extract_if(.., is_known).collect()
     }
 
     fn write(&mut self, rulesets: [Ruleset; 2]) -> bool {
-        let isolated: Isolated = rulesets.iter().flat_map(|ruleset| &ruleset.isolated).copied().collect();
+        let isolated: Isolated = rulesets
+            .iter()
+            .flat_map(|ruleset| &ruleset.isolated)
+            .copied()
+            .collect();
         self.are_ports_stale |= isolated != self.isolated;
         self.isolated = isolated;
         let mut in_force = true;
@@ -195,13 +228,18 @@ impl Enforcer {
         in_force
     }
 
-    /// No pod waits for a kernel that has no nftables for bridges: the rest of its policies holds there.
+    /// No pod waits for a kernel that has no nftables for bridges: the rest of its policies holds
+    /// there.
     async fn close_ports(&mut self) {
         if !std::mem::take(&mut self.are_ports_stale) {
             return;
         }
         let closed = async {
-            let ports = if self.isolated.is_empty() { Ports::new() } else { bridge_ports::read().await? };
+            let ports = if self.isolated.is_empty() {
+                Ports::new()
+            } else {
+                bridge_ports::read().await?
+            };
             Ok::<_, BoxError>(block_in_place(|| self.ports.write(&ports, &self.isolated))?)
         };
         if let Err(error) = closed.await {
@@ -211,9 +249,14 @@ impl Enforcer {
 
     fn is_intact(&mut self) -> bool {
         self.are_ports_stale |= !block_in_place(|| self.ports.is_intact()).unwrap_or(true);
-        let is_intact = self.kernels.iter().all(|kernel| block_in_place(|| kernel.is_intact()).unwrap_or(true));
+        let is_intact = self
+            .kernels
+            .iter()
+            .all(|kernel| block_in_place(|| kernel.is_intact()).unwrap_or(true));
         if !is_intact {
-            tracing::warn!("another process removed or replaced the NetworkPolicy rules, restoring them");
+            tracing::warn!(
+                "another process removed or replaced the NetworkPolicy rules, restoring them"
+            );
             self.kernels.iter_mut().for_each(Kernel::forget);
         }
         is_intact
@@ -230,7 +273,8 @@ async fn nftables_change(seen: &mut Option<u32>) {
 }
 
 impl Sources {
-    /// Waits for a change, and takes whatever else is there: many changes are one difference for the kernel.
+    /// Waits for a change, and takes whatever else is there: many changes are one difference for
+    /// the kernel.
     async fn change(&mut self, planner: &mut Planner) -> Result<(), Ending> {
         tokio::select! {
             batch = self.policies.batch() => take(batch, planner, put_policy, Planner::remove_policy)?,
@@ -242,10 +286,30 @@ impl Sources {
     }
 
     fn take_ready(&mut self, planner: &mut Planner) -> Result<(), Ending> {
-        take(Some(self.namespaces.take_ready()), planner, put_namespace, remove_namespace)?;
-        take(Some(self.pods.take_ready()), planner, Planner::put_pod, Planner::remove_pod)?;
-        take(Some(self.gateways.take_ready()), planner, put_gateway, Planner::remove_pod)?;
-        take(Some(self.policies.take_ready()), planner, put_policy, Planner::remove_policy)
+        take(
+            Some(self.namespaces.take_ready()),
+            planner,
+            put_namespace,
+            remove_namespace,
+        )?;
+        take(
+            Some(self.pods.take_ready()),
+            planner,
+            Planner::put_pod,
+            Planner::remove_pod,
+        )?;
+        take(
+            Some(self.gateways.take_ready()),
+            planner,
+            put_gateway,
+            Planner::remove_pod,
+        )?;
+        take(
+            Some(self.policies.take_ready()),
+            planner,
+            put_policy,
+            Planner::remove_policy,
+        )
     }
 }
 
@@ -274,7 +338,10 @@ fn put_gateway(planner: &mut Planner, gateway: Arc<Gateway>) {
 }
 
 fn put_namespace(planner: &mut Planner, namespace: Arc<Namespace>) {
-    planner.put_namespace(&namespace.key().name, Some(namespace.metadata.labels.clone().into()));
+    planner.put_namespace(
+        &namespace.key().name,
+        Some(namespace.metadata.labels.clone().into()),
+    );
 }
 
 fn remove_namespace(planner: &mut Planner, key: &ObjectKey) {

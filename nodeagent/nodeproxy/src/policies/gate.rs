@@ -1,8 +1,10 @@
-//! Where the node's agent asks before it starts a pod's containers: the response says that the pod's rules are in force.
+//! Where the node's agent asks before it starts a pod's containers: the response says that the
+//! pod's rules are in force.
 //!
-//! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, gets another in response, `ready`. The socket is
-//! there while there are policies, and while it is not known whether there are any: who finds none need not ask. A file
-//! stands in its place then, so that an agent which learns of a first policy before the proxy does knows that the socket will come.
+//! One line on a socket in the file system, `NAMESPACE/NAME UID ADDRESS…`, gets another in
+//! response, `ready`. The socket is there while there are policies, and while it is not known
+//! whether there are any: who finds none need not ask. A file stands in its place then, so that an
+//! agent which learns of a first policy before the proxy does knows that the socket will come.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -36,7 +38,9 @@ pub struct Request {
 
 /// For a proxy that enforces no policies: no pod waits for it.
 pub fn pass_all(directory: &Path) -> io::Result<()> {
-    [IDLE, SOCKET].iter().try_for_each(|name| remove(&directory.join(name)))
+    [IDLE, SOCKET]
+        .iter()
+        .try_for_each(|name| remove(&directory.join(name)))
 }
 
 pub struct Gate {
@@ -57,7 +61,12 @@ impl Gate {
     /// Opens the gate in a directory of the process' own.
     pub fn open(directory: &Path) -> io::Result<Gate> {
         let (sender, requests) = mpsc::channel(REQUESTS);
-        let mut gate = Gate { path: directory.join(SOCKET), sender, requests, listener: None };
+        let mut gate = Gate {
+            path: directory.join(SOCKET),
+            sender,
+            requests,
+            listener: None,
+        };
         gate.ask_all()?;
         Ok(gate)
     }
@@ -112,7 +121,9 @@ fn remove(path: &Path) -> io::Result<()> {
 async fn listen(listener: &UnixListener, requests: &mpsc::Sender<Request>) {
     let permits = Arc::new(Semaphore::new(REQUESTS));
     loop {
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else {
+            return;
+        };
         match listener.accept().await {
             Ok((stream, _)) => {
                 let requests = requests.clone();
@@ -133,7 +144,10 @@ async fn listen(listener: &UnixListener, requests: &mpsc::Sender<Request>) {
 async fn serve(stream: UnixStream, requests: mpsc::Sender<Request>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut line = String::new();
-    (&mut stream).take(MAX_LINE_LENGTH).read_line(&mut line).await?;
+    (&mut stream)
+        .take(MAX_LINE_LENGTH)
+        .read_line(&mut line)
+        .await?;
     let (response, responded) = oneshot::channel();
     let Some(request) = read(&line, response) else {
         return stream.write_all(b"not NAMESPACE/NAME UID ADDRESS\n").await;
@@ -148,8 +162,15 @@ fn read(line: &str, response: oneshot::Sender<()>) -> Option<Request> {
     let mut words = line.strip_suffix('\n')?.split(' ');
     let (namespace, name) = words.next()?.split_once('/')?;
     let uid = words.next()?.to_owned();
-    let addresses = words.map(|word| word.parse().ok()).collect::<Option<Vec<IpAddr>>>()?;
-    Some(Request { pod: ObjectKey::new(namespace, name), uid, addresses, response })
+    let addresses = words
+        .map(|word| word.parse().ok())
+        .collect::<Option<Vec<IpAddr>>>()?;
+    Some(Request {
+        pod: ObjectKey::new(namespace, name),
+        uid,
+        addresses,
+        response,
+    })
 }
 
 #[cfg(test)]
@@ -171,17 +192,31 @@ mod tests {
         let response = ask(directory.path(), "x/a uid 10.0.0.1\n");
         let responding = async {
             let request = gate.next().await;
-            assert_eq!((request.pod.to_string().as_str(), request.uid.as_str()), ("x/a", "uid"));
+            assert_eq!(
+                (request.pod.to_string().as_str(), request.uid.as_str()),
+                ("x/a", "uid")
+            );
             assert_eq!(request.addresses, [IpAddr::from([10, 0, 0, 1])]);
             request.response.send(()).expect("it waits");
         };
-        assert_eq!(tokio::join!(response, responding).0.expect("a response"), "ready\n");
+        assert_eq!(
+            tokio::join!(response, responding).0.expect("a response"),
+            "ready\n"
+        );
         for nonsense in ["", "x a\n", "x/a uid 1.2.3\n", "x/a uid 10.0.0.1"] {
-            let mut stream = UnixStream::connect(directory.path().join(SOCKET)).await.expect("a socket");
-            stream.write_all(nonsense.as_bytes()).await.expect("written");
+            let mut stream = UnixStream::connect(directory.path().join(SOCKET))
+                .await
+                .expect("a socket");
+            stream
+                .write_all(nonsense.as_bytes())
+                .await
+                .expect("written");
             stream.shutdown().await.expect("shut");
             let mut response = String::new();
-            stream.read_to_string(&mut response).await.expect("a response");
+            stream
+                .read_to_string(&mut response)
+                .await
+                .expect("a response");
             assert!(response.starts_with("not "), "{nonsense:?}: {response:?}");
         }
     }
@@ -191,11 +226,16 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let mut gate = Gate::open(directory.path()).expect("a gate");
         gate.pass_all().expect("removed");
-        let refused = ask(directory.path(), "x/a uid\n").await.expect_err("no socket");
+        let refused = ask(directory.path(), "x/a uid\n")
+            .await
+            .expect_err("no socket");
         assert_eq!(refused.kind(), io::ErrorKind::NotFound);
         gate.ask_all().expect("a gate");
         drop(gate);
         tokio::task::yield_now().await;
-        assert!(directory.path().join(SOCKET).exists(), "pods wait for the next process");
+        assert!(
+            directory.path().join(SOCKET).exists(),
+            "pods wait for the next process"
+        );
     }
 }

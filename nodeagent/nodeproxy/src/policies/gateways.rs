@@ -1,7 +1,8 @@
-//! The gateway of each node, as a pod that policies can select: in `kube-system`, with the label `k8s-app: keelson-gateway`.
+//! The gateway of each node, as a pod that policies can select: in `kube-system`, with the label
+//! `k8s-app: keelson-gateway`.
 //!
-//! A gateway connects from the first address of its node's range, and marks its packets. Without the mark, what it sends to the
-//! node's own pods would pass as the node's own, like a probe.
+//! A gateway connects from the first address of its node's range, and marks its packets. Without
+//! the mark, what it sends to the node's own pods would pass as the node's own, like a probe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,16 +53,32 @@ struct Spec {
 impl From<Node> for Gateway {
     fn from(Node { metadata, spec }: Node) -> Gateway {
         // A Node has the annotation while its gateway has something to serve.
-        let is_active = metadata.annotations.is_some_and(|all| all.contains_key(GATEWAY_PORTS));
-        let ranges =
-            spec.pod_cidrs.iter().flatten().filter(|_| is_active).filter_map(|range| range.parse::<IpNet>().ok());
-        let mut pod =
-            Pod::name_server(ranges.filter_map(|range| range.hosts().find(|it| *it != range.network())).collect());
+        let is_active = metadata
+            .annotations
+            .is_some_and(|all| all.contains_key(GATEWAY_PORTS));
+        let ranges = spec
+            .pod_cidrs
+            .iter()
+            .flatten()
+            .filter(|_| is_active)
+            .filter_map(|range| range.parse::<IpNet>().ok());
+        let mut pod = Pod::name_server(
+            ranges
+                .filter_map(|range| range.hosts().find(|it| *it != range.network()))
+                .collect(),
+        );
         // No real pod has a colon in its name.
         pod.key.name = format!("gateway:{}", metadata.name).into();
-        pod.labels = Some(BTreeMap::from([("k8s-app".to_owned(), "keelson-gateway".to_owned())])).into();
+        pod.labels = Some(BTreeMap::from([(
+            "k8s-app".to_owned(),
+            "keelson-gateway".to_owned(),
+        )]))
+        .into();
         pod.ports.clear();
-        Gateway { pod: Arc::new(pod), resource_version: metadata.resource_version }
+        Gateway {
+            pod: Arc::new(pod),
+            resource_version: metadata.resource_version,
+        }
     }
 }
 

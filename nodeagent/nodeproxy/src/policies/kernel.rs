@@ -1,8 +1,9 @@
 //! The ruleset in nftables: written whole once, and as differences from then on.
 //!
-//! Each IP family has a table that filters what the node forwards. Packets between two pods on one bridge come there too if the kernel
-//! has br_netfilter and it is switched on for the family. Where it is not, a second table filters them on the bridge itself.
-//! While no pod is isolated there is no table at all.
+//! Each IP family has a table that filters what the node forwards. Packets between two pods on one
+//! bridge come there too if the kernel has br_netfilter and it is switched on for the family. Where
+//! it is not, a second table filters them on the bridge itself. While no pod is isolated there is
+//! no table at all.
 
 use std::net::IpAddr;
 
@@ -37,16 +38,32 @@ struct Written {
 
 impl Kernel {
     pub fn new(version: IpVersion, name_servers: &[IpAddr]) -> Kernel {
-        let name_servers = name_servers.iter().copied().filter(|address| version.has(*address)).collect();
-        Kernel { version, name_servers, written: None }
+        let name_servers = name_servers
+            .iter()
+            .copied()
+            .filter(|address| version.has(*address))
+            .collect();
+        Kernel {
+            version,
+            name_servers,
+            written: None,
+        }
     }
 
     /// Makes the kernel's rules these, all at once. Blocks for as long as the kernel takes.
     pub fn write(&mut self, ruleset: Ruleset) -> Result<(), Error> {
-        if ruleset.is_empty() && self.written.as_ref().is_some_and(|written| written.ruleset.is_empty()) {
+        if ruleset.is_empty()
+            && self
+                .written
+                .as_ref()
+                .is_some_and(|written| written.ruleset.is_empty())
+        {
             return Ok(());
         }
-        if let Some(written) = self.written.take_if(|written| !written.ruleset.is_empty() && !ruleset.is_empty()) {
+        if let Some(written) = self
+            .written
+            .take_if(|written| !written.ruleset.is_empty() && !ruleset.is_empty())
+        {
             let mut batch = Batch::default();
             for table in &written.tables {
                 write_difference(&mut batch, table, self.version, &written.ruleset, &ruleset);
@@ -60,13 +77,20 @@ impl Kernel {
             }
         }
         let tables = self.write_whole(&ruleset)?;
-        self.written = Some(Written { ruleset, tables, fingerprints: self.fingerprints()? });
+        self.written = Some(Written {
+            ruleset,
+            tables,
+            fingerprints: self.fingerprints()?,
+        });
         Ok(())
     }
 
-    /// Whether the tables are still those that were written: others may clear all of nftables, or load a saved ruleset.
+    /// Whether the tables are still those that were written: others may clear all of nftables, or
+    /// load a saved ruleset.
     pub fn is_intact(&self) -> Result<bool, Error> {
-        let Some(written) = &self.written else { return Ok(true) };
+        let Some(written) = &self.written else {
+            return Ok(true);
+        };
         let found = self.fingerprints()?;
         // The tables may have been flushed even before their fingerprints were taken.
         Ok(found == written.fingerprints && found.iter().flatten().count() == written.tables.len())
@@ -74,7 +98,10 @@ impl Kernel {
 
     /// No difference touches the chain that is counted.
     fn fingerprints(&self) -> Result<Vec<Option<Fingerprint>>, Error> {
-        tables_of(self.version).iter().map(|table| dump::fingerprint(table, Some(frame::DROPPED.name))).collect()
+        tables_of(self.version)
+            .iter()
+            .map(|table| dump::fingerprint(table, Some(frame::DROPPED.name)))
+            .collect()
     }
 
     /// To be called when something else than this has changed the tables.
@@ -82,11 +109,14 @@ impl Kernel {
         self.written = None;
     }
 
-    /// One transaction is not enough to replace a table. A packet takes the current generation anew at each base chain, so it could
-    /// pass the new chain before the commit and the old one after it, and find both empty.
+    /// One transaction is not enough to replace a table. A packet takes the current generation anew
+    /// at each base chain, so it could pass the new chain before the commit and the old one after
+    /// it, and find both empty.
     fn write_whole(&self, ruleset: &Ruleset) -> Result<Vec<Table>, Error> {
         let tables = tables_of(self.version);
-        let interim = tables.each_ref().map(|table| Table::new(table.family, INTERIM_TABLE));
+        let interim = tables
+            .each_ref()
+            .map(|table| Table::new(table.family, INTERIM_TABLE));
         let needs_interim = !ruleset.is_empty() && exists(&tables[0])?;
         if needs_interim {
             self.replace(&interim, ruleset)?;
@@ -111,7 +141,13 @@ impl Kernel {
             let is_needed = table.family != Family::Bridge || !self.version.sees_bridged_packets();
             if !ruleset.is_empty() && is_needed {
                 frame::write(&mut batch, table, self.version, &self.name_servers);
-                write_difference(&mut batch, table, self.version, &Ruleset::default(), ruleset);
+                write_difference(
+                    &mut batch,
+                    table,
+                    self.version,
+                    &Ruleset::default(),
+                    ruleset,
+                );
                 written.push(table.clone());
             }
         }
@@ -120,17 +156,26 @@ impl Kernel {
     }
 }
 
-/// Waits for an RCU grace period, after which no packet is left in a hook that it entered before the last commit.
+/// Waits for an RCU grace period, after which no packet is left in a hook that it entered before
+/// the last commit.
 ///
-/// A kernel with `nohz_full` refuses. There a packet would still have to stall across two commits to pass.
+/// A kernel with `nohz_full` refuses. There a packet would still have to stall across two commits
+/// to pass.
 fn wait_for_packets() {
     // SAFETY: the call takes no pointer.
     unsafe { libc::syscall(libc::SYS_membarrier, libc::MEMBARRIER_CMD_GLOBAL, 0, 0) };
 }
 
 pub fn tables_of(version: IpVersion) -> [Table; 2] {
-    let on_bridges = if version == IpVersion::V4 { TABLE } else { BRIDGE_TABLE_OF_IPV6 };
-    [Table::new(version.family(), TABLE), Table::new(Family::Bridge, on_bridges)]
+    let on_bridges = if version == IpVersion::V4 {
+        TABLE
+    } else {
+        BRIDGE_TABLE_OF_IPV6
+    };
+    [
+        Table::new(version.family(), TABLE),
+        Table::new(Family::Bridge, on_bridges),
+    ]
 }
 
 pub fn exists(table: &Table) -> Result<bool, Error> {
@@ -142,8 +187,15 @@ pub fn exists(table: &Table) -> Result<bool, Error> {
     }
 }
 
-/// The order is the kernel's: what is named must be there already, and what goes must not be named any more.
-fn write_difference(batch: &mut Batch, table: &Table, version: IpVersion, old: &Ruleset, new: &Ruleset) {
+/// The order is the kernel's: what is named must be there already, and what goes must not be named
+/// any more.
+fn write_difference(
+    batch: &mut Batch,
+    table: &Table,
+    version: IpVersion,
+    old: &Ruleset,
+    new: &Ruleset,
+) {
     for (name, set) in &new.sets {
         let known = old.sets.get(name);
         if known.is_none() {
@@ -151,7 +203,11 @@ fn write_difference(batch: &mut Batch, table: &Table, version: IpVersion, old: &
         }
         write_members(batch, table, version, name, known, set);
     }
-    for chain in new.chains.keys().filter(|chain| !old.chains.contains_key(*chain)) {
+    for chain in new
+        .chains
+        .keys()
+        .filter(|chain| !old.chains.contains_key(*chain))
+    {
         batch.add_chain(table, &keelson_nftables::Chain::regular(chain.clone()));
     }
     for (chain, rules) in &new.chains {
@@ -168,28 +224,52 @@ fn write_difference(batch: &mut Batch, table: &Table, version: IpVersion, old: &
     for direction in Direction::BOTH {
         let map = frame::isolated(version, direction);
         let of = |from: &Ruleset, without: &Ruleset| -> Vec<Element> {
-            let only = from.isolated.difference(&without.isolated).filter(|(known, _)| *known == direction);
-            only.map(|(_, address)| Element::new(*address).verdict(Verdict::goto(chain_of(direction, *address))))
-                .collect()
+            let only = from
+                .isolated
+                .difference(&without.isolated)
+                .filter(|(known, _)| *known == direction);
+            only.map(|(_, address)| {
+                Element::new(*address).verdict(Verdict::goto(chain_of(direction, *address)))
+            })
+            .collect()
         };
         batch.delete_elements(table, &map, of(old, new));
         batch.add_elements(table, &map, of(new, old));
     }
-    let gone: Vec<&String> = old.chains.keys().filter(|chain| !new.chains.contains_key(*chain)).collect();
+    let gone: Vec<&String> = old
+        .chains
+        .keys()
+        .filter(|chain| !new.chains.contains_key(*chain))
+        .collect();
     // They may lead to one another.
-    gone.iter().for_each(|chain| batch.flush_chain(table, chain));
-    gone.iter().for_each(|chain| batch.delete_chain(table, chain));
+    gone.iter()
+        .for_each(|chain| batch.flush_chain(table, chain));
+    gone.iter()
+        .for_each(|chain| batch.delete_chain(table, chain));
     for name in old.sets.keys().filter(|name| !new.sets.contains_key(*name)) {
         batch.delete_set(table, name);
     }
 }
 
-fn write_members(batch: &mut Batch, table: &Table, version: IpVersion, name: &str, old: Option<&Set>, new: &Set) {
+fn write_members(
+    batch: &mut Batch,
+    table: &Table,
+    version: IpVersion,
+    name: &str,
+    old: Option<&Set>,
+    new: &Set,
+) {
     let set = translate::set(version, name, new);
     let Some(members) = new.members() else {
         // Ranges never change: another block is another set.
         if let (None, Set::Ranges(ranges)) = (old, new) {
-            batch.add_elements(table, &set, ranges.iter().map(|(first, last)| Element::range(*first, *last)));
+            batch.add_elements(
+                table,
+                &set,
+                ranges
+                    .iter()
+                    .map(|(first, last)| Element::range(*first, *last)),
+            );
         }
         return;
     };
@@ -197,7 +277,9 @@ fn write_members(batch: &mut Batch, table: &Table, version: IpVersion, name: &st
     let known = old.and_then(Set::members).unwrap_or(&none);
     let element = |member: &Member| match *member {
         Member::Address(address) => Element::new(address),
-        Member::Endpoint(address, protocol, port) => Element::new((address, protocol.number(), port)),
+        Member::Endpoint(address, protocol, port) => {
+            Element::new((address, protocol.number(), port))
+        }
     };
     let (mut added, mut removed) = (Vec::new(), Vec::new());
     for difference in known.diff(members) {

@@ -15,7 +15,8 @@ use super::ruleset::{Member, Members, Set};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Source {
     Peer(Peer),
-    /// Pods that have a port of this name: only those of this node where the traffic can go nowhere else.
+    /// Pods that have a port of this name: only those of this node where the traffic can go nowhere
+    /// else.
     NamedPort {
         protocol: Protocol,
         name: Arc<str>,
@@ -38,7 +39,11 @@ pub struct SharedSets {
 
 impl SharedSets {
     pub fn new(version: IpVersion) -> SharedSets {
-        SharedSets { version, followed: HashMap::new(), number: 0 }
+        SharedSets {
+            version,
+            followed: HashMap::new(),
+            number: 0,
+        }
     }
 
     /// The name of the set that is made of `source`. A new one is filled with what there is.
@@ -60,7 +65,13 @@ impl SharedSets {
             }
         }
         let name: Arc<str> = format!("{kind}-{}", self.number).into();
-        self.followed.insert(source.clone(), Followed { name: name.clone(), set });
+        self.followed.insert(
+            source.clone(),
+            Followed {
+                name: name.clone(),
+                set,
+            },
+        );
         name
     }
 
@@ -68,12 +79,16 @@ impl SharedSets {
         let Some(pod) = new.or(old) else { return };
         let labels = cluster.labels(&pod.key.namespace);
         for (source, followed) in &mut self.followed {
-            let Some(members) = followed.set.members_mut() else { continue };
+            let Some(members) = followed.set.members_mut() else {
+                continue;
+            };
             if !source.takes_namespace(&pod.key.namespace, labels) {
                 continue;
             }
-            let [before, after] =
-                [old, new].map(|pod| pod.map(|pod| source.members(pod, self.version, cluster)).unwrap_or_default());
+            let [before, after] = [old, new].map(|pod| {
+                pod.map(|pod| source.members(pod, self.version, cluster))
+                    .unwrap_or_default()
+            });
             if before != after {
                 add(members, &after);
                 remove(members, &before);
@@ -85,8 +100,13 @@ impl SharedSets {
     pub fn change_namespace(&mut self, name: &str, old: Option<&LabelList>, cluster: &Cluster) {
         let new = cluster.labels(name);
         for (source, followed) in &mut self.followed {
-            let Some(members) = followed.set.members_mut() else { continue };
-            let change = match (source.takes_namespace(name, old), source.takes_namespace(name, new)) {
+            let Some(members) = followed.set.members_mut() else {
+                continue;
+            };
+            let change = match (
+                source.takes_namespace(name, old),
+                source.takes_namespace(name, new),
+            ) {
                 (false, true) => add,
                 (true, false) => remove,
                 _ => continue,
@@ -99,22 +119,29 @@ impl SharedSets {
 
     /// Forgets the sets that no rule uses any more.
     pub fn keep(&mut self, used: &HashSet<Arc<str>>) {
-        self.followed.retain(|_, followed| used.contains(&followed.name));
+        self.followed
+            .retain(|_, followed| used.contains(&followed.name));
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Set)> {
-        self.followed.values().map(|followed| (&followed.name, &followed.set))
+        self.followed
+            .values()
+            .map(|followed| (&followed.name, &followed.set))
     }
 }
 
 impl Source {
     fn takes_namespace(&self, name: &str, labels: Option<&LabelList>) -> bool {
         match self {
-            Source::Peer(Peer::Pods { namespaces: Namespaces::One(own), .. }) => **own == *name,
+            Source::Peer(Peer::Pods {
+                namespaces: Namespaces::One(own),
+                ..
+            }) => **own == *name,
             // A namespace that is not known yet matches no selector.
-            Source::Peer(Peer::Pods { namespaces: Namespaces::Selected(selector), .. }) => {
-                labels.is_some_and(|labels| selector.matches(labels))
-            }
+            Source::Peer(Peer::Pods {
+                namespaces: Namespaces::Selected(selector),
+                ..
+            }) => labels.is_some_and(|labels| selector.matches(labels)),
             Source::Peer(Peer::Block(_)) => false,
             Source::NamedPort { .. } => true,
         }
@@ -126,10 +153,18 @@ impl Source {
             Source::Peer(Peer::Pods { pods, .. }) if pods.matches(&pod.labels) => {
                 pod.addresses_of(version).map(Member::Address).collect()
             }
-            Source::NamedPort { protocol, name, local } if !local || cluster.is_local(pod) => {
-                let ports = pod.ports.iter().filter(|port| port.protocol == *protocol && *port.name == **name);
+            Source::NamedPort {
+                protocol,
+                name,
+                local,
+            } if !local || cluster.is_local(pod) => {
+                let ports = pod
+                    .ports
+                    .iter()
+                    .filter(|port| port.protocol == *protocol && *port.name == **name);
                 let endpoints = ports.flat_map(|port| {
-                    pod.addresses_of(version).map(|ip| Member::Endpoint(ip, port.protocol, port.number))
+                    pod.addresses_of(version)
+                        .map(|ip| Member::Endpoint(ip, port.protocol, port.number))
                 });
                 endpoints.collect()
             }
@@ -139,7 +174,11 @@ impl Source {
 }
 
 fn ranges(block: &Block, version: IpVersion) -> Vec<(IpAddr, IpAddr)> {
-    if version.has(block.cidr.addr()) { block.ranges() } else { Vec::new() }
+    if version.has(block.cidr.addr()) {
+        block.ranges()
+    } else {
+        Vec::new()
+    }
 }
 
 fn add(members: &mut Members, more: &[Member]) {

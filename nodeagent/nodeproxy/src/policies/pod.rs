@@ -19,7 +19,8 @@ pub struct Pod {
     pub labels: LabelList,
     /// Empty while it is not bound.
     pub node: Box<str>,
-    /// None for pods that have ended, and for those that share their node's: no policy applies to them.
+    /// None for pods that have ended, and for those that share their node's: no policy applies to
+    /// them.
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<NamedPort>,
     pub ended: bool,
@@ -39,13 +40,22 @@ pub struct LabelList(Box<[(Box<str>, Box<str>)]>);
 
 impl Labels for LabelList {
     fn label(&self, key: &str) -> Option<&str> {
-        self.0.iter().find(|(known, _)| **known == *key).map(|(_, value)| &**value)
+        self.0
+            .iter()
+            .find(|(known, _)| **known == *key)
+            .map(|(_, value)| &**value)
     }
 }
 
 impl From<Option<BTreeMap<String, String>>> for LabelList {
     fn from(labels: Option<BTreeMap<String, String>>) -> LabelList {
-        LabelList(labels.into_iter().flatten().map(|(key, value)| (key.into(), value.into())).collect())
+        LabelList(
+            labels
+                .into_iter()
+                .flatten()
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect(),
+        )
     }
 }
 
@@ -55,7 +65,10 @@ impl Pod {
     }
 
     pub fn addresses_of(&self, version: IpVersion) -> impl Iterator<Item = IpAddr> {
-        self.addresses.iter().copied().filter(move |address| version.has(*address))
+        self.addresses
+            .iter()
+            .copied()
+            .filter(move |address| version.has(*address))
     }
 
     /// Whether it is the same to all rules: most changes of a pod are.
@@ -72,7 +85,11 @@ impl Pod {
     /// The node's own name server, as a policy that admits the cluster's DNS would select it.
     pub fn name_server(addresses: Vec<IpAddr>) -> Pod {
         let labels = BTreeMap::from([("k8s-app".to_owned(), "kube-dns".to_owned())]);
-        let port = |name: &str, protocol| NamedPort { name: name.into(), protocol, number: 53 };
+        let port = |name: &str, protocol| NamedPort {
+            name: name.into(),
+            protocol,
+            number: 53,
+        };
         Pod {
             key: ObjectKey::new("kube-system", ""),
             uid: Box::default(),
@@ -161,7 +178,13 @@ struct PodIp {
 }
 
 impl From<PodObject> for Pod {
-    fn from(PodObject { metadata, spec, status }: PodObject) -> Pod {
+    fn from(
+        PodObject {
+            metadata,
+            spec,
+            status,
+        }: PodObject,
+    ) -> Pod {
         let host_network = spec.host_network.unwrap_or(false);
         let ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let listed = status.pod_ips.into_iter().flatten().map(|one| one.ip);
@@ -172,7 +195,11 @@ impl From<PodObject> for Pod {
         if host_network || ended {
             addresses = Vec::new();
         }
-        let containers = spec.containers.into_iter().flatten().chain(spec.init_containers.into_iter().flatten());
+        let containers = spec
+            .containers
+            .into_iter()
+            .flatten()
+            .chain(spec.init_containers.into_iter().flatten());
         let ports = containers.flat_map(|container| container.ports.into_iter().flatten());
         Pod {
             key: ObjectKey::new(&metadata.namespace, &metadata.name),
@@ -191,7 +218,11 @@ impl From<PodObject> for Pod {
 fn named_port(port: ContainerPort) -> Option<NamedPort> {
     let name = port.name.filter(|name| !name.is_empty())?;
     let number = u16::try_from(port.container_port).ok()?;
-    Some(NamedPort { name: name.into(), protocol: Protocol::parse(port.protocol.as_deref())?, number })
+    Some(NamedPort {
+        name: name.into(),
+        protocol: Protocol::parse(port.protocol.as_deref())?,
+        number,
+    })
 }
 
 #[cfg(test)]
@@ -212,20 +243,38 @@ mod tests {
             "status": {"phase": "Running", "podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}, {"ip": "fd00::1"}]},
         }))
         .expect("a pod");
-        assert_eq!((pod.key.to_string().as_str(), &*pod.uid, &*pod.node), ("x/a", "u", "n"));
+        assert_eq!(
+            (pod.key.to_string().as_str(), &*pod.uid, &*pod.node),
+            ("x/a", "u", "n")
+        );
         assert_eq!(pod.addresses.len(), 2);
         assert_eq!(pod.labels.label("app"), Some("web"));
-        let ports: Vec<_> = pod.ports.iter().map(|port| (&*port.name, port.protocol, port.number)).collect();
-        assert_eq!(ports, [("http", Protocol::Tcp, 80), ("dns", Protocol::Udp, 53)]);
+        let ports: Vec<_> = pod
+            .ports
+            .iter()
+            .map(|port| (&*port.name, port.protocol, port.number))
+            .collect();
+        assert_eq!(
+            ports,
+            [("http", Protocol::Tcp, 80), ("dns", Protocol::Udp, 53)]
+        );
     }
 
     #[test]
     fn addresses_that_are_not_the_pods_own_are_left_out() {
-        let read = |object| serde_json::from_value::<Pod>(object).expect("a pod").addresses.len();
+        let read = |object| {
+            serde_json::from_value::<Pod>(object)
+                .expect("a pod")
+                .addresses
+                .len()
+        };
         let status = |phase: &str| json!({"phase": phase, "podIP": "10.0.0.1"});
         assert_eq!(read(json!({"status": status("Running")})), 1);
         assert_eq!(read(json!({"status": status("Succeeded")})), 0);
-        assert_eq!(read(json!({"status": status("Running"), "spec": {"hostNetwork": true}})), 0);
+        assert_eq!(
+            read(json!({"status": status("Running"), "spec": {"hostNetwork": true}})),
+            0
+        );
         assert_eq!(read(json!({})), 0);
     }
 }

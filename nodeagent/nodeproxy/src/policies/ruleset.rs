@@ -1,6 +1,7 @@
 //! What the kernel is to hold for one IP family: the difference of two of these is what is written.
 //!
-//! [`Rule`] reads as `nft list` shows it, but for the family, which is how tests and people read it.
+//! [`Rule`] reads as `nft list` shows it, but for the family, which is how tests and people read
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -57,8 +58,8 @@ impl Set {
     }
 }
 
-/// Each with the number of pods that it comes from. A copy shares all that is alike, so that a difference is found
-/// without reading the rest.
+/// Each with the number of pods that it comes from. A copy shares all that is alike, so that a
+/// difference is found without reading the rest.
 pub type Members = OrdMap<Member, u32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,7 +126,9 @@ impl fmt::Display for Match {
             Match::Ports(protocol, first, last) if first == last => {
                 write!(formatter, "{} dport {first}", keyword(protocol))
             }
-            Match::Ports(protocol, first, last) => write!(formatter, "{} dport {first}-{last}", keyword(protocol)),
+            Match::Ports(protocol, first, last) => {
+                write!(formatter, "{} dport {first}-{last}", keyword(protocol))
+            }
             Match::EndpointIn(set) => write!(formatter, "daddr . meta l4proto . th dport @{set}"),
         }
     }

@@ -16,7 +16,12 @@ pub fn set(version: IpVersion, name: &str, set: &Set) -> keelson_nftables::Set {
 }
 
 pub fn rule(family: Family, version: IpVersion, rule: &Rule) -> keelson_nftables::Rule {
-    let matches = rule.matches.iter().fold(new_rule(family, version), |rule, one| matching(version, rule, one));
+    let matches = rule
+        .matches
+        .iter()
+        .fold(new_rule(family, version), |rule, one| {
+            matching(version, rule, one)
+        });
     matches.verdict(match &rule.verdict {
         Verdict::Accept => Outcome::Accept,
         Verdict::Drop => Outcome::goto(DROPPED.name),
@@ -24,7 +29,11 @@ pub fn rule(family: Family, version: IpVersion, rule: &Rule) -> keelson_nftables
     })
 }
 
-fn matching(version: IpVersion, rule: keelson_nftables::Rule, one: &Match) -> keelson_nftables::Rule {
+fn matching(
+    version: IpVersion,
+    rule: keelson_nftables::Rule,
+    one: &Match,
+) -> keelson_nftables::Rule {
     // Rules only refer to a set's name.
     let named = |name: &str| keelson_nftables::Set::new(name.to_owned(), &[]);
     match one {
@@ -33,9 +42,16 @@ fn matching(version: IpVersion, rule: keelson_nftables::Rule, one: &Match) -> ke
         Match::Protocol(protocol) => rule.is(meta::L4PROTO, protocol.number()),
         Match::Ports(protocol, first, last) => {
             let rule = rule.is(meta::L4PROTO, protocol.number());
-            if first == last { rule.is(th::DPORT, *first) } else { rule.between(th::DPORT, *first, *last) }
+            if first == last {
+                rule.is(th::DPORT, *first)
+            } else {
+                rule.between(th::DPORT, *first, *last)
+            }
         }
-        Match::EndpointIn(set) => rule.among(&[version.destination(), meta::L4PROTO, th::DPORT], &named(set)),
+        Match::EndpointIn(set) => rule.among(
+            &[version.destination(), meta::L4PROTO, th::DPORT],
+            &named(set),
+        ),
     }
 }
 

@@ -40,7 +40,12 @@ impl Exposure {
             read_at: None,
             exposed: HashMap::new(),
             has_changed: false,
-            events: EventRecorder::new(&context.client, "kube-proxy", &context.node, &context.process.shutdown),
+            events: EventRecorder::new(
+                &context.client,
+                "kube-proxy",
+                &context.node,
+                &context.process.shutdown,
+            ),
         }
     }
 
@@ -54,7 +59,9 @@ impl Exposure {
         let mut names = Vec::new();
         for event in events {
             match event {
-                Event::Applied { new: node, .. } | Event::Deleted(node) => names.push(node.key().name),
+                Event::Applied { new: node, .. } | Event::Deleted(node) => {
+                    names.push(node.key().name)
+                }
                 Event::Resync => {
                     names.extend(self.guard.nodes.names().cloned());
                     names.extend(nodes.store().iter().map(|(key, _)| key.name.clone()));
@@ -69,7 +76,10 @@ impl Exposure {
     /// Frees the ports that the gateway of this node has given up.
     pub fn follow_gateway(&mut self, own: Option<&Node>) {
         let annotations = own.and_then(|node| node.metadata.annotations.as_ref());
-        self.has_changed |= self.guard.listeners.follow_gateway(annotations, std::time::Instant::now());
+        self.has_changed |= self
+            .guard
+            .listeners
+            .follow_gateway(annotations, std::time::Instant::now());
     }
 
     /// As the node's status lists them.
@@ -79,10 +89,15 @@ impl Exposure {
 
     /// The Services that have to be planned again.
     pub fn take_outdated(&mut self) -> Vec<ObjectKey> {
-        if std::mem::take(&mut self.has_changed) { self.exposed.keys().cloned().collect() } else { Vec::new() }
+        if std::mem::take(&mut self.has_changed) {
+            self.exposed.keys().cloned().collect()
+        } else {
+            Vec::new()
+        }
     }
 
-    /// Resolves when it is time for [`Exposure::read_kernel`]: never, while all Services have cluster IPs only.
+    /// Resolves when it is time for [`Exposure::read_kernel`]: never, while all Services have
+    /// cluster IPs only.
     pub async fn due(&self) {
         match self.read_at.filter(|_| !self.exposed.is_empty()) {
             Some(read_at) => tokio::time::sleep_until(read_at + PERIOD).await,
@@ -91,10 +106,17 @@ impl Exposure {
     }
 
     pub async fn read_kernel(&mut self) {
-        let read = || -> Result<_, BoxError> { Ok((listeners::read()?, guard::local_addresses()?)) };
-        match keelson_process::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into())) {
+        let read =
+            || -> Result<_, BoxError> { Ok((listeners::read()?, guard::local_addresses()?)) };
+        match keelson_process::spawn_blocking(read)
+            .await
+            .unwrap_or_else(|error| Err(error.into()))
+        {
             Ok((present, local)) => {
-                self.has_changed |= self.guard.listeners.update(&present, std::time::Instant::now());
+                self.has_changed |= self
+                    .guard
+                    .listeners
+                    .update(&present, std::time::Instant::now());
                 self.has_changed |= self.guard.local != local;
                 self.guard.local = local;
             }
@@ -103,7 +125,8 @@ impl Exposure {
         self.read_at = Some(Instant::now());
     }
 
-    /// Takes from the plan what the Service may not have. `None` for a Service that wants nothing but cluster IPs.
+    /// Takes from the plan what the Service may not have. `None` for a Service that wants nothing
+    /// but cluster IPs.
     pub async fn filter(&mut self, key: &ObjectKey, plan: &mut Plan) -> Option<BTreeSet<String>> {
         if plan.routes.values().all(|route| route.cluster_ip) {
             self.exposed.remove(key);
@@ -132,7 +155,9 @@ impl Exposure {
 /// Keeps of a Node what the proxy reads.
 pub fn slim(node: &mut Node) {
     if let Some(annotations) = &mut node.metadata.annotations {
-        annotations.retain(|key, _| [keelson_objects::cloud::PROVIDED_IPS, GATEWAY_PORTS].contains(&&**key));
+        annotations.retain(|key, _| {
+            [keelson_objects::cloud::PROVIDED_IPS, GATEWAY_PORTS].contains(&&**key)
+        });
     }
     node.metadata.managed_fields = None;
     node.spec = node.spec.take().map(|spec| NodeSpec {

@@ -70,7 +70,8 @@ impl fmt::Display for Frontend {
 /// What becomes of new connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// To any of these: each once, and never none. In the kernel each has its index in this list as its number.
+    /// To any of these: each once, and never none. In the kernel each has its index in this list as
+    /// its number.
     Endpoints(Vec<SocketAddr>),
     /// Nobody serves: clients learn it at once.
     Refuse,
@@ -91,7 +92,8 @@ impl Target {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
     pub target: Target,
-    /// For clients from outside the cluster, where they are to reach endpoints of this node only and keep their addresses.
+    /// For clients from outside the cluster, where they are to reach endpoints of this node only
+    /// and keep their addresses.
     pub outside: Option<Target>,
     /// How long a client stays with its endpoint after its last connection.
     pub affinity: Option<Seconds>,
@@ -109,11 +111,14 @@ pub struct Route {
 impl Route {
     /// Everybody whom a new client may get.
     pub fn endpoints(&self) -> impl Iterator<Item = &SocketAddr> {
-        self.target.endpoints().iter().chain(self.outside.iter().flat_map(Target::endpoints))
+        self.target
+            .endpoints()
+            .iter()
+            .chain(self.outside.iter().flat_map(Target::endpoints))
     }
 
-    /// Whether a client that has this endpoint may keep it. What a connection goes to has to be there for new ones too; a
-    /// client of UDP stays as long as it gets replies.
+    /// Whether a client that has this endpoint may keep it. What a connection goes to has to be
+    /// there for new ones too; a client of UDP stays as long as it gets replies.
     pub fn keeps(&self, protocol: Protocol, endpoint: &SocketAddr) -> bool {
         match protocol {
             Protocol::Udp => self.serving.binary_search(endpoint).is_ok(),
@@ -124,6 +129,9 @@ impl Route {
     /// Whether no client of `other` has to go elsewhere.
     pub fn serves_all_of(&self, other: &Route) -> bool {
         let present: HashSet<&SocketAddr> = self.endpoints().chain(&self.serving).collect();
-        other.endpoints().chain(&other.serving).all(|endpoint| present.contains(endpoint))
+        other
+            .endpoints()
+            .chain(&other.serving)
+            .all(|endpoint| present.contains(endpoint))
     }
 }

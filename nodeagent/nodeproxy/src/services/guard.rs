@@ -1,7 +1,8 @@
 //! Which addresses and ports a Service may have beside its cluster IPs.
 //!
-//! Whoever writes a Service chooses its `externalIPs` and ports, and may be able to write its status. Upstream translates whatever
-//! stands there (CVE-2020-8554). Here the addresses of Services, of pods and of the nodes' own processes cannot be taken.
+//! Whoever writes a Service chooses its `externalIPs` and ports, and may be able to write its
+//! status. Upstream translates whatever stands there (CVE-2020-8554). Here the addresses of
+//! Services, of pods and of the nodes' own processes cannot be taken.
 //!
 //! The proxy decides this and not admission, which cannot know what listens on a node.
 
@@ -37,11 +38,23 @@ pub struct Reserved {
 impl Reserved {
     /// A slice of the Service `kubernetes`.
     pub fn add_api_servers(&mut self, slice: &EndpointSlice) {
-        let addresses = slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
-        for address in addresses.filter_map(|address| address.parse().ok()).chain(address_pools::api_address(slice)) {
+        let addresses = slice
+            .endpoints
+            .iter()
+            .flatten()
+            .flat_map(|endpoint| &endpoint.addresses);
+        for address in addresses
+            .filter_map(|address| address.parse().ok())
+            .chain(address_pools::api_address(slice))
+        {
             self.machines.insert(address);
-            let ports = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
-            self.endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
+            let ports = slice
+                .ports
+                .iter()
+                .flatten()
+                .filter_map(|port| u16::try_from(port.port?).ok());
+            self.endpoints
+                .extend(ports.map(|port| SocketAddr::new(address, port)));
         }
     }
 }
@@ -57,22 +70,34 @@ pub struct Guard {
 
 enum Verdict {
     Serve,
-    /// Another machine has the address. Only that one knows its own ports, so the packets go there as they are.
+    /// Another machine has the address. Only that one knows its own ports, so the packets go there
+    /// as they are.
     LeaveToOwner,
     Refuse(&'static str),
 }
 
 impl Guard {
-    /// Takes from the plan what this node does not serve, and returns what its Service is to be told.
+    /// Takes from the plan what this node does not serve, and returns what its Service is to be
+    /// told.
     pub fn filter(&self, namespace: &str, plan: &mut Plan) -> BTreeSet<String> {
         let mut rejections = BTreeSet::new();
         plan.routes.retain(|frontend, route| {
-            match if route.cluster_ip { Verdict::Serve } else { self.verdict(namespace, frontend) } {
+            match if route.cluster_ip {
+                Verdict::Serve
+            } else {
+                self.verdict(namespace, frontend)
+            } {
                 Verdict::Serve => return true,
                 Verdict::LeaveToOwner => {}
-                // A pod in the node's network that listens on its Service's own port is reached all the same.
-                Verdict::Refuse(_) if route.endpoints().any(|endpoint| *endpoint == frontend.socket()) => {}
-                Verdict::Refuse(why) => drop(rejections.insert(format!("{frontend} is not served: {why}"))),
+                // A pod in the node's network that listens on its Service's own port is reached all
+                // the same.
+                Verdict::Refuse(_)
+                    if route
+                        .endpoints()
+                        .any(|endpoint| *endpoint == frontend.socket()) => {}
+                Verdict::Refuse(why) => {
+                    drop(rejections.insert(format!("{frontend} is not served: {why}")))
+                }
             }
             false
         });
@@ -82,10 +107,16 @@ impl Guard {
     fn verdict(&self, namespace: &str, frontend: &Frontend) -> Verdict {
         let (address, reserved) = (&frontend.address, &self.reserved);
         if !super::endpoints::may_serve(address) {
-            return Verdict::Refuse("it is a loopback, link-local, multicast or unspecified address");
+            return Verdict::Refuse(
+                "it is a loopback, link-local, multicast or unspecified address",
+            );
         }
-        if reserved.ranges.iter().any(|range| range.contains(address)) || self.nodes.has_pods_at(*address) {
-            return Verdict::Refuse("the address lies in the range of the cluster's Services or pods");
+        if reserved.ranges.iter().any(|range| range.contains(address))
+            || self.nodes.has_pods_at(*address)
+        {
+            return Verdict::Refuse(
+                "the address lies in the range of the cluster's Services or pods",
+            );
         }
         let socket = frontend.socket();
         if frontend.protocol == Protocol::Tcp
@@ -94,16 +125,31 @@ impl Guard {
             return Verdict::Refuse("the cluster itself uses this port; choose another");
         }
         let is_of_machine = reserved.machines.contains(address) || self.nodes.has_address(*address);
-        if reserved.pools.contains(None, *address) && !reserved.own.contains(address) && !is_of_machine {
+        if reserved.pools.contains(None, *address)
+            && !reserved.own.contains(address)
+            && !is_of_machine
+        {
             return Verdict::Serve;
         }
         if !self.local.contains(address) && !reserved.own.contains(address) {
-            return if is_of_machine { Verdict::LeaveToOwner } else { Verdict::Serve };
+            return if is_of_machine {
+                Verdict::LeaveToOwner
+            } else {
+                Verdict::Serve
+            };
         }
-        if reserved.host_ports.iter().any(|own| own.covers(frontend) && own.namespace != namespace) {
-            return Verdict::Refuse("a pod of another namespace has this hostPort; choose another port");
+        if reserved
+            .host_ports
+            .iter()
+            .any(|own| own.covers(frontend) && own.namespace != namespace)
+        {
+            return Verdict::Refuse(
+                "a pod of another namespace has this hostPort; choose another port",
+            );
         }
-        let mut bound = self.listeners.addresses(frontend.protocol.number(), frontend.port);
+        let mut bound = self
+            .listeners
+            .addresses(frontend.protocol.number(), frontend.port);
         match bound.any(|bound| bound.is_unspecified() || bound == *address) {
             true => Verdict::Refuse("a process of the node listens on this port; choose another"),
             false => Verdict::Serve,
@@ -132,27 +178,40 @@ mod tests {
     #[test]
     fn cve_2020_8554_a_service_captures_nothing_of_the_cluster() {
         let mut guard = Guard::default();
-        guard
-            .reserved
-            .ranges
-            .extend(["10.96.0.0/16", "10.244.0.0/16"].map(|range| range.parse::<IpNet>().expect("one")));
+        guard.reserved.ranges.extend(
+            ["10.96.0.0/16", "10.244.0.0/16"].map(|range| range.parse::<IpNet>().expect("one")),
+        );
         guard.reserved.own.insert([192, 0, 2, 2].into());
         for address in ["192.0.2.2", "192.0.2.3"] {
             let node = json!({ "spec": { "podCIDRs": ["10.250.0.0/24"] }, "status": {
                 "addresses": [{ "type": "InternalIP", "address": address }],
                 "daemonEndpoints": { "kubeletEndpoint": { "Port": 10250 } } } });
-            guard.nodes.set(&address.into(), Some(&serde_json::from_value(node).expect("a node")));
+            guard.nodes.set(
+                &address.into(),
+                Some(&serde_json::from_value(node).expect("a node")),
+            );
         }
         let api = json!({ "addressType": "IPv4", "endpoints": [{ "addresses": ["192.0.2.1"] }], "ports": [{ "port": 6443 }] });
-        guard.reserved.add_api_servers(&serde_json::from_value(api).expect("a slice"));
+        guard
+            .reserved
+            .add_api_servers(&serde_json::from_value(api).expect("a slice"));
         guard.local.insert([198, 51, 100, 2].into());
-        let bound = ["0.0.0.0:22", "127.0.0.1:80"].map(|bound| (Protocol::Tcp.number(), bound.parse().expect("one")));
+        let bound = ["0.0.0.0:22", "127.0.0.1:80"]
+            .map(|bound| (Protocol::Tcp.number(), bound.parse().expect("one")));
         guard.listeners.update(&bound, std::time::Instant::now());
 
-        for (namespace, phase, port) in [("other", "Running", 81), ("shop", "Running", 82), ("other", "Failed", 83)] {
+        for (namespace, phase, port) in [
+            ("other", "Running", 81),
+            ("shop", "Running", 82),
+            ("other", "Failed", 83),
+        ] {
             let pod = json!({ "metadata": { "namespace": namespace }, "status": { "phase": phase, "podIP": "10.244.0.9" },
                 "spec": { "containers": [{ "ports": [{ "containerPort": 1, "hostPort": port }] }] } });
-            guard.reserved.host_ports.extend(serde_json::from_value::<host_ports::Pod>(pod).expect("a pod").host_ports);
+            guard.reserved.host_ports.extend(
+                serde_json::from_value::<host_ports::Pod>(pod)
+                    .expect("a pod")
+                    .host_ports,
+            );
         }
 
         // Whether it is served, and whether the Service is told why not.
@@ -186,7 +245,11 @@ mod tests {
                 let service = serde_json::from_value(service).expect("a Service");
                 let mut plan = planner::plan(&service, &[], &planner::Node::default());
                 let is_told = !guard.filter("shop", &mut plan).is_empty();
-                assert_eq!((plan.routes.len() == 2, is_told), wanted, "{address}:{port}");
+                assert_eq!(
+                    (plan.routes.len() == 2, is_told),
+                    wanted,
+                    "{address}:{port}"
+                );
             }
         }
     }

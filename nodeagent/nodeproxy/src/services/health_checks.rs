@@ -1,4 +1,5 @@
-//! healthCheckNodePort: load balancers ask each node whether it has endpoints of a Service with externalTrafficPolicy Local.
+//! healthCheckNodePort: load balancers ask each node whether it has endpoints of a Service with
+//! externalTrafficPolicy Local.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -40,7 +41,10 @@ impl Drop for Listener {
 
 impl HealthChecks {
     pub fn new(process: Process) -> HealthChecks {
-        HealthChecks { process, listeners: HashMap::new() }
+        HealthChecks {
+            process,
+            listeners: HashMap::new(),
+        }
     }
 
     /// Responds for a Service as `wanted` says, or no longer.
@@ -49,7 +53,10 @@ impl HealthChecks {
             self.listeners.remove(service);
             return;
         };
-        if let Some(listener) = self.listeners.get(service).filter(|listener| listener.check.lock().port == wanted.port)
+        if let Some(listener) = self
+            .listeners
+            .get(service)
+            .filter(|listener| listener.check.lock().port == wanted.port)
         {
             *listener.check.lock() = wanted;
             return;
@@ -57,11 +64,20 @@ impl HealthChecks {
         let closing = self.process.shutdown.child();
         let (port, closed) = (wanted.port, closing.clone());
         let check = Arc::new(Mutex::new(wanted));
-        let responder = Responder { service: service.clone(), check: check.clone(), process: self.process.clone() };
+        let responder = Responder {
+            service: service.clone(),
+            check: check.clone(),
+            process: self.process.clone(),
+        };
         keelson_process::spawn(async move {
-            keelson_process::supervised!("service-health-checks", serve(port, responder.clone(), closed.clone())).await
+            keelson_process::supervised!(
+                "service-health-checks",
+                serve(port, responder.clone(), closed.clone())
+            )
+            .await
         });
-        self.listeners.insert(service.clone(), Listener { check, closing });
+        self.listeners
+            .insert(service.clone(), Listener { check, closing });
     }
 }
 
@@ -88,7 +104,11 @@ async fn serve(port: u16, responder: Responder, closing: Shutdown) {
     };
     let slots = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let slot = slots
+            .clone()
+            .acquire_owned()
+            .await
+            .expect("the semaphore is never closed");
         let stream = tokio::select! {
             accepted = listener.accept() => accepted,
             () = closing.begun() => return,
@@ -118,7 +138,9 @@ async fn listen(port: u16) -> std::io::Result<TcpListener> {
 
 impl Responder {
     async fn converse(self, stream: TcpStream) -> Result<(), hyper::Error> {
-        let own = stream.local_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |own| own.ip());
+        let own = stream
+            .local_addr()
+            .map_or(Ipv4Addr::UNSPECIFIED.into(), |own| own.ip());
         let service = service_fn(|_| {
             let response = self.respond(own);
             async move { Ok::<_, !>(response) }
@@ -126,14 +148,20 @@ impl Responder {
         let mut http = http1::Builder::new();
         // Go's way to write them; some balancers compare.
         http.title_case_headers(true);
-        http.timer(TokioTimer::new()).header_read_timeout(Duration::from_secs(10)).max_buf_size(16 * 1024);
+        http.timer(TokioTimer::new())
+            .header_read_timeout(Duration::from_secs(10))
+            .max_buf_size(16 * 1024);
         http.serve_connection(TokioIo::new(stream), service).await
     }
 
     fn respond(&self, own: IpAddr) -> Response<String> {
         let endpoints = self.check.lock().endpoints_at(own);
         let healthy = self.process.health.is_ready();
-        let status = if endpoints > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        let status = if endpoints > 0 && healthy {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
         Response::builder()
             .status(status)
             .header("Content-Type", "application/json")

@@ -1,4 +1,5 @@
-//! The host ports that this node's pods have now. The agent gives none that a Service has claimed earlier, so they stay theirs.
+//! The host ports that this node's pods have now. The agent gives none that a Service has claimed
+//! earlier, so they stay theirs.
 
 use std::net::IpAddr;
 
@@ -24,7 +25,9 @@ impl HostPort {
     /// For a frontend at one of the node's addresses.
     pub fn covers(&self, frontend: &Frontend) -> bool {
         (self.protocol, self.port) == (frontend.protocol, frontend.port)
-            && self.address.is_none_or(|address| address == frontend.address)
+            && self
+                .address
+                .is_none_or(|address| address == frontend.address)
     }
 }
 
@@ -36,7 +39,9 @@ pub struct Pod {
 }
 
 pub fn watch(context: &Context) -> Informer<Pod> {
-    let api = context.client.resource::<Pod>(&Resource::new("", "v1", "pods"), "");
+    let api = context
+        .client
+        .resource::<Pod>(&Resource::new("", "v1", "pods"), "");
     let options = InformerOptions::default().fields(format!("spec.nodeName={}", context.node));
     Informer::start_on(api, options, &context.process.shutdown)
 }
@@ -51,7 +56,10 @@ impl Cached for Pod {
     }
 
     fn resource_version(&self) -> &str {
-        self.metadata.resource_version.as_deref().unwrap_or_default()
+        self.metadata
+            .resource_version
+            .as_deref()
+            .unwrap_or_default()
     }
 }
 
@@ -86,11 +94,24 @@ struct PodStatus {
 }
 
 impl From<PodObject> for Pod {
-    fn from(PodObject { metadata, spec, status }: PodObject) -> Pod {
-        let ObjectMeta { name, namespace, uid, resource_version, .. } = metadata;
+    fn from(
+        PodObject {
+            metadata,
+            spec,
+            status,
+        }: PodObject,
+    ) -> Pod {
+        let ObjectMeta {
+            name,
+            namespace,
+            uid,
+            resource_version,
+            ..
+        } = metadata;
         // A pod in the node's network has only the ports on which it listens.
-        let has_ports =
-            !spec.host_network && !status.pod_ip.is_empty() && !["Succeeded", "Failed"].contains(&&*status.phase);
+        let has_ports = !spec.host_network
+            && !status.pod_ip.is_empty()
+            && !["Succeeded", "Failed"].contains(&&*status.phase);
         let read = |port: &ContainerPort| {
             Some(HostPort {
                 namespace: namespace.clone()?,
@@ -103,8 +124,21 @@ impl From<PodObject> for Pod {
                     .filter(|it: &IpAddr| !it.is_unspecified()),
             })
         };
-        let ports = spec.containers.iter().chain(&spec.init_containers).flat_map(|container| &container.ports);
+        let ports = spec
+            .containers
+            .iter()
+            .chain(&spec.init_containers)
+            .flat_map(|container| &container.ports);
         let host_ports = ports.filter(|_| has_ports).filter_map(read).collect();
-        Pod { metadata: ObjectMeta { name, namespace, uid, resource_version, ..Default::default() }, host_ports }
+        Pod {
+            metadata: ObjectMeta {
+                name,
+                namespace,
+                uid,
+                resource_version,
+                ..Default::default()
+            },
+            host_ports,
+        }
     }
 }

@@ -22,15 +22,27 @@ static SYNC: Histograms = Histograms::new(
     FAMILY,
     Buckets::Exponential(0.001, 2.0, 15),
 );
-static LAST_SYNC: Gauges =
-    Gauges::new("kubeproxy_sync_proxy_rules_last_timestamp_seconds", "When the tables were last written", FAMILY);
+static LAST_SYNC: Gauges = Gauges::new(
+    "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
+    "When the tables were last written",
+    FAMILY,
+);
 static PROGRAMMING: LazyLock<Histograms> = LazyLock::new(|| {
-    let seconds = (1..60).chain((60..120).step_by(5)).chain((120..=300).step_by(30)).map(f64::from);
+    let seconds = (1..60)
+        .chain((60..120).step_by(5))
+        .chain((120..=300).step_by(30))
+        .map(f64::from);
     Histograms::new(
         "kubeproxy_network_programming_duration_seconds",
         "From the change of a pod or a Service to its effect on this node",
         FAMILY,
-        Buckets::Listed([0.25, 0.5].into_iter().chain(seconds).collect::<Vec<_>>().leak()),
+        Buckets::Listed(
+            [0.25, 0.5]
+                .into_iter()
+                .chain(seconds)
+                .collect::<Vec<_>>()
+                .leak(),
+        ),
     )
 });
 
@@ -43,18 +55,38 @@ pub struct Latencies {
 
 impl Latencies {
     pub fn new(pods: &[IpNet]) -> Latencies {
-        let families: Vec<&str> = pods.iter().map(|range| IpVersion::of(range.addr()).name()).collect();
+        let families: Vec<&str> = pods
+            .iter()
+            .map(|range| IpVersion::of(range.addr()).name())
+            .collect();
         for family in &families {
             PROGRAMMING.with(&[family]);
         }
-        Latencies { families, started: Timestamp::now(), waiting: Vec::new() }
+        Latencies {
+            families,
+            started: Timestamp::now(),
+            waiting: Vec::new(),
+        }
     }
 
     pub fn changed(&mut self, old: Option<&EndpointSlice>, new: &EndpointSlice) {
-        let triggered = |slice: &EndpointSlice| annotation(&slice.metadata, TRIGGERED)?.parse::<Timestamp>().ok();
-        let time = triggered(new).filter(|time| *time >= self.started && Some(*time) != old.and_then(triggered));
-        let family = self.families.iter().copied().find(|family| *family == new.address_type);
-        self.waiting.extend(family.zip(time).filter(|_| self.waiting.len() < MAX_WAITING));
+        let triggered = |slice: &EndpointSlice| {
+            annotation(&slice.metadata, TRIGGERED)?
+                .parse::<Timestamp>()
+                .ok()
+        };
+        let time = triggered(new)
+            .filter(|time| *time >= self.started && Some(*time) != old.and_then(triggered));
+        let family = self
+            .families
+            .iter()
+            .copied()
+            .find(|family| *family == new.address_type);
+        self.waiting.extend(
+            family
+                .zip(time)
+                .filter(|_| self.waiting.len() < MAX_WAITING),
+        );
     }
 
     pub fn written(&self, taken: Duration) {
@@ -67,7 +99,10 @@ impl Latencies {
     /// The kernel has all changes so far.
     pub fn caught_up(&mut self) {
         for (family, time) in self.waiting.drain(..) {
-            PROGRAMMING.observe(&[family], Timestamp::now().duration_since(time).as_secs_f64());
+            PROGRAMMING.observe(
+                &[family],
+                Timestamp::now().duration_since(time).as_secs_f64(),
+            );
         }
     }
 }

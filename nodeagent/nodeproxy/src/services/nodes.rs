@@ -29,7 +29,8 @@ impl Nodes {
     pub fn set(&mut self, name: &Arc<str>, node: Option<&Node>) -> bool {
         let now = node.map(held_by).unwrap_or_default();
         let before = self.by_name.remove(name).unwrap_or_default();
-        now.iter().for_each(|held| *self.holders.entry(*held).or_default() += 1);
+        now.iter()
+            .for_each(|held| *self.holders.entry(*held).or_default() += 1);
         for held in &before {
             match self.holders.get_mut(held) {
                 Some(count @ 2..) => *count -= 1,
@@ -63,20 +64,35 @@ impl Nodes {
 
 /// As its status lists them.
 pub fn addresses(node: &Node) -> impl Iterator<Item = IpAddr> {
-    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    let listed = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten());
     listed.filter_map(|one| one.address.parse().ok())
 }
 
 pub fn external_addresses(node: &Node) -> Vec<IpAddr> {
-    let listed = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    listed.filter(|one| one.type_ == "ExternalIP").filter_map(|one| one.address.parse().ok()).collect()
+    let listed = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten());
+    listed
+        .filter(|one| one.type_ == "ExternalIP")
+        .filter_map(|one| one.address.parse().ok())
+        .collect()
 }
 
 fn held_by(node: &Node) -> Vec<Held> {
-    let subnets = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+    let subnets = node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.pod_cidrs.iter().flatten());
     let subnets = subnets.filter_map(|subnet| subnet.parse::<IpNet>().ok());
     let mut held: Vec<Held> = subnets.map(|subnet| Held::Subnet(subnet.trunc())).collect();
-    let agent = node.status.as_ref().and_then(|status| status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref());
+    let agent = node
+        .status
+        .as_ref()
+        .and_then(|status| status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref());
     let port = agent.and_then(|agent| u16::try_from(agent.port).ok());
     for address in addresses(node) {
         held.push(Held::Address(address));
@@ -96,18 +112,29 @@ mod tests {
     fn a_node_comes_and_goes_and_the_others_keep_what_they_hold() {
         let node = |subnet: &str| -> Node {
             let status = json!({ "addresses": [{ "type": "InternalIP", "address": "192.0.2.1" }] });
-            serde_json::from_value(json!({ "spec": { "podCIDRs": [subnet] }, "status": status })).expect("a node")
+            serde_json::from_value(json!({ "spec": { "podCIDRs": [subnet] }, "status": status }))
+                .expect("a node")
         };
         let (mut nodes, first, second) = (Nodes::default(), "first".into(), "second".into());
         let shown = |nodes: &Nodes| {
             let [one, two] = [1, 2].map(|third| nodes.has_pods_at([10, 0, third, 9].into()));
             [one, two, nodes.has_address([192, 0, 2, 1].into())]
         };
-        assert!(nodes.set(&first, Some(&node("10.0.1.0/24"))) && nodes.set(&second, Some(&node("10.0.2.7/24"))));
-        assert!(!nodes.set(&first, Some(&node("10.0.1.0/24"))), "a heartbeat has no Service planned again");
+        assert!(
+            nodes.set(&first, Some(&node("10.0.1.0/24")))
+                && nodes.set(&second, Some(&node("10.0.2.7/24")))
+        );
+        assert!(
+            !nodes.set(&first, Some(&node("10.0.1.0/24"))),
+            "a heartbeat has no Service planned again"
+        );
         assert_eq!(shown(&nodes), [true, true, true]);
         assert!(nodes.set(&first, None));
-        assert_eq!(shown(&nodes), [false, true, true], "the other node still has the address");
+        assert_eq!(
+            shown(&nodes),
+            [false, true, true],
+            "the other node still has the address"
+        );
         assert!(nodes.set(&second, None));
         assert!(nodes.holders.is_empty() && nodes.by_name.is_empty());
     }

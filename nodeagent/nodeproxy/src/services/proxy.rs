@@ -35,8 +35,8 @@ use crate::context::{API, Context, SERVICE, service_of};
 /// Services of one batch at most. The others are served next, so nobody waits long for one of many.
 const BATCH: usize = 1000;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// How often a node without an API server checks for the pods' bridge. After a boot, its cached endpoints are there before that
-/// bridge, and no event follows.
+/// How often a node without an API server checks for the pods' bridge. After a boot, its cached
+/// endpoints are there before that bridge, and no event follows.
 const BRIDGE_POLL: Duration = Duration::from_secs(2);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -45,9 +45,17 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let written = context.process.health.check("services");
     let slim = InformerOptions::<Node>::default().transform(exposure::slim);
     let nodes = Informer::start(&context.client, slim, &context.process.shutdown);
-    let ranges = Informer::start(&context.client, InformerOptions::default(), &context.process.shutdown);
+    let ranges = Informer::start(
+        &context.client,
+        InformerOptions::default(),
+        &context.process.shutdown,
+    );
     let pods = host_ports::watch(&context);
-    let pool_config = Informer::start(&context.client, address_pools::informer_options(), &context.process.shutdown);
+    let pool_config = Informer::start(
+        &context.client,
+        address_pools::informer_options(),
+        &context.process.shutdown,
+    );
     let synced = context.services.synced().await
         && context.endpoint_slices.synced().await
         && nodes.synced().await
@@ -62,14 +70,18 @@ pub async fn run(context: Context) -> Result<(), BoxError> {
     let proxy = Proxy {
         port: tables.port()?,
         tables: Some(tables),
-        // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor lives.
+        // SAFETY: a monitor has one socket, which stays open and its own for as long as the monitor
+        // lives.
         monitor: unsafe { AsyncFd::register(Monitor::open()?) }?,
         claims: Claims::default(),
         exposure: Exposure::new(&context),
         is_reserved_outdated: true,
         health_checks: HealthChecks::new(context.process.clone()),
         node: planner::Node {
-            locality: Locality { node: context.node.clone(), zone: String::new() },
+            locality: Locality {
+                node: context.node.clone(),
+                zone: String::new(),
+            },
             addresses: context.options.node_ip.clone(),
             dns: context.options.cluster_dns.clone(),
             ..Default::default()
@@ -233,8 +245,10 @@ impl Proxy {
                 Event::Deleted(slice) => (None, slice),
                 Event::Resync => {
                     let present = self.context.endpoint_slices.store();
-                    self.slices_revision =
-                        present.values().map(|slice| revision_of(slice)).fold(self.slices_revision, i64::max);
+                    self.slices_revision = present
+                        .values()
+                        .map(|slice| revision_of(slice))
+                        .fold(self.slices_revision, i64::max);
                     self.is_reserved_outdated = true;
                     self.queue_all();
                     continue;
@@ -259,20 +273,42 @@ impl Proxy {
         self.virtual_ips.set_node(node.as_deref());
         self.exposure.follow_gateway(node.as_deref());
         let labels = node.as_ref().and_then(|node| node.metadata.labels.as_ref());
-        let zone = labels.and_then(|labels| labels.get(ZONE)).cloned().unwrap_or_default();
-        let external = node.as_deref().map(nodes::external_addresses).unwrap_or_default();
-        let has_provider = node.as_deref().is_some_and(keelson_client::cloud::has_provider);
+        let zone = labels
+            .and_then(|labels| labels.get(ZONE))
+            .cloned()
+            .unwrap_or_default();
+        let external = node
+            .as_deref()
+            .map(nodes::external_addresses)
+            .unwrap_or_default();
+        let has_provider = node
+            .as_deref()
+            .is_some_and(keelson_client::cloud::has_provider);
         let known = &mut self.node;
-        if zone != known.locality.zone || external != known.external || has_provider != known.has_cloud_provider {
-            (known.locality.zone, known.external, known.has_cloud_provider) = (zone, external, has_provider);
+        if zone != known.locality.zone
+            || external != known.external
+            || has_provider != known.has_cloud_provider
+        {
+            (
+                known.locality.zone,
+                known.external,
+                known.has_cloud_provider,
+            ) = (zone, external, has_provider);
             self.queue_all();
         }
     }
 
     fn follow_pods(&mut self, events: &[Event<Pod>]) {
         self.is_reserved_outdated |= events.iter().any(|event| match event {
-            Event::Applied { old: Some(old), new } => old.host_ports != new.host_ports,
-            Event::Applied { old: None, new: pod } | Event::Deleted(pod) => !pod.host_ports.is_empty(),
+            Event::Applied {
+                old: Some(old),
+                new,
+            } => old.host_ports != new.host_ports,
+            Event::Applied {
+                old: None,
+                new: pod,
+            }
+            | Event::Deleted(pod) => !pod.host_ports.is_empty(),
             Event::Resync => true,
         });
     }
@@ -284,14 +320,21 @@ impl Proxy {
                 (self.pools, self.is_reserved_outdated) = (pools, true);
                 self.queue_all();
             }
-            Err(error) => tracing::warn!(%error, "the address pools are invalid, so they stay as they were"),
+            Err(error) => {
+                tracing::warn!(%error, "the address pools are invalid, so they stay as they were")
+            }
         }
     }
 
     fn follow_ranges(&mut self) {
         self.is_reserved_outdated = true;
         let ranges = self.service_ranges();
-        for range in ranges.iter().filter(|range| self.context.options.pods_of(IpVersion::of(range.addr())).is_none()) {
+        for range in ranges.iter().filter(|range| {
+            self.context
+                .options
+                .pods_of(IpVersion::of(range.addr()))
+                .is_none()
+        }) {
             tracing::warn!(%range, "these Services are not served until --cluster-cidr has a range of their family");
         }
         if let Some(tables) = &mut self.tables {
@@ -300,11 +343,19 @@ impl Proxy {
     }
 
     fn service_ranges(&self) -> BTreeSet<IpNet> {
-        self.ranges.store().values().flat_map(|range| keelson_host_claims::ranges::in_use(range)).collect()
+        self.ranges
+            .store()
+            .values()
+            .flat_map(|range| keelson_host_claims::ranges::in_use(range))
+            .collect()
     }
 
     fn own_addresses(&self) -> BTreeSet<IpAddr> {
-        self.nodes.get("", &self.context.node).iter().flat_map(|node| nodes::addresses(node)).collect()
+        self.nodes
+            .get("", &self.context.node)
+            .iter()
+            .flat_map(|node| nodes::addresses(node))
+            .collect()
     }
 
     fn reserved(&self) -> Reserved {
@@ -312,8 +363,15 @@ impl Proxy {
         reserved.pools = self.pools.clone();
         reserved.ranges.extend(self.service_ranges());
         reserved.ranges.extend(&self.context.options.cluster_cidr);
-        reserved.ranges.extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
-        reserved.host_ports.extend(self.pods.store().values().flat_map(|pod| pod.host_ports.iter().cloned()));
+        reserved
+            .ranges
+            .extend(self.node.dns.iter().map(|address| IpNet::from(*address)));
+        reserved.host_ports.extend(
+            self.pods
+                .store()
+                .values()
+                .flat_map(|pod| pod.host_ports.iter().cloned()),
+        );
         reserved.own = self.own_addresses();
         for slice in self.context.endpoint_slices.by_index(SERVICE, API) {
             reserved.add_api_servers(&slice);
@@ -323,7 +381,8 @@ impl Proxy {
 
     fn queue_all(&mut self) {
         let present = self.context.services.store();
-        self.waiting.extend(present.iter().map(|(key, _)| key.clone()));
+        self.waiting
+            .extend(present.iter().map(|(key, _)| key.clone()));
         self.waiting.extend(self.claims.services().cloned());
     }
 
@@ -331,26 +390,46 @@ impl Proxy {
     async fn plan(&mut self, services: usize) -> Vec<Frontend> {
         let mut changed = Vec::new();
         for _ in 0..services {
-            let Some(key) = self.waiting.pop_first() else { break };
-            let slices = self.context.endpoint_slices.by_index(SERVICE, &key.to_string());
+            let Some(key) = self.waiting.pop_first() else {
+                break;
+            };
+            let slices = self
+                .context
+                .endpoint_slices
+                .by_index(SERVICE, &key.to_string());
             let slices: Vec<&EndpointSlice> = slices.iter().map(Arc::as_ref).collect();
             let service = self.context.services.get_key(&key);
-            let mut plan = service.as_ref().map(|one| planner::plan(one, &slices, &self.node)).unwrap_or_default();
+            let mut plan = service
+                .as_ref()
+                .map(|one| planner::plan(one, &slices, &self.node))
+                .unwrap_or_default();
             let mut rejections = self.exposure.filter(&key, &mut plan).await;
             if let Some((rejections, service)) = rejections.as_mut().zip(service.as_ref()) {
-                rejections.extend(virtual_ips::refuse_unassigned(&self.pools, service, &mut plan));
+                rejections.extend(virtual_ips::refuse_unassigned(
+                    &self.pools,
+                    service,
+                    &mut plan,
+                ));
             }
             self.virtual_ips.set_service(&key, &self.pools, &plan);
             self.health_checks.set(&key, plan.health_check.take());
             let had: BTreeSet<Frontend> = self.claims.owned(&key).copied().collect();
-            let wanted = service.as_ref().map(|it| Wanted::of(it, plan, &self.pools, self.exposure.own_addresses()));
+            let wanted = service
+                .as_ref()
+                .map(|it| Wanted::of(it, plan, &self.pools, self.exposure.own_addresses()));
             changed.extend(self.claims.set(&key, wanted.unwrap_or_default()));
             // Services that have lost a frontend to this one must be told.
-            for gained in self.claims.owned(&key).filter(|frontend| !had.contains(frontend)) {
+            for gained in self
+                .claims
+                .owned(&key)
+                .filter(|frontend| !had.contains(frontend))
+            {
                 self.waiting.extend(self.claims.losers(gained).cloned());
             }
             if let Some((mut rejections, service)) = rejections.zip(service) {
-                let taken = |frontend| format!("{frontend} is not served: another Service has this address and port");
+                let taken = |frontend| {
+                    format!("{frontend} is not served: another Service has this address and port")
+                };
                 rejections.extend(self.claims.lost(&key).map(taken));
                 self.exposure.report(&key, &service, rejections);
             }
@@ -379,7 +458,9 @@ impl Proxy {
     }
 
     async fn apply(&mut self, work: Work) -> Result<(), BoxError> {
-        let Some(mut tables) = self.tables.take() else { return Err("the tables are lost".into()) };
+        let Some(mut tables) = self.tables.take() else {
+            return Err("the tables are lost".into());
+        };
         let began = Instant::now();
         let (tables, outcome) = keelson_process::spawn_blocking(move || {
             let outcome = tables.apply(work);

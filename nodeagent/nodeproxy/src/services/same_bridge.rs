@@ -1,16 +1,19 @@
 //! Replies between two pods on one bridge.
 //!
-//! A pod that connects to a Service whose endpoint is on the same bridge would get its replies past the node, by an address that
-//! it never spoke to. Where the kernel shows bridged packets to the tables of IP (br_netfilter) they are translated there.
-//! Elsewhere a table for the bridge lifts what pods send each other up to the node, which routes it: so endpoints still see
-//! their clients' addresses.
+//! A pod that connects to a Service whose endpoint is on the same bridge would get its replies past
+//! the node, by an address that it never spoke to. Where the kernel shows bridged packets to the
+//! tables of IP (br_netfilter) they are translated there. Elsewhere a table for the bridge lifts
+//! what pods send each other up to the node, which routes it: so endpoints still see their clients'
+//! addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use keelson_nftables::fields::{ether, meta};
-use keelson_nftables::{Batch, Chain, Connection, Family, Hook, IpVersion, Rule, Table, Verdict, priority};
+use keelson_nftables::{
+    Batch, Chain, Connection, Family, Hook, IpVersion, Rule, Table, Verdict, priority,
+};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 
 use super::table::NAME;
@@ -35,7 +38,10 @@ pub struct SameBridge {
 
 impl SameBridge {
     pub fn new(pods: Vec<IpNet>) -> SameBridge {
-        SameBridge { pods, written: None }
+        SameBridge {
+            pods,
+            written: None,
+        }
     }
 
     /// Writes the table anew the next time.
@@ -43,7 +49,8 @@ impl SameBridge {
         self.written = None;
     }
 
-    /// To be called before endpoints are written: a bridge is there before its first pod, and that before its endpoint.
+    /// To be called before endpoints are written: a bridge is there before its first pod, and that
+    /// before its endpoint.
     pub fn ensure(&mut self, connection: &mut Connection) {
         let gateways = self.gateways_past_which_pods_speak();
         if self.written.as_ref() == Some(&gateways) {
@@ -54,21 +61,31 @@ impl SameBridge {
         batch.clear_table(&table);
         if !gateways.is_empty() {
             batch.add_table(&table);
-            let chain = Chain::filter("prerouting", Hook::Prerouting, priority::BRIDGE_DESTINATION_NAT);
+            let chain = Chain::filter(
+                "prerouting",
+                Hook::Prerouting,
+                priority::BRIDGE_DESTINATION_NAT,
+            );
             batch.add_chain(&table, &chain);
         }
         if gateways.iter().any(|gateway| gateway.pods.addr().is_ipv6()) {
             // Pods ignore it once it has been routed.
-            let discovery = Rule::new().is(meta::PROTOCOL, IpVersion::V6.ether_type()).neighbor_discovery();
+            let discovery = Rule::new()
+                .is(meta::PROTOCOL, IpVersion::V6.ether_type())
+                .neighbor_discovery();
             batch.add_rule(&table, "prerouting", &discovery.verdict(Verdict::Accept));
         }
         for gateway in &gateways {
             batch.add_rule(&table, "prerouting", &lift(gateway));
         }
         // A kernel without tables for bridges has nothing to clear either.
-        if let Err(error) =
-            connection.commit(&batch).or_else(|error| if gateways.is_empty() { Ok(()) } else { Err(error) })
-        {
+        if let Err(error) = connection.commit(&batch).or_else(|error| {
+            if gateways.is_empty() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        }) {
             tracing::warn!(%error, "pods cannot reach Services whose endpoint is on their own bridge: load br_netfilter");
         }
         self.written = Some(gateways);
@@ -88,8 +105,13 @@ impl SameBridge {
         let hardware: HashMap<String, [u8; 6]> = links.iter().filter_map(hardware).collect();
         let gateway = |link: &InterfaceAddress| {
             let pods = network(link)?;
-            hidden.iter().find(|all| all.contains(&pods) && pods.prefix_len() < pods.max_prefix_len())?;
-            Some(Gateway { pods, hardware: *hardware.get(&link.interface_name)? })
+            hidden
+                .iter()
+                .find(|all| all.contains(&pods) && pods.prefix_len() < pods.max_prefix_len())?;
+            Some(Gateway {
+                pods,
+                hardware: *hardware.get(&link.interface_name)?,
+            })
         };
         links.iter().filter_map(gateway).collect()
     }
@@ -97,12 +119,15 @@ impl SameBridge {
 
 fn network(link: &InterfaceAddress) -> Option<IpNet> {
     let (address, mask) = (link.address.as_ref()?, link.netmask.as_ref()?);
-    let (address, mask): (IpAddr, IpAddr) = match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-        (Some(address), _) => (address.ip().into(), mask.as_sockaddr_in()?.ip().into()),
-        (_, Some(address)) => (address.ip().into(), mask.as_sockaddr_in6()?.ip().into()),
-        _ => return None,
-    };
-    IpNet::with_netmask(address, mask).ok().map(|network| network.trunc())
+    let (address, mask): (IpAddr, IpAddr) =
+        match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+            (Some(address), _) => (address.ip().into(), mask.as_sockaddr_in()?.ip().into()),
+            (_, Some(address)) => (address.ip().into(), mask.as_sockaddr_in6()?.ip().into()),
+            _ => return None,
+        };
+    IpNet::with_netmask(address, mask)
+        .ok()
+        .map(|network| network.trunc())
 }
 
 fn lift(gateway: &Gateway) -> Rule {

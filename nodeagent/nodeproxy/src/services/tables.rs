@@ -1,4 +1,5 @@
-//! The kernel's side of the proxy: everything here waits for the kernel, so it has a thread while it works.
+//! The kernel's side of the proxy: everything here waits for the kernel, so it has a thread while
+//! it works.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -11,7 +12,8 @@ use super::frontend::{Frontend, Protocol, Route};
 use super::same_bridge::SameBridge;
 use super::table::{Kernel, Layout, NAME};
 
-/// How long a handshake with an endpoint that has been taken out may still succeed. A client repeats its SYN after one second.
+/// How long a handshake with an endpoint that has been taken out may still succeed. A client
+/// repeats its SYN after one second.
 const HANDSHAKE_TIME: Duration = Duration::from_millis(500);
 
 pub struct Tables {
@@ -31,12 +33,18 @@ pub enum Work {
 impl Tables {
     /// For the families of the cluster's pods.
     pub fn open(pods: Vec<IpNet>) -> Result<Tables, Error> {
-        let kernel = |pods: &IpNet| Kernel::new(Layout::new(IpVersion::of(pods.addr()), Some(*pods)));
+        let kernel =
+            |pods: &IpNet| Kernel::new(Layout::new(IpVersion::of(pods.addr()), Some(*pods)));
         let kernels = pods.iter().map(kernel).collect();
-        Ok(Tables { connection: Connection::open()?, kernels, same_bridge: SameBridge::new(pods) })
+        Ok(Tables {
+            connection: Connection::open()?,
+            kernels,
+            same_bridge: SameBridge::new(pods),
+        })
     }
 
-    /// Whether the kernel holds what was last written, as far as known. Until it does, only [`Work::All`] helps.
+    /// Whether the kernel holds what was last written, as far as known. Until it does, only
+    /// [`Work::All`] helps.
     pub fn are_synchronized(&self) -> bool {
         self.kernels.iter().all(Kernel::is_synchronized)
     }
@@ -48,7 +56,9 @@ impl Tables {
 
     /// Where Services have their addresses. If that is new, only [`Work::All`] helps afterwards.
     pub fn set_ranges(&mut self, ranges: &BTreeSet<IpNet>) {
-        self.kernels.iter_mut().for_each(|kernel| kernel.set_ranges(ranges));
+        self.kernels
+            .iter_mut()
+            .for_each(|kernel| kernel.set_ranges(ranges));
     }
 
     /// Catches up with a bridge that has appeared or changed since the last [`Tables::apply`].
@@ -65,7 +75,9 @@ impl Tables {
             Work::All(routes) => {
                 for kernel in &mut self.kernels {
                     let version = kernel.version();
-                    let ours = routes.iter().filter(|(frontend, _)| version.has(frontend.address));
+                    let ours = routes
+                        .iter()
+                        .filter(|(frontend, _)| version.has(frontend.address));
                     kernel.synchronize(&mut self.connection, ours.cloned())?;
                 }
                 routes.into_iter().map(|(frontend, _)| frontend).collect()
@@ -74,7 +86,9 @@ impl Tables {
                 let mut changed = HashSet::new();
                 for kernel in &mut self.kernels {
                     let version = kernel.version();
-                    let ours = routes.iter().filter(|(frontend, _)| version.has(frontend.address));
+                    let ours = routes
+                        .iter()
+                        .filter(|(frontend, _)| version.has(frontend.address));
                     changed.extend(kernel.change(&mut self.connection, ours.cloned())?);
                 }
                 changed
@@ -86,11 +100,16 @@ impl Tables {
         Ok(())
     }
 
-    /// The kernel sends a client where it sent it first. One of UDP that keeps sending stays with an endpoint that is gone, or
-    /// with none, and so does who still tries to connect; so they are forgotten, and what they send next finds its way anew.
+    /// The kernel sends a client where it sent it first. One of UDP that keeps sending stays with
+    /// an endpoint that is gone, or with none, and so does who still tries to connect; so they are
+    /// forgotten, and what they send next finds its way anew.
     fn forget_lost(&self, frontends: &HashSet<Frontend>) -> Result<(), Error> {
         for kernel in &self.kernels {
-            let ours = || frontends.iter().filter(|frontend| kernel.version().has(frontend.address));
+            let ours = || {
+                frontends
+                    .iter()
+                    .filter(|frontend| kernel.version().has(frontend.address))
+            };
             let which = match ours().any(|frontend| frontend.protocol == Protocol::Udp) {
                 true => Which::All,
                 false if ours().next().is_some() => Which::Unanswered,
@@ -98,11 +117,17 @@ impl Tables {
             };
             let mut handshakes = Vec::new();
             let forgotten = conntrack::forget(kernel.version().family(), which, |flow| {
-                let Some(protocol) = Protocol::ALL.into_iter().find(|protocol| protocol.number() == flow.protocol)
+                let Some(protocol) = Protocol::ALL
+                    .into_iter()
+                    .find(|protocol| protocol.number() == flow.protocol)
                 else {
                     return false;
                 };
-                let frontend = Frontend { address: flow.destination.ip(), protocol, port: flow.destination.port() };
+                let frontend = Frontend {
+                    address: flow.destination.ip(),
+                    protocol,
+                    port: flow.destination.port(),
+                };
                 // A connection that was made ends by itself.
                 let is_lost = (protocol == Protocol::Udp || !flow.answered)
                     && frontends.contains(&frontend)
@@ -120,10 +145,12 @@ impl Tables {
     }
 }
 
-/// Forgets those of the handshakes that still have no reply after [`HANDSHAKE_TIME`], and returns at once.
+/// Forgets those of the handshakes that still have no reply after [`HANDSHAKE_TIME`], and returns
+/// at once.
 ///
-/// An endpoint that is taken out still replies for a moment. If its reply is on the way when the kernel forgets the connection, the
-/// client's next packet goes to another endpoint, which resets it.
+/// An endpoint that is taken out still replies for a moment. If its reply is on the way when the
+/// kernel forgets the connection, the client's next packet goes to another endpoint, which resets
+/// it.
 fn forget_unless_answered(version: IpVersion, handshakes: Vec<Flow>) -> Result<(), Error> {
     if handshakes.is_empty() {
         return Ok(());
@@ -132,7 +159,9 @@ fn forget_unless_answered(version: IpVersion, handshakes: Vec<Flow>) -> Result<(
     let waiting: HashSet<_> = handshakes.iter().map(ends).collect();
     let forget = move || {
         std::thread::sleep(HANDSHAKE_TIME);
-        if let Err(error) = conntrack::forget(version.family(), Which::Unanswered, |it| waiting.contains(&ends(it))) {
+        if let Err(error) = conntrack::forget(version.family(), Which::Unanswered, |it| {
+            waiting.contains(&ends(it))
+        }) {
             tracing::warn!(%error, "clients may wait for endpoints that are gone");
         }
     };

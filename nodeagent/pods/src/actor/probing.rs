@@ -13,8 +13,9 @@ use crate::probes::{Kind, Report};
 use crate::{execute, plan};
 
 impl PodActor {
-    /// Starts and stops probe workers to match the running containers: the startup probe first, then the others. A terminating
-    /// container keeps its readiness probe until it exits, because clients may still be using it.
+    /// Starts and stops probe workers to match the running containers: the startup probe first,
+    /// then the others. A terminating container keeps its readiness probe until it exits, because
+    /// clients may still be using it.
     pub(super) fn sync_probes(&mut self) {
         let pod = self.pod.clone();
         for (container, role) in spec::all_containers(&pod) {
@@ -22,7 +23,8 @@ impl PodActor {
         }
     }
 
-    /// Starts and stops the probe workers of one container. Without a startup or readiness probe, marks it started or ready.
+    /// Starts and stops the probe workers of one container. Without a startup or readiness probe,
+    /// marks it started or ready.
     fn sync_container_probes(&mut self, container: &Container, role: Role) {
         let name = &container.name;
         let running = self
@@ -34,12 +36,14 @@ impl PodActor {
             self.probes.retain(|(known, _), _| known != name);
             return;
         };
-        self.probes.retain(|(known, _), (instance, _)| known != name || *instance == id);
+        self.probes
+            .retain(|(known, _), (instance, _)| known != name || *instance == id);
         let stopping = plan::is_ending(&self.pod, &self.memory)
             || self.memory.stopping.contains_key(name)
             || self.memory.condemned(name, &id).is_some();
         if stopping {
-            self.probes.retain(|(known, kind), _| known != name || *kind == Kind::Readiness);
+            self.probes
+                .retain(|(known, kind), _| known != name || *kind == Kind::Readiness);
             return;
         }
         let memory = self.memory.container_mut(name);
@@ -57,9 +61,18 @@ impl PodActor {
         }
         let started = memory.started;
         let wanted: [(Kind, Option<&Probe>); 3] = [
-            (Kind::Startup, container.startup_probe.as_ref().filter(|_| !started)),
-            (Kind::Liveness, container.liveness_probe.as_ref().filter(|_| started)),
-            (Kind::Readiness, container.readiness_probe.as_ref().filter(|_| started)),
+            (
+                Kind::Startup,
+                container.startup_probe.as_ref().filter(|_| !started),
+            ),
+            (
+                Kind::Liveness,
+                container.liveness_probe.as_ref().filter(|_| started),
+            ),
+            (
+                Kind::Readiness,
+                container.readiness_probe.as_ref().filter(|_| started),
+            ),
         ];
         for (kind, probe) in wanted {
             let key = (name.clone(), kind);
@@ -70,8 +83,11 @@ impl PodActor {
                 Some(_) if self.probes.contains_key(&key) => {}
                 Some(probe) => {
                     let worker = self.start_probe(kind, probe.clone(), container, &id, started_at);
-                    let probed =
-                        Probed { pod: execute::identity(&self.pod), container: name.clone(), kind: kind.title() };
+                    let probed = Probed {
+                        pod: execute::identity(&self.pod),
+                        container: name.clone(),
+                        kind: kind.title(),
+                    };
                     self.context().probes.add(probed, &worker.results);
                     self.probes.insert(key, (id.clone(), worker));
                 }
@@ -91,7 +107,9 @@ impl PodActor {
         let ip = if spec::is_host_network(&self.pod) {
             self.context().node.ips.first().copied()
         } else {
-            self.sandbox.as_ref().and_then(|sandbox| sandbox.ips.first().copied())
+            self.sandbox
+                .as_ref()
+                .and_then(|sandbox| sandbox.ips.first().copied())
         };
         let target = Target {
             runtime: self.context().runtime.clone(),
@@ -102,7 +120,13 @@ impl PodActor {
         };
         let references = self.references.clone();
         let events = self.events.redacted(move || references.redaction());
-        let assignment = Assignment { kind, probe, target, started_at, events };
+        let assignment = Assignment {
+            kind,
+            probe,
+            target,
+            started_at,
+            events,
+        };
         let link = self.factory.link.clone();
         let report = move |report| {
             let link = link.clone();
@@ -111,11 +135,19 @@ impl PodActor {
         worker::start(&self.context().tasks, assignment, report)
     }
 
-    /// Applies a probe result: updates `ready` or `started`, or marks the container to be stopped. Results for earlier
-    /// instances are ignored.
+    /// Applies a probe result: updates `ready` or `started`, or marks the container to be stopped.
+    /// Results for earlier instances are ignored.
     pub(super) fn handle_probe_report(&mut self, report: Report) {
-        let Report { container: name, container_id, kind, success } = report;
-        let current = self.memory.container(&name).is_some_and(|memory| memory.probed_id == container_id);
+        let Report {
+            container: name,
+            container_id,
+            kind,
+            success,
+        } = report;
+        let current = self
+            .memory
+            .container(&name)
+            .is_some_and(|memory| memory.probed_id == container_id);
         if !current {
             return;
         }
@@ -123,13 +155,18 @@ impl PodActor {
             Kind::Readiness => self.memory.container_mut(&name).ready = success,
             Kind::Startup if success => self.memory.container_mut(&name).started = true,
             Kind::Liveness if success => {}
-            Kind::Startup | Kind::Liveness => self.stop_after_failed_probe(&name, container_id, kind),
+            Kind::Startup | Kind::Liveness => {
+                self.stop_after_failed_probe(&name, container_id, kind)
+            }
         }
     }
 
-    /// Marks a container to be stopped because its startup or liveness probe failed. The planner then stops it.
+    /// Marks a container to be stopped because its startup or liveness probe failed. The planner
+    /// then stops it.
     fn stop_after_failed_probe(&mut self, name: &str, container_id: String, kind: Kind) {
-        let Some((container, _)) = spec::find_container(&self.pod, name) else { return };
+        let Some((container, _)) = spec::find_container(&self.pod, name) else {
+            return;
+        };
         let (probe, word) = match kind {
             Kind::Startup => (&container.startup_probe, "startup"),
             _ => (&container.liveness_probe, "liveness"),
@@ -137,7 +174,9 @@ impl PodActor {
         let verdict = Verdict {
             container_id,
             message: format!("Container {name} failed {word} probe, will be restarted"),
-            grace: probe.as_ref().and_then(|probe| probe.termination_grace_period_seconds),
+            grace: probe
+                .as_ref()
+                .and_then(|probe| probe.termination_grace_period_seconds),
         };
         self.memory.condemned.insert(name.to_owned(), verdict);
     }

@@ -1,4 +1,5 @@
-//! Writes a pod's state file off the actor's thread, which serves other pods too and must not wait for the disk.
+//! Writes a pod's state file off the actor's thread, which serves other pods too and must not wait
+//! for the disk.
 //!
 //! What changes during a write goes with the next one.
 
@@ -30,12 +31,16 @@ struct Queue {
 
 impl Saver {
     pub fn new(directory: PathBuf) -> Saver {
-        Saver { directory, queue: watch::Sender::default() }
+        Saver {
+            directory,
+            queue: watch::Sender::default(),
+        }
     }
 
     /// Records that the file already holds `state`, so that saving the same state writes nothing.
     pub fn loaded(&self, state: &Durable) {
-        self.queue.send_modify(|queue| queue.newest = Some(state.clone()));
+        self.queue
+            .send_modify(|queue| queue.newest = Some(state.clone()));
     }
 
     /// Queues `state` to be written unless it is unchanged, and returns at once.
@@ -56,7 +61,10 @@ impl Saver {
     async fn write_until_current(self) {
         let mut is_done = false;
         while !is_done {
-            let (directory, state) = (self.directory.clone(), self.queue.borrow().newest.clone().unwrap_or_default());
+            let (directory, state) = (
+                self.directory.clone(),
+                self.queue.borrow().newest.clone().unwrap_or_default(),
+            );
             let write = move || state_file::save(&directory, &state).map(|()| state);
             let written = nodeagent_host::untrusted::blocking(write).await.flatten().inspect_err(|error| {
                 tracing::warn!(directory = %self.directory.display(), %error, "cannot save the pod's state");
@@ -74,7 +82,8 @@ impl Saver {
     /// Waits until what was saved so far is on disk, or has failed.
     pub async fn flush(&self) {
         let mut queue = self.queue.subscribe();
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, queue.wait_for(|queue| !queue.is_writing)).await;
+        let _ =
+            tokio::time::timeout(FLUSH_TIMEOUT, queue.wait_for(|queue| !queue.is_writing)).await;
     }
 }
 
@@ -89,13 +98,20 @@ mod tests {
         let (saver, mut state) = (Saver::new(directory.clone()), Durable::default());
         saver.save(&state, &tasks);
         saver.flush().await;
-        assert!(!directory.exists(), "a write does not bring a removed directory back");
+        assert!(
+            !directory.exists(),
+            "a write does not bring a removed directory back"
+        );
         std::fs::create_dir(&directory).expect("created");
         saver.save(&state, &tasks);
         saver.flush().await;
         assert_eq!(state_file::load(&directory).as_ref(), Some(&state));
         for count in 0..100 {
-            state.containers.entry("c".to_owned()).or_default().restart_count = count;
+            state
+                .containers
+                .entry("c".to_owned())
+                .or_default()
+                .restart_count = count;
             saver.save(&state, &tasks);
             tokio::task::yield_now().await;
         }

@@ -1,7 +1,8 @@
-//! Which pods end so that a critical one, such as a static pod, has room. It never met the scheduler, which would have made it.
+//! Which pods end so that a critical one, such as a static pod, has room. It never met the
+//! scheduler, which would have made it.
 //!
-//! As upstream chooses: BestEffort pods before Burstable before Guaranteed ones, and in each class those that come nearest to
-//! what is lacking.
+//! As upstream chooses: BestEffort pods before Burstable before Guaranteed ones, and in each class
+//! those that come nearest to what is lacking.
 
 use std::sync::Arc;
 
@@ -18,15 +19,29 @@ pub fn victims(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Vec<Arc
         return None;
     }
     let lacking: Amounts = (lacks(pod, host, others).into_iter())
-        .map(|lack| (lack.name, lack.asked.saturating_add(lack.used).saturating_sub(lack.capacity)))
+        .map(|lack| {
+            (
+                lack.name,
+                lack.asked
+                    .saturating_add(lack.used)
+                    .saturating_sub(lack.capacity),
+            )
+        })
         .collect();
     let mut classes = [Class::Guaranteed, Class::Burstable, Class::BestEffort].map(|class| {
-        others.iter().filter(|other| !spec::is_critical(other) && qos::class(other) == class).collect::<Vec<_>>()
+        others
+            .iter()
+            .filter(|other| !spec::is_critical(other) && qos::class(other) == class)
+            .collect::<Vec<_>>()
     });
-    // A class gives what is lacking although the lower ones give all, and the higher ones what they have to.
+    // A class gives what is lacking although the lower ones give all, and the higher ones what they
+    // have to.
     for class in 0..classes.len() {
         let of_class = std::mem::take(&mut classes[class]);
-        let left = classes.iter().flatten().fold(lacking.clone(), |left, other| less(&left, &taken_by(other)));
+        let left = classes
+            .iter()
+            .flatten()
+            .fold(lacking.clone(), |left, other| less(&left, &taken_by(other)));
         classes[class] = nearest(of_class, left)?;
     }
     let victims: Vec<Arc<Pod>> = classes.into_iter().flatten().cloned().collect();
@@ -37,8 +52,17 @@ pub fn victims(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Vec<Arc
 
 /// What still lacks when so much is freed.
 fn less(lacking: &Amounts, freed: &Amounts) -> Amounts {
-    let left = |(name, amount): (&String, &i64)| (name.clone(), amount.saturating_sub(*freed.get(name).unwrap_or(&0)));
-    lacking.iter().map(left).filter(|(_, amount)| *amount > 0).collect()
+    let left = |(name, amount): (&String, &i64)| {
+        (
+            name.clone(),
+            amount.saturating_sub(*freed.get(name).unwrap_or(&0)),
+        )
+    };
+    lacking
+        .iter()
+        .map(left)
+        .filter(|(_, amount)| *amount > 0)
+        .collect()
 }
 
 /// One after another, the pod that leaves least lacking; of equals the smallest.
@@ -48,7 +72,10 @@ fn nearest(pods: Vec<&Arc<Pod>>, mut lacking: Amounts) -> Option<Vec<&Arc<Pod>>>
     let mut chosen = Vec::new();
     while !lacking.is_empty() {
         let distance = |taken: &Amounts| -> f64 {
-            less(&lacking, taken).iter().map(|(name, left)| (*left as f64 / lacking[name] as f64).powi(2)).sum()
+            less(&lacking, taken)
+                .iter()
+                .map(|(name, left)| (*left as f64 / lacking[name] as f64).powi(2))
+                .sum()
         };
         let distances = pods.iter().map(|(_, taken)| distance(taken)).enumerate();
         let (index, _) = distances.min_by(|(_, one), (_, other)| one.total_cmp(other))?;
@@ -70,7 +97,8 @@ mod tests {
         let pod = |name: &str, class: &str, priority: i32, cpu: &str| -> Arc<Pod> {
             let containers = json!([{"name": "a", "resources": {"requests": {"cpu": cpu}}}]);
             let spec = json!({"priority": priority, "containers": containers});
-            let pod = json!({"metadata": {"name": name}, "spec": spec, "status": {"qosClass": class}});
+            let pod =
+                json!({"metadata": {"name": name}, "spec": spec, "status": {"qosClass": class}});
             serde_json::from_value(pod).expect("a pod")
         };
         const CRITICAL: i32 = 2_000_000_000;
@@ -81,8 +109,15 @@ mod tests {
             pod("sure", "Guaranteed", 0, "4"),
             pod("vital", "Burstable", CRITICAL, "1"),
         ];
-        let allocatable = serde_json::from_value(json!({"cpu": "8", "pods": "5"})).expect("amounts");
-        let host = Host { node: None, allocatable: &allocatable, apparmor: false, selinux: false, sysctls: &[] };
+        let allocatable =
+            serde_json::from_value(json!({"cpu": "8", "pods": "5"})).expect("amounts");
+        let host = Host {
+            node: None,
+            allocatable: &allocatable,
+            apparmor: false,
+            selinux: false,
+            sysctls: &[],
+        };
         for (priority, cpu, ended) in [
             (CRITICAL, "0", Some("idle")),
             (CRITICAL, "1", Some("small")),
@@ -92,7 +127,12 @@ mod tests {
             (1000, "1", None),
         ] {
             let victims = victims(&pod("new", "Burstable", priority, cpu), host, &others);
-            let names = victims.map(|all| all.iter().map(|pod| spec::name(pod)).collect::<Vec<_>>().join(" "));
+            let names = victims.map(|all| {
+                all.iter()
+                    .map(|pod| spec::name(pod))
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            });
             assert_eq!(names.as_deref(), ended, "{cpu}");
         }
     }

@@ -20,11 +20,20 @@ pub fn rejection(pod: &Pod, pressure: Pressure) -> Option<Reason> {
         effect: "NoSchedule".to_owned(),
         ..Taint::default()
     };
-    let bears_it = || spec::spec(pod).tolerations.iter().flatten().any(|toleration| tolerates(toleration, &taint));
+    let bears_it = || {
+        spec::spec(pod)
+            .tolerations
+            .iter()
+            .flatten()
+            .any(|toleration| tolerates(toleration, &taint))
+    };
     if conditions == ["MemoryPressure"] && (qos::class(pod) != Class::BestEffort || bears_it()) {
         return None;
     }
-    Some(Reason::new(EVICTED, format!("The node had condition: [{}]. ", conditions.join(" "))))
+    Some(Reason::new(
+        EVICTED,
+        format!("The node had condition: [{}]. ", conditions.join(" ")),
+    ))
 }
 
 #[cfg(test)]
@@ -35,12 +44,20 @@ mod tests {
 
     #[test]
     fn who_may_come_to_a_node_under_pressure() {
-        let memory = Pressure { memory: true, ..Pressure::default() };
-        let both = Pressure { disk: true, ..memory };
-        let small = json!({"containers": [{"name": "a", "resources": {"requests": {"memory": "1Mi"}}}]});
+        let memory = Pressure {
+            memory: true,
+            ..Pressure::default()
+        };
+        let both = Pressure {
+            disk: true,
+            ..memory
+        };
+        let small =
+            json!({"containers": [{"name": "a", "resources": {"requests": {"memory": "1Mi"}}}]});
         let greedy = json!({"containers": [{"name": "a"}]});
         let mut bearing = greedy.clone();
-        bearing["tolerations"] = json!([{"key": "node.kubernetes.io/memory-pressure", "operator": "Exists"}]);
+        bearing["tolerations"] =
+            json!([{"key": "node.kubernetes.io/memory-pressure", "operator": "Exists"}]);
         let mut critical = greedy.clone();
         critical["priority"] = json!(2_000_000_000);
         let message = |spec: &Value, pressure| {
@@ -50,7 +67,11 @@ mod tests {
         let refused = Some("The node had condition: [MemoryPressure DiskPressure]. ".to_owned());
         for (spec, under_memory, under_both) in [
             (&small, None, refused.clone()),
-            (&greedy, Some("The node had condition: [MemoryPressure]. ".to_owned()), refused.clone()),
+            (
+                &greedy,
+                Some("The node had condition: [MemoryPressure]. ".to_owned()),
+                refused.clone(),
+            ),
             (&bearing, None, refused),
             (&critical, None, None),
         ] {

@@ -1,6 +1,7 @@
 //! What pods ask for, against what the node has for them.
 //!
-//! Pods are counted as the scheduler counts them, so that one which it has rightly placed here is admitted.
+//! Pods are counted as the scheduler counts them, so that one which it has rightly placed here is
+//! admitted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,9 +32,15 @@ pub(super) struct Lack {
 
 /// The first of them.
 pub fn lacking(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason> {
-    let Lack { name, asked, used, capacity } = lacks(pod, host, others).into_iter().next()?;
-    let message =
-        format!("Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}");
+    let Lack {
+        name,
+        asked,
+        used,
+        capacity,
+    } = lacks(pod, host, others).into_iter().next()?;
+    let message = format!(
+        "Node didn't have enough resource: {name}, requested: {asked}, used: {used}, capacity: {capacity}"
+    );
     Some(Reason::new(&format!("OutOf{name}"), message))
 }
 
@@ -45,7 +52,10 @@ pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack>
     for other in others {
         used.increase(&taken_by(other));
     }
-    let rest = asked.keys().map(String::as_str).filter(|name| !FIRST.contains(name));
+    let rest = asked
+        .keys()
+        .map(String::as_str)
+        .filter(|name| !FIRST.contains(name));
     let lack = |name: &str| {
         let asked = *asked.get(name)?;
         let capacity = match capacity.get(name) {
@@ -55,7 +65,12 @@ pub(super) fn lacks(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Vec<Lack>
             None => 0,
         };
         let used = used.get(name).copied().unwrap_or_default();
-        (asked > capacity.saturating_sub(used)).then(|| Lack { name: name.to_owned(), asked, used, capacity })
+        (asked > capacity.saturating_sub(used)).then(|| Lack {
+            name: name.to_owned(),
+            asked,
+            used,
+            capacity,
+        })
     };
     FIRST.into_iter().chain(rest).filter_map(lack).collect()
 }
@@ -71,20 +86,26 @@ pub(super) fn taken_by(pod: &Pod) -> Amounts {
 fn capacity(host: Host<'_>) -> Amounts {
     let mut capacity = amounts(Some(host.allocatable));
     let status = host.node.and_then(|node| node.status.as_ref());
-    capacity.extend(amounts(status.and_then(|status| status.allocatable.as_ref())));
+    capacity.extend(amounts(
+        status.and_then(|status| status.allocatable.as_ref()),
+    ));
     capacity
 }
 
-/// Why a running pod cannot be given what it asks for now: never on this node, or not beside `others`. The reasons are those of
-/// its PodResizePending condition.
+/// Why a running pod cannot be given what it asks for now: never on this node, or not beside
+/// `others`. The reasons are those of its PodResizePending condition.
 pub fn unallocatable(pod: &Pod, host: Host<'_>, others: &[Arc<Pod>]) -> Option<Reason> {
     let capacity = capacity(host);
     let asked = requests(spec::spec(pod));
     let amount = |of: &Amounts, name: &str| of.get(name).copied().unwrap_or_default();
-    let too_large = ["cpu", "memory"].into_iter().find(|name| amount(&asked, name) > amount(&capacity, name));
+    let too_large = ["cpu", "memory"]
+        .into_iter()
+        .find(|name| amount(&asked, name) > amount(&capacity, name));
     if let Some(name) = too_large {
         let (asked, capacity) = (amount(&asked, name), amount(&capacity, name));
-        let message = format!("Node didn't have enough capacity: {name}, requested: {asked}, capacity: {capacity}");
+        let message = format!(
+            "Node didn't have enough capacity: {name}, requested: {asked}, capacity: {capacity}"
+        );
         return Some(Reason::new("Infeasible", message));
     }
     lacking(pod, host, others).map(|lack| Reason::new("Deferred", lack.message))
@@ -94,23 +115,53 @@ fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
-/// What a pod needs at its greediest moment: all containers and sidecars together, or an init container beside the
-/// sidecars before it (KEP-753). What is asked for the pod as a whole counts instead of the sum (KEP-2837); the
-/// runtime's overhead comes on top (KEP-688).
+/// What a pod needs at its greediest moment: all containers and sidecars together, or an init
+/// container beside the sidecars before it (KEP-753). What is asked for the pod as a whole counts
+/// instead of the sum (KEP-2837); the runtime's overhead comes on top (KEP-688).
 pub fn requests(pod: &PodSpec) -> Amounts {
-    let of = |container: &Container| amounts(container.resources.as_ref().and_then(|asked| asked.requests.as_ref()));
-    let init =
-        pod.init_containers.iter().flatten().map(|container| (of(container), container.restart_policy.as_deref()));
-    let whole = amounts(pod.resources.as_ref().and_then(|whole| whole.requests.as_ref()));
-    pod::effective_requests(pod::peak(init, pod.containers.iter().map(of)), whole, &amounts(pod.overhead.as_ref()))
+    let of = |container: &Container| {
+        amounts(
+            container
+                .resources
+                .as_ref()
+                .and_then(|asked| asked.requests.as_ref()),
+        )
+    };
+    let init = pod
+        .init_containers
+        .iter()
+        .flatten()
+        .map(|container| (of(container), container.restart_policy.as_deref()));
+    let whole = amounts(
+        pod.resources
+            .as_ref()
+            .and_then(|whole| whole.requests.as_ref()),
+    );
+    pod::effective_requests(
+        pod::peak(init, pod.containers.iter().map(of)),
+        whole,
+        &amounts(pod.overhead.as_ref()),
+    )
 }
 
 /// What a pod asks for of one resource.
 pub fn requested(pod: &Pod, resource: &str) -> i64 {
-    requests(spec::spec(pod)).get(resource).copied().unwrap_or_default()
+    requests(spec::spec(pod))
+        .get(resource)
+        .copied()
+        .unwrap_or_default()
 }
 
 fn amounts(list: Option<&BTreeMap<String, Quantity>>) -> Amounts {
-    let read = |name: &str| if name == "cpu" { quantity_milli } else { quantity_value };
-    list.into_iter().flatten().map(|(name, amount)| (name.clone(), read(name)(amount))).collect()
+    let read = |name: &str| {
+        if name == "cpu" {
+            quantity_milli
+        } else {
+            quantity_value
+        }
+    };
+    list.into_iter()
+        .flatten()
+        .map(|(name, amount)| (name.clone(), read(name)(amount)))
+        .collect()
 }

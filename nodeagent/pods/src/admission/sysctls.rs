@@ -26,10 +26,13 @@ const SAFE: [&str; 14] = [
 pub fn forbidden(pod: &Pod, more: &[String]) -> Option<Reason> {
     let is_allowed = |name: &str| {
         SAFE.contains(&name)
-            || more.iter().map(|pattern| with_dots(pattern)).any(|pattern| match pattern.strip_suffix('*') {
-                Some(beginning) => name.starts_with(beginning),
-                None => name == pattern,
-            })
+            || more
+                .iter()
+                .map(|pattern| with_dots(pattern))
+                .any(|pattern| match pattern.strip_suffix('*') {
+                    Some(beginning) => name.starts_with(beginning),
+                    None => name == pattern,
+                })
     };
     let spec = spec::spec(pod);
     let wanted = spec.security_context.as_ref()?.sysctls.as_ref()?;
@@ -47,13 +50,20 @@ pub fn forbidden(pod: &Pod, more: &[String]) -> Option<Reason> {
         } else {
             return None;
         };
-        Some(Reason::new("SysctlForbidden", format!("forbidden sysctl: \"{name}\" {fault}")))
+        Some(Reason::new(
+            "SysctlForbidden",
+            format!("forbidden sysctl: \"{name}\" {fault}"),
+        ))
     })
 }
 
-/// `net/ipv4/x` is another way to write `net.ipv4.x`: the first separator tells which of the two it is.
+/// `net/ipv4/x` is another way to write `net.ipv4.x`: the first separator tells which of the two it
+/// is.
 fn with_dots(name: &str) -> String {
-    if name.find(['.', '/']).is_none_or(|first| name[first..].starts_with('.')) {
+    if name
+        .find(['.', '/'])
+        .is_none_or(|first| name[first..].starts_with('.'))
+    {
         return name.to_owned();
     }
     let swap = |letter| match letter {

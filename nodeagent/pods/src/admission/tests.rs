@@ -9,8 +9,16 @@ use super::{Host, ended_elsewhere, rejection, verdict};
 use crate::fixtures;
 
 fn allocatable() -> BTreeMap<String, Quantity> {
-    let amounts = [("cpu", "2"), ("memory", "1Gi"), ("ephemeral-storage", "10Gi"), ("pods", "3")];
-    amounts.into_iter().map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned()))).collect()
+    let amounts = [
+        ("cpu", "2"),
+        ("memory", "1Gi"),
+        ("ephemeral-storage", "10Gi"),
+        ("pods", "3"),
+    ];
+    amounts
+        .into_iter()
+        .map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())))
+        .collect()
 }
 
 fn node() -> Node {
@@ -26,7 +34,9 @@ fn node() -> Node {
 fn pod(mut spec: Value) -> Pod {
     let fields = spec.as_object_mut().expect("a spec");
     fields.entry("containers").or_insert(json!([{"name": "a"}]));
-    fields.entry("tolerations").or_insert(json!([{"operator": "Exists"}]));
+    fields
+        .entry("tolerations")
+        .or_insert(json!([{"operator": "Exists"}]));
     fixtures::pod(spec)
 }
 
@@ -37,7 +47,13 @@ fn asking(requests: Value) -> Value {
 /// `reason: message`, or nothing for a pod that may run.
 fn admit(pod: &Pod, node: Option<&Node>, others: &[Pod]) -> String {
     let others: Vec<Arc<Pod>> = others.iter().cloned().map(Arc::new).collect();
-    let host = Host { node, allocatable: &allocatable(), apparmor: false, selinux: false, sysctls: &[] };
+    let host = Host {
+        node,
+        allocatable: &allocatable(),
+        apparmor: false,
+        selinux: false,
+        sysctls: &[],
+    };
     rejection(pod, host, &others)
         .map(|rejection| format!("{}: {}", rejection.reason, rejection.message))
         .unwrap_or_default()
@@ -65,25 +81,48 @@ fn what_fits_is_let_in() {
 
 #[test]
 fn what_the_pod_asks_for_must_be_free() {
-    let half = pod(asking(json!({"cpu": "1500m", "memory": "512Mi", "example.com/card": "1"})));
-    let short = |name: &str, numbers: &str| format!("OutOf{name}: Node didn't have enough resource: {name}, {numbers}");
+    let half = pod(asking(
+        json!({"cpu": "1500m", "memory": "512Mi", "example.com/card": "1"}),
+    ));
+    let short = |name: &str, numbers: &str| {
+        format!("OutOf{name}: Node didn't have enough resource: {name}, {numbers}")
+    };
     let table = [
         (asking(json!({"cpu": "500m"})), String::new()),
-        (asking(json!({"cpu": "501m"})), short("cpu", "requested: 501, used: 1500, capacity: 2000")),
+        (
+            asking(json!({"cpu": "501m"})),
+            short("cpu", "requested: 501, used: 1500, capacity: 2000"),
+        ),
         (
             asking(json!({"memory": "513Mi", "cpu": "1m"})),
-            short("memory", "requested: 537919488, used: 536870912, capacity: 1073741824"),
+            short(
+                "memory",
+                "requested: 537919488, used: 536870912, capacity: 1073741824",
+            ),
         ),
-        (asking(json!({"example.com/card": "2"})), short("example.com/card", "requested: 2, used: 1, capacity: 2")),
-        (asking(json!({"hugepages-2Mi": "2Mi"})), short("hugepages-2Mi", "requested: 2097152, used: 0, capacity: 0")),
+        (
+            asking(json!({"example.com/card": "2"})),
+            short("example.com/card", "requested: 2, used: 1, capacity: 2"),
+        ),
+        (
+            asking(json!({"hugepages-2Mi": "2Mi"})),
+            short("hugepages-2Mi", "requested: 2097152, used: 0, capacity: 0"),
+        ),
     ];
     for (spec, want) in table {
-        assert_eq!(evaluate(spec.clone(), std::slice::from_ref(&half)), want, "{spec}");
+        assert_eq!(
+            evaluate(spec.clone(), std::slice::from_ref(&half)),
+            want,
+            "{spec}"
+        );
     }
     let small = pod(json!({}));
     let full = [small.clone(), small.clone(), small];
     assert_eq!(evaluate(json!({}), &full[1..]), "");
-    assert_eq!(evaluate(json!({}), &full), short("pods", "requested: 1, used: 3, capacity: 3"));
+    assert_eq!(
+        evaluate(json!({}), &full),
+        short("pods", "requested: 1, used: 3, capacity: 3")
+    );
 }
 
 #[test]
@@ -92,18 +131,39 @@ fn a_pods_greediest_moment_counts() {
     let app = json!([{"name": "a", "resources": asks("1")}]);
     let sidecar = json!({"name": "s", "restartPolicy": "Always", "resources": asks("500m")});
     let table = [
-        (json!({"containers": app, "initContainers": [{"name": "i", "resources": asks("2")}]}), 2000),
-        (json!({"containers": app, "initContainers": [sidecar, {"name": "i", "resources": asks("2")}]}), 2500),
-        (json!({"containers": app, "initContainers": [{"name": "i", "resources": asks("2")}, sidecar]}), 2000),
-        (json!({"containers": app, "initContainers": [sidecar]}), 1500),
-        (json!({"containers": app, "overhead": {"cpu": "250m"}}), 1250),
-        (json!({"containers": app, "resources": asks("3"), "overhead": {"cpu": "250m"}}), 3250),
+        (
+            json!({"containers": app, "initContainers": [{"name": "i", "resources": asks("2")}]}),
+            2000,
+        ),
+        (
+            json!({"containers": app, "initContainers": [sidecar, {"name": "i", "resources": asks("2")}]}),
+            2500,
+        ),
+        (
+            json!({"containers": app, "initContainers": [{"name": "i", "resources": asks("2")}, sidecar]}),
+            2000,
+        ),
+        (
+            json!({"containers": app, "initContainers": [sidecar]}),
+            1500,
+        ),
+        (
+            json!({"containers": app, "overhead": {"cpu": "250m"}}),
+            1250,
+        ),
+        (
+            json!({"containers": app, "resources": asks("3"), "overhead": {"cpu": "250m"}}),
+            3250,
+        ),
     ];
     // With that much taken already, nothing fits, and the message tells what was asked for.
     let full = pod(asking(json!({"cpu": "2"})));
     for (spec, milli) in table {
         let response = evaluate(spec.clone(), std::slice::from_ref(&full));
-        assert!(response.contains(&format!("requested: {milli}, used: 2000")), "{spec}: {response}");
+        assert!(
+            response.contains(&format!("requested: {milli}, used: 2000")),
+            "{spec}: {response}"
+        );
     }
 }
 
@@ -114,12 +174,17 @@ fn the_node_must_be_one_that_the_pod_wants() {
         json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}})
     };
     let expression = |key: &str, operator: &str, values: Value| {
-        require(json!([{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]))
+        require(
+            json!([{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]),
+        )
     };
     let named = |name: &str| json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]);
     let table = [
         (json!({"nodeSelector": {"disk": "ssd"}}), true),
-        (json!({"nodeSelector": {"disk": "ssd", "gpu": "yes"}}), false),
+        (
+            json!({"nodeSelector": {"disk": "ssd", "gpu": "yes"}}),
+            false,
+        ),
         (expression("disk", "In", json!(["hdd", "ssd"])), true),
         (expression("disk", "NotIn", json!(["ssd"])), false),
         (expression("gpu", "NotIn", json!(["yes"])), true),
@@ -133,21 +198,40 @@ fn the_node_must_be_one_that_the_pod_wants() {
     ];
     let want = "NodeAffinity: Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
     for (spec, fits) in table {
-        assert_eq!(evaluate(spec.clone(), &[]), if fits { "" } else { want }, "{spec}");
-        assert_eq!(admit(&pod(spec), None, &[]), "", "without a Node nothing is held against the pod");
+        assert_eq!(
+            evaluate(spec.clone(), &[]),
+            if fits { "" } else { want },
+            "{spec}"
+        );
+        assert_eq!(
+            admit(&pod(spec), None, &[]),
+            "",
+            "without a Node nothing is held against the pod"
+        );
     }
 }
 
 #[test]
 fn a_host_port_is_had_by_one_pod() {
     let with = |port: Value| json!({"containers": [{"name": "a", "ports": [port]}]});
-    let taken = pod(with(json!({"containerPort": 80, "hostPort": 80, "protocol": "TCP", "hostIP": "10.0.0.1"})));
+    let taken = pod(with(
+        json!({"containerPort": 80, "hostPort": 80, "protocol": "TCP", "hostIP": "10.0.0.1"}),
+    ));
     let table = [
         (with(json!({"containerPort": 80})), true),
         (with(json!({"containerPort": 80, "hostPort": 81})), true),
-        (with(json!({"containerPort": 80, "hostPort": 80, "protocol": "UDP"})), true),
-        (with(json!({"containerPort": 80, "hostPort": 80, "hostIP": "10.0.0.2"})), true),
-        (with(json!({"containerPort": 80, "hostPort": 80, "hostIP": "10.0.0.1"})), false),
+        (
+            with(json!({"containerPort": 80, "hostPort": 80, "protocol": "UDP"})),
+            true,
+        ),
+        (
+            with(json!({"containerPort": 80, "hostPort": 80, "hostIP": "10.0.0.2"})),
+            true,
+        ),
+        (
+            with(json!({"containerPort": 80, "hostPort": 80, "hostIP": "10.0.0.1"})),
+            false,
+        ),
         (with(json!({"containerPort": 8080, "hostPort": 80})), false),
     ];
     let want = "NodePorts: Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports";
@@ -163,18 +247,29 @@ fn only_taints_that_evict_count() {
     let table = [
         (json!([]), want),
         (json!([{"key": "dead", "value": "y"}]), want),
-        (json!([{"key": "dead", "value": "x", "effect": "NoSchedule"}]), want),
+        (
+            json!([{"key": "dead", "value": "x", "effect": "NoSchedule"}]),
+            want,
+        ),
         (json!([{"key": "dead", "value": "x"}]), ""),
-        (json!([{"key": "dead", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 1}]), ""),
+        (
+            json!([{"key": "dead", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 1}]),
+            "",
+        ),
     ];
     for (tolerations, want) in table {
-        assert_eq!(evaluate(json!({"tolerations": tolerations}), &[]), want, "{tolerations}");
+        assert_eq!(
+            evaluate(json!({"tolerations": tolerations}), &[]),
+            want,
+            "{tolerations}"
+        );
     }
 }
 
 #[test]
 fn what_this_node_cannot_do_is_refused() {
-    let sysctl = |name: &str| json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
+    let sysctl =
+        |name: &str| json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
     let on_host = |name: &str, field: &str| {
         let mut spec = sysctl(name);
         spec[field] = json!(true);
@@ -188,7 +283,10 @@ fn what_this_node_cannot_do_is_refused() {
             json!({"os": {"name": "windows"}}),
             "PodOSNotSupported: Failed to admit pod as the OS field doesn't match node OS",
         ),
-        (sysctl("kernel.msgmax"), "SysctlForbidden: forbidden sysctl: \"kernel.msgmax\" not allowlisted"),
+        (
+            sysctl("kernel.msgmax"),
+            "SysctlForbidden: forbidden sysctl: \"kernel.msgmax\" not allowlisted",
+        ),
         (
             on_host("net.ipv4.tcp_rmem", "hostNetwork"),
             "SysctlForbidden: forbidden sysctl: \"net.ipv4.tcp_rmem\" not allowed with host Net enabled",
@@ -203,14 +301,23 @@ fn what_this_node_cannot_do_is_refused() {
             "SupplementalGroupsPolicyNotSupported: SupplementalGroupsPolicy=Strict is not supported in this node",
         ),
         (json!({"securityContext": confined}), no_apparmor),
-        (json!({"containers": [{"name": "a", "securityContext": confined}]}), no_apparmor),
-        (json!({"securityContext": confined, "containers": [{"name": "a", "securityContext": free}]}), ""),
+        (
+            json!({"containers": [{"name": "a", "securityContext": confined}]}),
+            no_apparmor,
+        ),
+        (
+            json!({"securityContext": confined, "containers": [{"name": "a", "securityContext": free}]}),
+            "",
+        ),
     ];
     for (spec, want) in table {
         assert_eq!(evaluate(spec.clone(), &[]), want, "{spec}");
     }
     let mut labelled = pod(json!({}));
-    labelled.metadata.labels = Some(BTreeMap::from([("kubernetes.io/os".to_owned(), "windows".to_owned())]));
+    labelled.metadata.labels = Some(BTreeMap::from([(
+        "kubernetes.io/os".to_owned(),
+        "windows".to_owned(),
+    )]));
     let want = "PodOSSelectorNodeLabelDoesNotMatch: Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
     assert_eq!(admit(&labelled, None, &[]), want);
 }
@@ -219,12 +326,24 @@ fn what_this_node_cannot_do_is_refused() {
 fn a_rejection_becomes_a_verdict() {
     let reason = super::Reason::new("OutOfcpu", "no");
     let given = verdict(&reason);
-    assert_eq!((given.reason.as_str(), given.message.as_str()), ("OutOfcpu", "Pod was rejected: no"));
+    assert_eq!(
+        (given.reason.as_str(), given.message.as_str()),
+        ("OutOfcpu", "Pod was rejected: no")
+    );
     let mut pod = pod(json!({}));
     assert_eq!(ended_elsewhere(&pod), None);
-    for (phase, ended) in [("Pending", false), ("Running", false), ("Succeeded", true), ("Failed", true)] {
+    for (phase, ended) in [
+        ("Pending", false),
+        ("Running", false),
+        ("Succeeded", true),
+        ("Failed", true),
+    ] {
         pod.status = serde_json::from_value(json!({"phase": phase})).expect("a status");
-        assert_eq!(ended_elsewhere(&pod).is_some_and(|verdict| verdict.refused), ended, "{phase}");
+        assert_eq!(
+            ended_elsewhere(&pod).is_some_and(|verdict| verdict.refused),
+            ended,
+            "{phase}"
+        );
     }
 }
 
@@ -237,11 +356,28 @@ fn a_host_that_enforces_selinux_rejects_a_pod_that_asks_for_a_label() {
         (level.clone(), json!({}), false, false),
         (level, json!({"privileged": true}), true, false),
         (json!({}), json!({"seLinuxOptions": {}}), true, false),
-        (json!({"seLinuxOptions": {"type": "spc_t"}}), json!({}), true, false),
+        (
+            json!({"seLinuxOptions": {"type": "spc_t"}}),
+            json!({}),
+            true,
+            false,
+        ),
     ] {
-        let pod = pod(json!({"securityContext": of_pod, "containers": [{"name": "a", "securityContext": own}]}));
-        let host = Host { node: None, allocatable: &allocatable(), apparmor: false, selinux, sysctls: &[] };
+        let pod = pod(
+            json!({"securityContext": of_pod, "containers": [{"name": "a", "securityContext": own}]}),
+        );
+        let host = Host {
+            node: None,
+            allocatable: &allocatable(),
+            apparmor: false,
+            selinux,
+            sysctls: &[],
+        };
         let reason = rejection(&pod, host, &[]).map(|rejection| rejection.reason);
-        assert_eq!(reason.as_deref(), is_rejected.then_some("SELinux"), "{of_pod} {own}");
+        assert_eq!(
+            reason.as_deref(),
+            is_rejected.then_some("SELinux"),
+            "{of_pod} {own}"
+        );
     }
 }

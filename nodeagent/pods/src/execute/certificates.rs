@@ -1,4 +1,5 @@
-//! Provides the files of the sources `podCertificate` and `clusterTrustBundle` to a pod's projected volumes.
+//! Provides the files of the sources `podCertificate` and `clusterTrustBundle` to a pod's projected
+//! volumes.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use super::Job;
 use crate::message::Message;
 
 impl Job {
-    /// Returns the pod's certificates, if it has any. They are requested at the first mount, so a pod that is rejected gets none.
+    /// Returns the pod's certificates, if it has any. They are requested at the first mount, so a
+    /// pod that is rejected gets none.
     pub(super) async fn certificates(&self) -> Option<Arc<Certificates>> {
         if certificates::sources(&self.pod).is_empty() {
             return None;
@@ -31,7 +33,13 @@ impl Job {
                 async move { link.send(Message::SourcesChanged).await }
             }))
         };
-        let own = self.context.certificates.lock().entry(spec::uid(&self.pod).to_owned()).or_insert_with(start).clone();
+        let own = self
+            .context
+            .certificates
+            .lock()
+            .entry(spec::uid(&self.pod).to_owned())
+            .or_insert_with(start)
+            .clone();
         own.first_responses().await;
         Some(own)
     }
@@ -44,9 +52,17 @@ impl Job {
         index: usize,
     ) -> Result<Vec<(String, String)>, ConfigError> {
         let source = &spec::projections(volume)[index];
-        match (&source.cluster_trust_bundle, certificates.zip(source.pod_certificate.as_ref())) {
-            (Some(source), _) => Ok(vec![(source.path.clone(), self.references.trust_anchors(source)?)]),
-            (None, Some((certificates, source))) => certificates.files(&(volume.name.clone(), index), source),
+        match (
+            &source.cluster_trust_bundle,
+            certificates.zip(source.pod_certificate.as_ref()),
+        ) {
+            (Some(source), _) => Ok(vec![(
+                source.path.clone(),
+                self.references.trust_anchors(source)?,
+            )]),
+            (None, Some((certificates, source))) => {
+                certificates.files(&(volume.name.clone(), index), source)
+            }
             (None, None) => Ok(Vec::new()),
         }
     }

@@ -10,15 +10,16 @@ use tokio::sync::Mutex;
 use super::blocking;
 use crate::message::Failure;
 
-/// A lock that serializes the writes to one pod's files, across restarts of its actor. Cheap to clone.
+/// A lock that serializes the writes to one pod's files, across restarts of its actor. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Turns {
     turn: Arc<Mutex<()>>,
 }
 
 impl Turns {
-    /// Takes the lock, calls `read`, and passes its result to `write` on a blocking thread. The lock is held until `write`
-    /// returns, even if this future is dropped.
+    /// Takes the lock, calls `read`, and passes its result to `write` on a blocking thread. The
+    /// lock is held until `write` returns, even if this future is dropped.
     pub async fn take<Content, Outcome>(
         &self,
         read: impl FnOnce() -> Content,
@@ -64,14 +65,23 @@ mod tests {
         };
         writing.await.expect("the first one writes");
         first.abort();
-        assert!(first.await.is_err_and(|error| error.is_cancelled()), "it was given up");
+        assert!(
+            first.await.is_err_and(|error| error.is_cancelled()),
+            "it was given up"
+        );
 
         let noticed = say.clone();
         let second = turns.take(move || noticed.send("read"), move |_| say.send("new"));
         tokio::pin!(second);
-        assert!(futures::poll!(&mut second).is_pending(), "its turn has not come");
+        assert!(
+            futures::poll!(&mut second).is_pending(),
+            "its turn has not come"
+        );
         release.send(()).expect("the first one waits");
         second.await.expect("a turn").expect("a listener");
-        assert_eq!(said.iter().take(3).collect::<Vec<_>>(), ["old", "read", "new"]);
+        assert_eq!(
+            said.iter().take(3).collect::<Vec<_>>(),
+            ["old", "read", "new"]
+        );
     }
 }

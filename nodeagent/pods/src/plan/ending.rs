@@ -14,13 +14,15 @@ impl Planner<'_> {
             self.stop_everything();
             return;
         }
-        let api_waits = spec::is_deleted(self.pod) && !self.memory.gone_from_api && !self.memory.deleted;
+        let api_waits =
+            spec::is_deleted(self.pod) && !self.memory.gone_from_api && !self.memory.deleted;
         if api_waits && self.may_begin(&Operation::Delete) {
             self.act(Action::Delete);
         }
     }
 
-    /// A pod that ran to its end: its sidecars go, its sandbox goes, its containers and logs stay until it is deleted.
+    /// A pod that ran to its end: its sidecars go, its sandbox goes, its containers and logs stay
+    /// until it is deleted.
     pub(super) fn plan_completion(&mut self) {
         if self.stop_containers() && !self.memory.durable.sandbox_released {
             self.release_sandbox();
@@ -51,18 +53,26 @@ impl Planner<'_> {
         }
     }
 
-    /// Stops what runs, sidecars last and in reverse order; true when nothing runs and nothing is being started.
+    /// Stops what runs, sidecars last and in reverse order; true when nothing runs and nothing is
+    /// being started.
     fn stop_containers(&mut self) -> bool {
         let since = self.memory.ending_since.unwrap_or(self.now);
-        let grace =
-            spec::grace_seconds(self.pod, self.memory.durable.verdict.as_ref().and_then(|verdict| verdict.grace));
+        let grace = spec::grace_seconds(
+            self.pod,
+            self.memory
+                .durable
+                .verdict
+                .as_ref()
+                .and_then(|verdict| verdict.grace),
+        );
         let deadline = later(since, SignedDuration::from_secs(grace));
 
-        let starting = self
-            .memory
-            .running
-            .iter()
-            .any(|operation| matches!(operation, Operation::StartContainer(_) | Operation::CreateSandbox));
+        let starting = self.memory.running.iter().any(|operation| {
+            matches!(
+                operation,
+                Operation::StartContainer(_) | Operation::CreateSandbox
+            )
+        });
         let mut quiet = !starting;
         for (container, role) in spec::all_containers(self.pod) {
             if role != Role::Sidecar {
@@ -86,11 +96,22 @@ impl Planner<'_> {
     fn stop_instances(&mut self, name: &str, deadline: Timestamp) -> bool {
         let seen = self.seen;
         let mut quiet = true;
-        for instance in seen.instances(name).filter(|instance| instance.is_running()) {
+        for instance in seen
+            .instances(name)
+            .filter(|instance| instance.is_running())
+        {
             quiet = false;
-            self.stop(name, &instance.id, deadline, format!("Stopping container {name}"));
+            self.stop(
+                name,
+                &instance.id,
+                deadline,
+                format!("Stopping container {name}"),
+            );
         }
-        quiet && !self.memory.is_running(&Operation::StopContainer(name.to_owned()))
+        quiet
+            && !self
+                .memory
+                .is_running(&Operation::StopContainer(name.to_owned()))
     }
 
     fn release_sandbox(&mut self) {

@@ -14,7 +14,11 @@ pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> O
         Ok(command) => command,
         Err(error) => return Outcome::Failure(error.0),
     };
-    match target.runtime.exec_sync(&target.container_id, &command, timeout).await {
+    match target
+        .runtime
+        .exec_sync(&target.container_id, &command, timeout)
+        .await
+    {
         Ok(result) if result.exit_code == 0 => Outcome::Success,
         Ok(result) => {
             let mut output = result.stdout;
@@ -23,20 +27,35 @@ pub async fn check(target: &Target, action: &ExecAction, timeout: Duration) -> O
         }
         Err(Error::ExecTimeout(_)) => {
             let command = command.join(" ");
-            Outcome::Failure(format!("command timed out: \"{command}\" timed out after {}s", timeout.as_secs()))
+            Outcome::Failure(format!(
+                "command timed out: \"{command}\" timed out after {}s",
+                timeout.as_secs()
+            ))
         }
         Err(Error::Oci(reason)) => Outcome::Failure(reason),
         Err(error) => Outcome::Unknown(error.to_string()),
     }
 }
 
-/// As upstream, `$(NAME)` stands only for what the spec itself says: a variable from another source is empty here.
+/// As upstream, `$(NAME)` stands only for what the spec itself says: a variable from another source
+/// is empty here.
 fn command(action: &ExecAction, container: &Container) -> Result<Vec<String>, ConfigError> {
     let variables = container.env.iter().flatten();
-    let values: HashMap<&str, &str> =
-        variables.map(|variable| (variable.name.as_str(), variable.value.as_deref().unwrap_or_default())).collect();
+    let values: HashMap<&str, &str> = variables
+        .map(|variable| {
+            (
+                variable.name.as_str(),
+                variable.value.as_deref().unwrap_or_default(),
+            )
+        })
+        .collect();
     let mut budget = Budget::for_process();
-    action.command.iter().flatten().map(|word| budget.expand(word, |name| values.get(name).copied())).collect()
+    action
+        .command
+        .iter()
+        .flatten()
+        .map(|word| budget.expand(word, |name| values.get(name).copied()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -49,7 +68,16 @@ mod tests {
     fn variables_of_the_spec_are_expanded() {
         let container = json!({"name": "a", "env": [{"name": "PORT", "value": "5432"}]});
         let container = serde_json::from_value(container).expect("a container");
-        let action = ExecAction { command: Some(["--port=$(PORT)", "$(date)", "$$(PORT)"].map(String::from).into()) };
-        assert_eq!(command(&action, &container).expect("small"), ["--port=5432", "$(date)", "$(PORT)"]);
+        let action = ExecAction {
+            command: Some(
+                ["--port=$(PORT)", "$(date)", "$$(PORT)"]
+                    .map(String::from)
+                    .into(),
+            ),
+        };
+        assert_eq!(
+            command(&action, &container).expect("small"),
+            ["--port=5432", "$(date)", "$(PORT)"]
+        );
     }
 }

@@ -31,8 +31,11 @@ async fn call(address: &str, service: &str) -> Outcome {
     let channel = match endpoint.connect().await {
         Ok(channel) => channel,
         Err(error) => {
-            let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            return Outcome::Failure(format!("error: failed to connect service at \"{address}\": {cause}"));
+            let cause = std::error::Error::source(&error)
+                .map_or_else(|| error.to_string(), ToString::to_string);
+            return Outcome::Failure(format!(
+                "error: failed to connect service at \"{address}\": {cause}"
+            ));
         }
     };
     match HealthClient::new(channel).check(HealthCheckRequest { service: service.to_owned() }).await {

@@ -1,4 +1,5 @@
-//! Liveness, readiness and startup probes. A task runs each, counts against its thresholds, and reports to the pod's actor.
+//! Liveness, readiness and startup probes. A task runs each, counts against its thresholds, and
+//! reports to the pod's actor.
 
 mod check;
 mod exec;

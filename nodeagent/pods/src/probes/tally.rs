@@ -33,6 +33,10 @@ impl Tally {
     }
 
     pub fn all(&self) -> Vec<(Probed, Arc<Results>)> {
-        self.0.lock().iter().filter_map(|(probed, results)| Some((probed.clone(), results.upgrade()?))).collect()
+        self.0
+            .lock()
+            .iter()
+            .filter_map(|(probed, results)| Some((probed.clone(), results.upgrade()?)))
+            .collect()
     }
 }

@@ -18,7 +18,12 @@ pub async fn check(host: &str, port: u16, timeout: Duration) -> Outcome {
 /// Connects, or says why not in the words of Go's dialer.
 pub async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, String> {
     let address = join(host, port);
-    match tokio::time::timeout(timeout, keelson_mesh::carried::connect((without_brackets(host), port))).await {
+    match tokio::time::timeout(
+        timeout,
+        keelson_mesh::carried::connect((without_brackets(host), port)),
+    )
+    .await
+    {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => Err(format!("dial tcp {address}: {}", describe(&error))),
         Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
@@ -26,7 +31,11 @@ pub async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStre
 }
 
 pub fn join(host: &str, port: u16) -> String {
-    if host.contains(':') && !host.starts_with('[') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
 }
 
 fn describe(error: &io::Error) -> String {

@@ -14,7 +14,10 @@ pub struct Thresholds {
 impl Thresholds {
     pub fn new(probe: &Probe) -> Thresholds {
         let at_least_one = |value: Option<i32>, default: u32| {
-            value.and_then(|value| u32::try_from(value).ok()).filter(|value| *value > 0).unwrap_or(default)
+            value
+                .and_then(|value| u32::try_from(value).ok())
+                .filter(|value| *value > 0)
+                .unwrap_or(default)
         };
         Thresholds {
             success: at_least_one(probe.success_threshold, 1),
@@ -49,13 +52,25 @@ mod tests {
 
     #[test]
     fn verdicts_need_their_number_of_results_in_a_row() {
-        let probe = Probe { success_threshold: Some(2), failure_threshold: Some(3), ..Probe::default() };
+        let probe = Probe {
+            success_threshold: Some(2),
+            failure_threshold: Some(3),
+            ..Probe::default()
+        };
         let mut thresholds = Thresholds::new(&probe);
-        let results = [true, true, false, false, true, false, false, false, false, true, true];
-        let verdicts: Vec<Option<bool>> = results.iter().map(|result| thresholds.count(*result)).collect();
+        let results = [
+            true, true, false, false, true, false, false, false, false, true, true,
+        ];
+        let verdicts: Vec<Option<bool>> = results
+            .iter()
+            .map(|result| thresholds.count(*result))
+            .collect();
         let yes = Some(true);
         let no = Some(false);
-        assert_eq!(verdicts, [None, yes, None, None, None, None, None, no, no, None, yes]);
+        assert_eq!(
+            verdicts,
+            [None, yes, None, None, None, None, None, no, no, None, yes]
+        );
         thresholds.reset();
         assert_eq!(thresholds.count(true), None);
     }
@@ -65,7 +80,11 @@ mod tests {
         let mut thresholds = Thresholds::new(&Probe::default());
         assert_eq!(thresholds.count(true), Some(true));
         assert_eq!(
-            [thresholds.count(false), thresholds.count(false), thresholds.count(false)],
+            [
+                thresholds.count(false),
+                thresholds.count(false),
+                thresholds.count(false)
+            ],
             [None, None, Some(false)]
         );
     }

@@ -66,7 +66,11 @@ pub struct Assignment {
 }
 
 /// Starts probing. `report` is called with each change of the verdict.
-pub fn start<F>(tasks: &Handle, assignment: Assignment, report: impl Fn(Report) -> F + Send + 'static) -> Worker
+pub fn start<F>(
+    tasks: &Handle,
+    assignment: Assignment,
+    report: impl Fn(Report) -> F + Send + 'static,
+) -> Worker
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -84,13 +88,29 @@ async fn run<F>(assignment: &Assignment, results: &Results, report: impl Fn(Repo
 where
     F: Future<Output = ()> + Send,
 {
-    let &Assignment { kind, ref probe, ref target, started_at, ref events } = assignment;
+    let &Assignment {
+        kind,
+        ref probe,
+        ref target,
+        started_at,
+        ref events,
+    } = assignment;
     let seconds = |value: Option<i32>, default: u64| {
-        Duration::from_secs(value.and_then(|value| u64::try_from(value).ok()).filter(|s| *s > 0).unwrap_or(default))
+        Duration::from_secs(
+            value
+                .and_then(|value| u64::try_from(value).ok())
+                .filter(|s| *s > 0)
+                .unwrap_or(default),
+        )
     };
     let timeout = seconds(probe.timeout_seconds, 1);
     let period = seconds(probe.period_seconds, 10);
-    let delay = Duration::from_secs(probe.initial_delay_seconds.and_then(|s| u64::try_from(s).ok()).unwrap_or(0));
+    let delay = Duration::from_secs(
+        probe
+            .initial_delay_seconds
+            .and_then(|s| u64::try_from(s).ok())
+            .unwrap_or(0),
+    );
     let age = Duration::try_from(Timestamp::now().duration_since(started_at)).unwrap_or_default();
     tokio::time::sleep(delay.saturating_sub(age)).await;
 
@@ -123,16 +143,25 @@ where
                 true
             }
             Outcome::Failure(text) => {
-                events.warning(&target.container.name, "Unhealthy", &format!("{} probe failed: {text}", kind.title()));
+                events.warning(
+                    &target.container.name,
+                    "Unhealthy",
+                    &format!("{} probe failed: {text}", kind.title()),
+                );
                 false
             }
             Outcome::Unknown(text) => {
-                let message = format!("{} probe errored and resulted in unknown state: {text}", kind.title());
+                let message = format!(
+                    "{} probe errored and resulted in unknown state: {text}",
+                    kind.title()
+                );
                 events.warning(&target.container.name, "Unhealthy", &message);
                 continue;
             }
         };
-        let Some(now) = thresholds.count(success) else { continue };
+        let Some(now) = thresholds.count(success) else {
+            continue;
+        };
         if verdict != Some(now) {
             verdict = Some(now);
             report(Report {

@@ -1,5 +1,5 @@
-//! Tells which pushed image a pod means. The catalog is also kept on the disk, so that an agent which starts without an API server does
-//! not ask a registry for a name that was pushed.
+//! Tells which pushed image a pod means. The catalog is also kept on the disk, so that an agent
+//! which starts without an API server does not ask a registry for a name that was pushed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,10 +27,19 @@ pub struct Names {
 impl Names {
     pub fn start(client: &Client, root: &Path, shutdown: &Shutdown) -> Names {
         let file = root.join("pushed-images.json");
-        let saved = keelson_files::read(&file).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        let options = InformerOptions::default().namespace(NAMESPACE).fields(format!("metadata.name={NAME}"));
+        let saved = keelson_files::read(&file)
+            .ok()
+            .and_then(|json| serde_json::from_slice(&json).ok());
+        let options = InformerOptions::default()
+            .namespace(NAMESPACE)
+            .fields(format!("metadata.name={NAME}"));
         let informer = Informer::start(client, options, shutdown);
-        Names { client: client.clone(), informer, file, known: Mutex::new(Arc::new(saved.unwrap_or_default())) }
+        Names {
+            client: client.clone(),
+            informer,
+            file,
+            known: Mutex::new(Arc::new(saved.unwrap_or_default())),
+        }
     }
 
     /// Follows the catalog until the shutdown.
@@ -46,12 +55,23 @@ impl Names {
     }
 
     async fn update(&self) -> Result<(), BoxError> {
-        let catalog =
-            Arc::new(self.informer.get(NAMESPACE, NAME).as_deref().map(parse).transpose()?.unwrap_or_default());
-        let (before, file) = (std::mem::replace(&mut *self.known.lock(), catalog.clone()), self.file.clone());
+        let catalog = Arc::new(
+            self.informer
+                .get(NAMESPACE, NAME)
+                .as_deref()
+                .map(parse)
+                .transpose()?
+                .unwrap_or_default(),
+        );
+        let (before, file) = (
+            std::mem::replace(&mut *self.known.lock(), catalog.clone()),
+            self.file.clone(),
+        );
         if before != catalog {
-            keelson_process::spawn_blocking(move || Durable.write(&file, catalog.to_json().as_bytes(), 0o600))
-                .await??;
+            keelson_process::spawn_blocking(move || {
+                Durable.write(&file, catalog.to_json().as_bytes(), 0o600)
+            })
+            .await??;
         }
         Ok(())
     }
@@ -65,21 +85,42 @@ impl Names {
     pub async fn resolve(&self, namespace: &str, name: &str) -> Result<Option<Image>, BoxError> {
         let catalog = self.current().await?.unwrap_or_default();
         let found = catalog.resolve(namespace, name);
-        let Some(own) = found.filter(|image| !image.content.scope.is_cluster()) else { return Ok(found.cloned()) };
-        // The images of a deleted namespace stay in the catalog for a moment, and another may have its name by then.
-        let uid = timeout(API_TIMEOUT, self.client.all::<Namespace>().get(namespace)).await??.metadata.uid;
-        Ok(if uid.as_deref() == Some(own.content.scope.as_str()) { found } else { catalog.resolve("", name) }.cloned())
+        let Some(own) = found.filter(|image| !image.content.scope.is_cluster()) else {
+            return Ok(found.cloned());
+        };
+        // The images of a deleted namespace stay in the catalog for a moment, and another may have
+        // its name by then.
+        let uid = timeout(API_TIMEOUT, self.client.all::<Namespace>().get(namespace))
+            .await??
+            .metadata
+            .uid;
+        Ok(if uid.as_deref() == Some(own.content.scope.as_str()) {
+            found
+        } else {
+            catalog.resolve("", name)
+        }
+        .cloned())
     }
 
     pub(super) async fn current(&self) -> Result<Option<Catalog>, BoxError> {
         if self.client.is_offline() {
             return Err("the node is offline".into());
         }
-        let found = timeout(API_TIMEOUT, self.client.namespaced::<ConfigMap>(NAMESPACE).find(NAME)).await??;
+        let found = timeout(
+            API_TIMEOUT,
+            self.client.namespaced::<ConfigMap>(NAMESPACE).find(NAME),
+        )
+        .await??;
         Ok(found.as_ref().map(parse).transpose()?)
     }
 }
 
 fn parse(object: &ConfigMap) -> Result<Catalog, String> {
-    Catalog::parse(object.data.as_ref().and_then(|data| data.get(KEY)).map_or("", String::as_str))
+    Catalog::parse(
+        object
+            .data
+            .as_ref()
+            .and_then(|data| data.get(KEY))
+            .map_or("", String::as_str),
+    )
 }

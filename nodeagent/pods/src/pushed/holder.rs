@@ -1,4 +1,5 @@
-//! Completes the node's copies of pushed images from other nodes, and removes those that it need not hold.
+//! Completes the node's copies of pushed images from other nodes, and removes those that it need
+//! not hold.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use nodeagent_images::blobs::{Files, Peers};
 use super::catalog::Names;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(60);
-/// The blobs of a push are in no catalog yet. It counts as given up when it has sent nothing for this long.
+/// The blobs of a push are in no catalog yet. It counts as given up when it has sent nothing for
+/// this long.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest time that a request may wait in the queue. By then the API server has stopped
 /// waiting, so it does not start a copy on another node beside the running one.
@@ -32,12 +34,22 @@ pub struct Holder {
 
 impl Holder {
     pub fn new(names: Names, peers: Arc<Peers>) -> Arc<Holder> {
-        Arc::new(Holder { names, peers, turns: KeyedSemaphore::new(1) })
+        Arc::new(Holder {
+            names,
+            peers,
+            turns: KeyedSemaphore::new(1),
+        })
     }
 
     /// Returns the image's size when all of it is on the disk.
     #[keelson_process::boxed]
-    pub async fn hold(self: Arc<Self>, Hold { content: Content { scope, top }, sources }: Hold) -> io::Result<u64> {
+    pub async fn hold(
+        self: Arc<Self>,
+        Hold {
+            content: Content { scope, top },
+            sources,
+        }: Hold,
+    ) -> io::Result<u64> {
         let key = format!("{}/{}", scope.as_str(), top.digest);
         let _turn = tokio::time::timeout(MAX_QUEUE_TIME, self.turns.acquire(&key)).await?;
         let sources = self.peers.in_order(sources);
@@ -45,7 +57,9 @@ impl Holder {
         for _ in 0..MAX_DOCUMENTS + 2 {
             let top = top.clone();
             let inspect = move |files: &mut Files| {
-                files.walk(&top).and_then(|walk| Ok((walk.bytes(), files.missing(walk.blobs)?)))
+                files
+                    .walk(&top)
+                    .and_then(|walk| Ok((walk.bytes(), files.missing(walk.blobs)?)))
             };
             let (bytes, missing) = self.peers.store.with(&scope, inspect).await?;
             if missing.is_empty() {
@@ -58,7 +72,12 @@ impl Holder {
         Err(io::Error::other("its disk does not keep what is written"))
     }
 
-    async fn copy_from_any(&self, sources: &[String], scope: &Scope, blob: &Blob) -> io::Result<()> {
+    async fn copy_from_any(
+        &self,
+        sources: &[String],
+        scope: &Scope,
+        blob: &Blob,
+    ) -> io::Result<()> {
         let mut why = format!("the blob {} was not pushed", blob.digest);
         for node in sources {
             match self.copy(node, scope, blob).await {
@@ -73,7 +92,9 @@ impl Holder {
     async fn copy(&self, node: &str, scope: &Scope, blob: &Blob) -> io::Result<()> {
         let write = |offset, piece: Bytes| {
             let blob = blob.clone();
-            self.peers.store.with(scope, move |files| files.write(&blob, offset, &piece))
+            self.peers
+                .store
+                .with(scope, move |files| files.write(&blob, offset, &piece))
         };
         // The first write is empty, which is all that an empty blob gets.
         let mut offset = write(0, Bytes::new()).await?;
@@ -94,8 +115,11 @@ impl Holder {
         let mut whole = Vec::new();
         for scope in self.peers.store.scopes().await? {
             let own = Vec::from_iter(images.iter().filter(|image| image.scope == scope).cloned());
-            let check =
-                |files: &mut Files| Ok(Vec::from_iter(own.into_iter().filter(|image| files.has_image(&image.top))));
+            let check = |files: &mut Files| {
+                Ok(Vec::from_iter(
+                    own.into_iter().filter(|image| files.has_image(&image.top)),
+                ))
+            };
             whole.extend(self.peers.store.with(&scope, check).await?);
         }
         Ok(whole)
@@ -117,14 +141,20 @@ impl Holder {
             return Ok(());
         }
         // A catalog that was deleted by mistake can be undeleted, so its absence removes nothing.
-        let Some(catalog) = self.names.current().await? else { return Ok(()) };
+        let Some(catalog) = self.names.current().await? else {
+            return Ok(());
+        };
         for scope in scopes {
-            let kept = catalog
-                .images
-                .iter()
-                .filter(|image| image.content.scope == scope && is_kept_by(image, &self.peers.own_name));
+            let kept = catalog.images.iter().filter(|image| {
+                image.content.scope == scope && is_kept_by(image, &self.peers.own_name)
+            });
             let kept = Vec::from_iter(kept.map(|image| image.content.top.clone()));
-            self.peers.store.with(&scope, move |files| files.sweep(&kept, PUSH_TIMEOUT + began.elapsed())).await?;
+            self.peers
+                .store
+                .with(&scope, move |files| {
+                    files.sweep(&kept, PUSH_TIMEOUT + began.elapsed())
+                })
+                .await?;
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The agent's part in pushed images: it knows what their names stand for, and holds the copies that the API server gives it.
+//! The agent's part in pushed images: it knows what their names stand for, and holds the copies
+//! that the API server gives it.
 
 mod catalog;
 mod holder;

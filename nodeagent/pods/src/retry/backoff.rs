@@ -1,4 +1,5 @@
-//! Exponential back-off as Kubernetes counts it: each failure doubles the wait, and a long quiet time forgets it.
+//! Exponential back-off as Kubernetes counts it: each failure doubles the wait, and a long quiet
+//! time forgets it.
 
 use jiff::{SignedDuration, Timestamp};
 pub use nodeagent_resources::time::later;
@@ -12,19 +13,28 @@ pub struct Policy {
 }
 
 /// Restarts of a failed container.
-pub const CRASH_LOOP: Policy =
-    Policy { initial: SignedDuration::from_secs(10), maximum: SignedDuration::from_secs(300) };
+pub const CRASH_LOOP: Policy = Policy {
+    initial: SignedDuration::from_secs(10),
+    maximum: SignedDuration::from_secs(300),
+};
 
 /// Pulls of an image that could not be pulled.
-pub const IMAGE_PULL: Policy =
-    Policy { initial: SignedDuration::from_secs(10), maximum: SignedDuration::from_secs(300) };
+pub const IMAGE_PULL: Policy = Policy {
+    initial: SignedDuration::from_secs(10),
+    maximum: SignedDuration::from_secs(300),
+};
 
 /// Mounts of a volume whose source is missing, as upstream's volume manager repeats them.
-pub const VOLUMES: Policy =
-    Policy { initial: SignedDuration::from_millis(500), maximum: SignedDuration::from_secs(122) };
+pub const VOLUMES: Policy = Policy {
+    initial: SignedDuration::from_millis(500),
+    maximum: SignedDuration::from_secs(122),
+};
 
 /// Everything else of a pod that failed and is tried again.
-pub const SYNC: Policy = Policy { initial: SignedDuration::from_secs(1), maximum: SignedDuration::from_secs(10) };
+pub const SYNC: Policy = Policy {
+    initial: SignedDuration::from_secs(1),
+    maximum: SignedDuration::from_secs(10),
+};
 
 /// The wait in force, and the failure that set it.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,14 +45,21 @@ pub struct Backoff {
 
 impl Backoff {
     /// The wait after one more failure at `failed_at`.
-    pub fn after_failure(previous: Option<Backoff>, failed_at: Timestamp, policy: Policy) -> Backoff {
+    pub fn after_failure(
+        previous: Option<Backoff>,
+        failed_at: Timestamp,
+        policy: Policy,
+    ) -> Backoff {
         let delay = match previous {
             Some(previous) if failed_at.duration_since(previous.since) <= policy.maximum * 2 => {
                 (previous.delay * 2).min(policy.maximum)
             }
             _ => policy.initial,
         };
-        Backoff { delay, since: failed_at }
+        Backoff {
+            delay,
+            since: failed_at,
+        }
     }
 
     /// When the wait that began at `since` is over.
@@ -74,10 +91,17 @@ mod tests {
         }
         assert_eq!(delays, [10, 20, 40, 80, 160, 300, 300]);
         let last = backoff.expect("seven failures leave a back-off");
-        let kept = Backoff::after_failure(Some(last), later(last.since, SignedDuration::from_secs(600)), CRASH_LOOP);
+        let kept = Backoff::after_failure(
+            Some(last),
+            later(last.since, SignedDuration::from_secs(600)),
+            CRASH_LOOP,
+        );
         assert_eq!(kept.delay.as_secs(), 300);
-        let forgotten =
-            Backoff::after_failure(Some(last), later(last.since, SignedDuration::from_secs(601)), CRASH_LOOP);
+        let forgotten = Backoff::after_failure(
+            Some(last),
+            later(last.since, SignedDuration::from_secs(601)),
+            CRASH_LOOP,
+        );
         assert_eq!(forgotten.delay.as_secs(), 10);
     }
 }

@@ -1,8 +1,8 @@
 //! `status.containerStatuses` and `status.initContainerStatuses`.
 
 use k8s_openapi::api::core::v1::{
-    Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    ContainerUser, VolumeMountStatus,
+    Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
+    ContainerStateWaiting, ContainerStatus, ContainerUser, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use nodeagent_images::registries::reference;
@@ -17,11 +17,17 @@ use crate::restart_all;
 
 pub fn init_statuses(inputs: &Inputs<'_>) -> Vec<ContainerStatus> {
     let containers = spec::init_containers(inputs.pod);
-    containers.iter().map(|container| status(inputs, container, spec::role_of_init(container))).collect()
+    containers
+        .iter()
+        .map(|container| status(inputs, container, spec::role_of_init(container)))
+        .collect()
 }
 
 pub fn app_statuses(inputs: &Inputs<'_>) -> Vec<ContainerStatus> {
-    spec::app_containers(inputs.pod).iter().map(|container| status(inputs, container, Role::App)).collect()
+    spec::app_containers(inputs.pod)
+        .iter()
+        .map(|container| status(inputs, container, Role::App))
+        .collect()
 }
 
 pub fn ephemeral_statuses(inputs: &Inputs<'_>) -> Vec<ContainerStatus> {
@@ -37,20 +43,33 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
     let remembered = inputs.memory.container(name);
     let mut last = remembered
         .and_then(|memory| memory.last.as_ref())
-        .map(|last| ContainerState { terminated: Some(terminated(&last.id, &last.exit)), ..ContainerState::default() });
+        .map(|last| ContainerState {
+            terminated: Some(terminated(&last.id, &last.exit)),
+            ..ContainerState::default()
+        });
     let state = match instance.map(|instance| (instance, &instance.state)) {
         Some((_, Seen::Running { started_at })) => ContainerState {
-            running: Some(ContainerStateRunning { started_at: Some(Time(*started_at)) }),
+            running: Some(ContainerStateRunning {
+                started_at: Some(Time(*started_at)),
+            }),
             ..ContainerState::default()
         },
         Some((instance, Seen::Exited(exit))) if begins_anew(inputs, instance, role) => {
             let terminated = Some(terminated(&instance.id, &restart_all::told(exit)));
-            last = Some(ContainerState { terminated, ..ContainerState::default() });
-            waiting(hindrance(inputs, name).unwrap_or(&Reason::new(restart_all::REASON, restart_all::MESSAGE)))
+            last = Some(ContainerState {
+                terminated,
+                ..ContainerState::default()
+            });
+            waiting(
+                hindrance(inputs, name)
+                    .unwrap_or(&Reason::new(restart_all::REASON, restart_all::MESSAGE)),
+            )
         }
         Some((instance, Seen::Exited(exit))) => {
-            let ended =
-                ContainerState { terminated: Some(terminated(&instance.id, exit)), ..ContainerState::default() };
+            let ended = ContainerState {
+                terminated: Some(terminated(&instance.id, exit)),
+                ..ContainerState::default()
+            };
             let replaced = inputs.memory.is_replaced(name, &instance.id);
             let restarts = replaced || spec::should_restart(inputs.pod, container, role, exit.code);
             let next = not_yet(inputs);
@@ -64,25 +83,37 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
                 None => ended,
             }
         }
-        Some((_, Seen::Created)) | None => {
-            waiting(hindrance(inputs, name).cloned().as_ref().unwrap_or(&not_yet(inputs)))
-        }
+        Some((_, Seen::Created)) | None => waiting(
+            hindrance(inputs, name)
+                .cloned()
+                .as_ref()
+                .unwrap_or(&not_yet(inputs)),
+        ),
     };
     let running = state.running.is_some();
-    let id = instance.map(|instance| instance.id.as_str()).unwrap_or_default();
+    let id = instance
+        .map(|instance| instance.id.as_str())
+        .unwrap_or_default();
     let started = running && inputs.memory.is_started(name, id);
     let ready = match role {
-        Role::Init => state.terminated.as_ref().is_some_and(|ended| ended.exit_code == 0),
+        Role::Init => state
+            .terminated
+            .as_ref()
+            .is_some_and(|ended| ended.exit_code == 0),
         Role::Sidecar | Role::App => running && inputs.memory.is_ready(name, id),
         // Nobody asks them, and the pod does not wait for them.
         Role::Ephemeral => false,
     };
-    let restart_count = instance.map_or(0, |instance| instance.attempt).max(remembered.map_or(0, |m| m.restart_count));
+    let restart_count = instance
+        .map_or(0, |instance| instance.attempt)
+        .max(remembered.map_or(0, |m| m.restart_count));
     let asked = container.image.clone().unwrap_or_default();
     ContainerStatus {
         name: name.to_owned(),
         image: instance.map_or(asked, |instance| reference::familiar(&instance.image)),
-        image_id: instance.map(|instance| instance.image_id.clone()).unwrap_or_default(),
+        image_id: instance
+            .map(|instance| instance.image_id.clone())
+            .unwrap_or_default(),
         container_id: instance.map(|instance| format!("containerd://{}", instance.id)),
         ready,
         started: (role != Role::Ephemeral).then_some(started),
@@ -100,13 +131,16 @@ fn status(inputs: &Inputs<'_>, container: &Container, role: Role) -> ContainerSt
             .and_then(|resources| resources.requests.clone())
             .filter(|_| instance.is_some()),
         volume_mounts: volume_mounts(container).filter(|_| instance.is_some()),
-        user: remembered.and_then(|memory| memory.user.clone()).map(|user| ContainerUser { linux: Some(user) }),
+        user: remembered
+            .and_then(|memory| memory.user.clone())
+            .map(|user| ContainerUser { linux: Some(user) }),
         ..ContainerStatus::default()
     }
 }
 
 fn begins_anew(inputs: &Inputs<'_>, instance: &observation::Container, role: Role) -> bool {
-    let is_meant = inputs.memory.durable.restarts_all.is_some() || inputs.memory.is_swept(&instance.id);
+    let is_meant =
+        inputs.memory.durable.restarts_all.is_some() || inputs.memory.is_swept(&instance.id);
     is_meant && role != Role::Ephemeral && !super::is_over(inputs)
 }
 
@@ -124,7 +158,14 @@ fn hindrance<'a>(inputs: &Inputs<'a>, name: &str) -> Option<&'a Reason> {
 /// The state of a container whose turn has not come.
 fn not_yet(inputs: &Inputs<'_>) -> Reason {
     let initializing = !spec::init_containers(inputs.pod).is_empty();
-    Reason::new(if initializing { "PodInitializing" } else { "ContainerCreating" }, "")
+    Reason::new(
+        if initializing {
+            "PodInitializing"
+        } else {
+            "ContainerCreating"
+        },
+        "",
+    )
 }
 
 fn waiting(reason: &Reason) -> ContainerState {
@@ -150,13 +191,17 @@ fn terminated(id: &str, exit: &Exit) -> ContainerStateTerminated {
 }
 
 fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
-    let mounts = container.volume_mounts.as_ref().filter(|mounts| !mounts.is_empty())?;
+    let mounts = container
+        .volume_mounts
+        .as_ref()
+        .filter(|mounts| !mounts.is_empty())?;
     let statuses = mounts.iter().map(|mount| VolumeMountStatus {
         name: mount.name.clone(),
         mount_path: mount.mount_path.clone(),
         read_only: mount.read_only.filter(|read_only| *read_only),
         recursive_read_only: mount.read_only.filter(|read_only| *read_only).map(|_| {
-            let is_recursive = mounts::is_recursive(mount, kernel::has_recursive_read_only()).unwrap_or(false);
+            let is_recursive =
+                mounts::is_recursive(mount, kernel::has_recursive_read_only()).unwrap_or(false);
             if is_recursive { "Enabled" } else { "Disabled" }.to_owned()
         }),
         ..VolumeMountStatus::default()

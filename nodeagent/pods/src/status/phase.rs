@@ -20,7 +20,12 @@ pub fn settled(status: &PodStatus) -> Option<&'static str> {
 }
 
 /// The phase of a pod with these container statuses. `ended`: nothing of it will be started again.
-pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended: bool) -> &'static str {
+pub fn phase(
+    pod: &Pod,
+    init: &[ContainerStatus],
+    app: &[ContainerStatus],
+    ended: bool,
+) -> &'static str {
     let init = summarize_init(pod, init);
     if init.failed_for_good || (init.failed && ended) {
         return FAILED;
@@ -32,7 +37,10 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended
     let mut will_restart = false;
     for status in app {
         let state = status.state.clone().unwrap_or_default();
-        let ended_before = status.last_state.as_ref().is_some_and(|last| last.terminated.is_some());
+        let ended_before = status
+            .last_state
+            .as_ref()
+            .is_some_and(|last| last.terminated.is_some());
         if state.running.is_some() {
             running += 1;
         } else if let Some(terminated) = &state.terminated {
@@ -48,9 +56,14 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended
         }
     }
     if ended {
-        return if stopped > 0 && stopped == succeeded && waiting == 0 { SUCCEEDED } else { FAILED };
+        return if stopped > 0 && stopped == succeeded && waiting == 0 {
+            SUCCEEDED
+        } else {
+            FAILED
+        };
     }
-    // Sidecars are waited for by way of the containers: one that begins anew later leaves the pod Running.
+    // Sidecars are waited for by way of the containers: one that begins anew later leaves the pod
+    // Running.
     if init.pending || waiting > 0 {
         return PENDING;
     }
@@ -64,11 +77,17 @@ pub fn phase(pod: &Pod, init: &[ContainerStatus], app: &[ContainerStatus], ended
     if init.sidecar_running {
         return RUNNING;
     }
-    if stopped == succeeded { SUCCEEDED } else { FAILED }
+    if stopped == succeeded {
+        SUCCEEDED
+    } else {
+        FAILED
+    }
 }
 
 fn restarts(pod: &Pod, status: &ContainerStatus, exit_code: i32) -> bool {
-    let Some((container, role)) = spec::find_container(pod, &status.name) else { return false };
+    let Some((container, role)) = spec::find_container(pod, &status.name) else {
+        return false;
+    };
     spec::should_restart(pod, container, role, exit_code)
 }
 
@@ -92,12 +111,20 @@ fn summarize_init(pod: &Pod, statuses: &[ContainerStatus]) -> InitSummary {
             summary.sidecar_running |= state.running.is_some();
             continue;
         }
-        let before = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
-        match state.terminated.as_ref().or(before.filter(|_| state.waiting.is_some())) {
+        let before = status
+            .last_state
+            .as_ref()
+            .and_then(|last| last.terminated.as_ref());
+        match state
+            .terminated
+            .as_ref()
+            .or(before.filter(|_| state.waiting.is_some()))
+        {
             Some(end) if end.reason.as_deref() == Some(restart_all::REASON) => {}
             Some(end) if end.exit_code != 0 => {
                 summary.failed = true;
-                summary.failed_for_good |= !spec::should_restart(pod, container, Role::Init, end.exit_code);
+                summary.failed_for_good |=
+                    !spec::should_restart(pod, container, Role::Init, end.exit_code);
                 summary.pending = true;
             }
             _ => summary.pending |= state.terminated.is_none(),

@@ -14,18 +14,36 @@ use crate::{admission, allocation, cgroups};
 /// What the node holds for it.
 pub fn allocated(inputs: &Inputs<'_>) -> Option<BTreeMap<String, Quantity>> {
     let amounts = admission::requests(spec::spec(inputs.pod));
-    let list = amounts.into_iter().map(|(name, amount)| (name.clone(), written(&name, amount)));
+    let list = amounts
+        .into_iter()
+        .map(|(name, amount)| (name.clone(), written(&name, amount)));
     Some(list.collect::<BTreeMap<_, _>>()).filter(|list| !list.is_empty())
 }
 
 /// What it was given as a whole, and else its containers together.
-pub fn given(inputs: &Inputs<'_>, allocated: Option<&BTreeMap<String, Quantity>>) -> ResourceRequirements {
-    let mut given = inputs.memory.durable.resources.clone().unwrap_or_else(|| allocation::whole(inputs.pod));
+pub fn given(
+    inputs: &Inputs<'_>,
+    allocated: Option<&BTreeMap<String, Quantity>>,
+) -> ResourceRequirements {
+    let mut given = inputs
+        .memory
+        .durable
+        .resources
+        .clone()
+        .unwrap_or_else(|| allocation::whole(inputs.pod));
     for (name, request) in allocated.into_iter().flatten() {
-        given.requests.get_or_insert_default().entry(name.clone()).or_insert_with(|| request.clone());
+        given
+            .requests
+            .get_or_insert_default()
+            .entry(name.clone())
+            .or_insert_with(|| request.clone());
     }
     for (name, limit) in cgroups::summed_limits(inputs.pod) {
-        given.limits.get_or_insert_default().entry(name.to_owned()).or_insert_with(|| written(name, limit));
+        given
+            .limits
+            .get_or_insert_default()
+            .entry(name.to_owned())
+            .or_insert_with(|| written(name, limit));
     }
     given
 }

@@ -9,7 +9,13 @@ fn cpus(text: &str) -> CpuSet {
 /// Returns two sockets of three cores. The CPUs n and n + 6 are the threads of one core.
 fn machine() -> Topology {
     let sockets = [cpus("0-2,6-8"), cpus("3-5,9-11")].into();
-    Topology { cpus: cpus("0-11"), levels: vec![sockets, (0..6).map(|core| [core, core + 6].into()).collect()] }
+    Topology {
+        cpus: cpus("0-11"),
+        levels: vec![
+            sockets,
+            (0..6).map(|core| [core, core + 6].into()).collect(),
+        ],
+    }
 }
 
 #[test]
@@ -33,7 +39,11 @@ fn whole_sockets_and_cores_go_first_and_the_rest_fills_gaps() {
         ("0-10", 2, "3,9"),
         ("1-5", 5, "1-5"),
     ] {
-        assert_eq!(machine().take(&cpus(free), count), Ok(cpus(expected)), "{count} of {free}");
+        assert_eq!(
+            machine().take(&cpus(free), count),
+            Ok(cpus(expected)),
+            "{count} of {free}"
+        );
     }
     assert!(machine().take(&cpus("1"), 2).is_err());
 }
@@ -50,7 +60,10 @@ fn later_containers_reuse_the_cpus_of_init_containers_but_not_of_sidecars() {
         "containers": [with("main", "2000m"), with("fraction", "1500m")],
     });
     spec["initContainers"][1]["restartPolicy"] = "Always".into();
-    assert_eq!(assigned(&spec), json!({"init": [1, 7], "sidecar": [1], "main": [6, 7]}));
+    assert_eq!(
+        assigned(&spec),
+        json!({"init": [1, 7], "sidecar": [1], "main": [6, 7]})
+    );
     spec["resources"] = json!({"limits": {"cpu": "8"}});
     assert_eq!(assigned(&spec), json!({}));
 }
@@ -58,7 +71,11 @@ fn later_containers_reuse_the_cpus_of_init_containers_but_not_of_sidecars() {
 #[test]
 fn the_first_format_is_read_and_a_damaged_file_stops_nothing() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let manager = Manager { topology: machine(), reserved: cpus("0"), ..Manager::default() };
+    let manager = Manager {
+        topology: machine(),
+        reserved: cpus("0"),
+        ..Manager::default()
+    };
     for (stored, shared) in [(r#"{"uid":{"main":[1,7]}}"#, "0,2-6,8-11"), ("{", "0-11")] {
         std::fs::write(&file, stored).expect("written");
         assert_eq!(manager.shared(&load(file.path())), cpus(shared));

@@ -10,7 +10,8 @@ use super::list::{self, CpuSet};
 #[derive(Debug, Default)]
 pub struct Topology {
     pub cpus: CpuSet,
-    /// Each level divides the CPUs into groups, and the coarsest comes first: sockets and NUMA nodes, then cores.
+    /// Each level divides the CPUs into groups, and the coarsest comes first: sockets and NUMA
+    /// nodes, then cores.
     pub(super) levels: Vec<BTreeSet<CpuSet>>,
 }
 
@@ -18,22 +19,38 @@ impl Topology {
     /// Reads the CPUs on which the node's pods can run.
     pub fn read() -> Result<Topology, String> {
         let read = |path: &str| list::parse(&fs::read_to_string(path).ok()?).ok();
-        let cpus = cpus::of_node().map_err(|error| format!("cannot read the machine's CPUs: {error}"))?;
+        let cpus =
+            cpus::of_node().map_err(|error| format!("cannot read the machine's CPUs: {error}"))?;
         let siblings = |file: &str| -> Vec<String> {
-            cpus.iter().map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/topology/{file}")).collect()
+            cpus.iter()
+                .map(|cpu| format!("/sys/devices/system/cpu/cpu{cpu}/topology/{file}"))
+                .collect()
         };
         let nodes = read("/sys/devices/system/node/has_cpu").unwrap_or_default();
-        let nodes = nodes.iter().map(|node| format!("/sys/devices/system/node/node{node}/cpulist")).collect();
+        let nodes = nodes
+            .iter()
+            .map(|node| format!("/sys/devices/system/node/node{node}/cpulist"))
+            .collect();
         let mut levels: Vec<BTreeSet<CpuSet>> = Vec::new();
-        for files in [siblings("core_siblings_list"), nodes, siblings("thread_siblings_list")] {
-            levels.push(files.iter().filter_map(|file| Some(&read(file)? & &cpus)).collect());
+        for files in [
+            siblings("core_siblings_list"),
+            nodes,
+            siblings("thread_siblings_list"),
+        ] {
+            levels.push(
+                files
+                    .iter()
+                    .filter_map(|file| Some(&read(file)? & &cpus))
+                    .collect(),
+            );
         }
         levels.sort_by_key(BTreeSet::len);
         Ok(Topology { cpus, levels })
     }
 
-    /// Chooses `count` of the free CPUs as upstream does: whole sockets, NUMA nodes and cores while they fit, and then single threads.
-    /// At each step the groups with the fewest free CPUs go first, which keeps the others whole.
+    /// Chooses `count` of the free CPUs as upstream does: whole sockets, NUMA nodes and cores while
+    /// they fit, and then single threads. At each step the groups with the fewest free CPUs go
+    /// first, which keeps the others whole.
     pub fn take(&self, free: &CpuSet, count: usize) -> Result<CpuSet, String> {
         if count > free.len() {
             let available = free.len();
@@ -45,10 +62,19 @@ impl Topology {
         let mut taken = CpuSet::new();
         for level in self.levels.iter().chain([&threads]) {
             let left = free - &taken;
-            let mut whole: Vec<&CpuSet> = level.iter().filter(|group| group.is_subset(&left)).collect();
+            let mut whole: Vec<&CpuSet> = level
+                .iter()
+                .filter(|group| group.is_subset(&left))
+                .collect();
             whole.sort_by_cached_key(|group| {
-                let enclosing = self.levels.iter().flatten().filter(|outer| group.is_subset(outer));
-                enclosing.map(|outer| (outer.intersection(&left).count(), outer.first())).collect::<Vec<_>>()
+                let enclosing = self
+                    .levels
+                    .iter()
+                    .flatten()
+                    .filter(|outer| group.is_subset(outer));
+                enclosing
+                    .map(|outer| (outer.intersection(&left).count(), outer.first()))
+                    .collect::<Vec<_>>()
             });
             for group in whole {
                 if taken.len() + group.len() <= count {

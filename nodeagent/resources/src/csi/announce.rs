@@ -1,4 +1,5 @@
-//! What the cluster learns of this node's drivers and volumes: its CSINode, labels of its topology, and `volumesInUse`.
+//! What the cluster learns of this node's drivers and volumes: its CSINode, labels of its topology,
+//! and `volumesInUse`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +22,19 @@ impl Csi {
             Some(listed) => (listed, true),
             None => {
                 let status = self.client.all::<Node>().get(&self.node).await?.status;
-                (status.and_then(|status| status.volumes_in_use).unwrap_or_default(), false)
+                (
+                    status
+                        .and_then(|status| status.volumes_in_use)
+                        .unwrap_or_default(),
+                    false,
+                )
             }
         };
         let mut names: BTreeSet<String> = {
             let uses = self.uses.lock();
-            let attached = uses.values().filter(|used| !used.record.attachment.is_empty());
+            let attached = uses
+                .values()
+                .filter(|used| !used.record.attachment.is_empty());
             attached.map(|used| used.record.unique_name()).collect()
         };
         for name in &listed {
@@ -37,7 +45,10 @@ impl Csi {
         let names = Vec::from_iter(names);
         if !is_certain || listed != names {
             let patch = Patch::Merge(json!({"status": {"volumesInUse": names}}));
-            self.client.all::<Node>().patch_status(&self.node, &patch).await?;
+            self.client
+                .all::<Node>()
+                .patch_status(&self.node, &patch)
+                .await?;
         }
         *reported = Some(names);
         Ok(())
@@ -48,22 +59,35 @@ impl Csi {
         let nodes = self.client.all::<Node>();
         let node = nodes.get(&self.node).await?;
         if let Some(metadata) = metadata(&node, drivers)? {
-            nodes.patch(&self.node, &Patch::Merge(json!({"metadata": metadata}))).await?;
+            nodes
+                .patch(&self.node, &Patch::Merge(json!({"metadata": metadata})))
+                .await?;
         }
         let owner = json!({"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": node.metadata.uid});
         let entries: Vec<Value> = drivers.values().copied().map(entry).collect();
-        let mut object =
-            json!({"metadata": {"name": self.node, "ownerReferences": [owner]}, "spec": {"drivers": entries}});
+        let mut object = json!({"metadata": {"name": self.node, "ownerReferences": [owner]}, "spec": {"drivers": entries}});
         let api = self.client.all::<CSINode>();
         let Some(known) = api.find(&self.node).await? else {
-            api.create(&keelson_client::codecs::from_value(object)?).await?;
+            api.create(&keelson_client::codecs::from_value(object)?)
+                .await?;
             return Ok(());
         };
         // An entry cannot change: it goes and comes anew.
         let known = serde_json::to_value(known)?;
-        let known = known["spec"]["drivers"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let kept: Vec<Value> = known.iter().filter(|entry| entries.contains(entry)).cloned().collect();
-        for step in (kept.len() < known.len()).then_some(kept).into_iter().chain([entries]) {
+        let known = known["spec"]["drivers"]
+            .as_array()
+            .map(Vec::as_slice)
+            .unwrap_or_default();
+        let kept: Vec<Value> = known
+            .iter()
+            .filter(|entry| entries.contains(entry))
+            .cloned()
+            .collect();
+        for step in (kept.len() < known.len())
+            .then_some(kept)
+            .into_iter()
+            .chain([entries])
+        {
             object["spec"]["drivers"] = step.into();
             api.patch(&self.node, &Patch::Merge(object.clone())).await?;
         }
@@ -83,11 +107,20 @@ fn entry(driver: &Driver) -> Value {
     entry
 }
 
-/// What has to change of the Node. Labels stay when their driver goes: volumes' affinities name them.
+/// What has to change of the Node. Labels stay when their driver goes: volumes' affinities name
+/// them.
 fn metadata(node: &Node, drivers: &BTreeMap<&str, &Driver>) -> Result<Option<Value>, String> {
     let mut labels = BTreeMap::new();
-    for (key, value) in drivers.values().flat_map(|driver| &driver.info.topology.segments) {
-        match node.metadata.labels.as_ref().and_then(|labels| labels.get(key)) {
+    for (key, value) in drivers
+        .values()
+        .flat_map(|driver| &driver.info.topology.segments)
+    {
+        match node
+            .metadata
+            .labels
+            .as_ref()
+            .and_then(|labels| labels.get(key))
+        {
             Some(known) if known == value => {}
             Some(known) => {
                 return Err(format!(
@@ -97,7 +130,10 @@ fn metadata(node: &Node, drivers: &BTreeMap<&str, &Driver>) -> Result<Option<Val
             None => drop(labels.insert(key, value)),
         }
     }
-    let ids: BTreeMap<_, _> = drivers.iter().map(|(name, driver)| (name, &driver.info.node_id)).collect();
+    let ids: BTreeMap<_, _> = drivers
+        .iter()
+        .map(|(name, driver)| (name, &driver.info.node_id))
+        .collect();
     let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
     let known = annotation(&node.metadata, NODE_IDS);
     Ok((!labels.is_empty() || known != ids.as_deref())

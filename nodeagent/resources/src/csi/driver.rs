@@ -1,4 +1,5 @@
-//! A driver on this node, and calls to it. Each call has a connection of its own, so a driver may restart at any time.
+//! A driver on this node, and calls to it. Each call has a connection of its own, so a driver may
+//! restart at any time.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -41,9 +42,15 @@ impl Driver {
         })
     }
 
-    /// Returns how many of the driver's volumes the node can attach, or `None` if there is no limit.
+    /// Returns how many of the driver's volumes the node can attach, or `None` if there is no
+    /// limit.
     pub fn max_volumes(&self) -> Option<i64> {
-        Some(self.max_volumes.load(Ordering::Relaxed).min(i32::MAX.into())).filter(|count| *count > 0)
+        Some(
+            self.max_volumes
+                .load(Ordering::Relaxed)
+                .min(i32::MAX.into()),
+        )
+        .filter(|count| *count > 0)
     }
 
     pub async fn ask_for_limit(&self) -> Result<(), CallError> {
@@ -53,20 +60,43 @@ impl Driver {
     }
 
     pub fn can(&self, ability: Ability) -> bool {
-        self.abilities.capabilities.iter().any(|capability| capability.rpc.value == ability as i64)
+        self.abilities
+            .capabilities
+            .iter()
+            .any(|capability| capability.rpc.value == ability as i64)
     }
 
     /// A path of the agent's as the driver knows it.
     pub fn sees(&self, path: &Path) -> String {
-        match self.renamed.as_ref().and_then(|root| path.strip_prefix(root).ok()) {
-            Some(rest) => Path::new(kubelet_directory::NAME).join(rest).display().to_string(),
+        match self
+            .renamed
+            .as_ref()
+            .and_then(|root| path.strip_prefix(root).ok())
+        {
+            Some(rest) => Path::new(kubelet_directory::NAME)
+                .join(rest)
+                .display()
+                .to_string(),
             None => path.display().to_string(),
         }
     }
 
-    /// `secrets` are those in the request. A driver's error may quote them, as that of a failed `mount` does.
-    pub async fn tell(&self, method: &str, request: &impl Message, secrets: &Texts) -> Result<(), CallError> {
-        let outcome = call(&self.socket, &format!("/csi.v1.Node/{method}"), request, TIMEOUT).await;
-        outcome.map_err(|error| error.redacted(&Redaction::of(secrets.values().map(String::as_bytes))))
+    /// `secrets` are those in the request. A driver's error may quote them, as that of a failed
+    /// `mount` does.
+    pub async fn tell(
+        &self,
+        method: &str,
+        request: &impl Message,
+        secrets: &Texts,
+    ) -> Result<(), CallError> {
+        let outcome = call(
+            &self.socket,
+            &format!("/csi.v1.Node/{method}"),
+            request,
+            TIMEOUT,
+        )
+        .await;
+        outcome
+            .map_err(|error| error.redacted(&Redaction::of(secrets.values().map(String::as_bytes))))
     }
 }

@@ -1,10 +1,11 @@
 //! Volumes of CSI drivers.
 //!
-//! A volume comes to a pod by `in use → attached → written down → staged → published`, and leaves by the same steps backwards.
-//! The node calls it in use before it reads the attachment, so the controller never detaches what is being mounted. The
-//! record is on disk before the driver hears of it, so an agent that was killed knows what to undo. Drivers take every call twice,
-//! so all else is kept in memory and done again after a restart. A volume has left when the kernel shows no mount of it, whatever its
-//! driver responds.
+//! A volume comes to a pod by `in use → attached → written down → staged →
+//! published`, and leaves by the same steps backwards. The node calls it in use before it reads the
+//! attachment, so the controller never detaches what is being mounted. The record is on disk before
+//! the driver hears of it, so an agent that was killed knows what to undo. Drivers take every call
+//! twice, so all else is kept in memory and done again after a restart. A volume has left when the
+//! kernel shows no mount of it, whatever its driver responds.
 
 mod allocatable;
 mod announce;
@@ -38,10 +39,12 @@ pub use wanted::Wanted;
 
 use crate::volumes::tokens::Tokens;
 
-/// Drivers register within this after the agent's start, so until then it is no news that one is missing.
+/// Drivers register within this after the agent's start, so until then it is no news that one is
+/// missing.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// This is the error of a volume that the node has no room to attach. Its pod has to go to another node.
+/// This is the error of a volume that the node has no room to attach. Its pod has to go to another
+/// node.
 pub const LIMIT_REACHED: &str = "Node has reached its volume attachment limit, rejecting pod.";
 
 pub struct Csi {
@@ -90,7 +93,13 @@ impl Csi {
         let (mut uses, mut unknown) = (BTreeMap::new(), BTreeSet::new());
         for (key, found) in Record::all(root)? {
             match found {
-                Found::Recorded(record) => drop(uses.insert(key, Use { record, ..Use::default() })),
+                Found::Recorded(record) => drop(uses.insert(
+                    key,
+                    Use {
+                        record,
+                        ..Use::default()
+                    },
+                )),
                 Found::Unknown => drop(unknown.insert(key)),
             }
         }
@@ -112,7 +121,12 @@ impl Csi {
     /// Waits until it is time for some pods to ask for their volumes again, and gives their uids.
     pub async fn due(&self) -> Vec<String> {
         self.reminder.notified().await;
-        self.uses.lock().values().filter(|used| used.is_due).map(|used| used.record.pod_uid.clone()).collect()
+        self.uses
+            .lock()
+            .values()
+            .filter(|used| used.is_due)
+            .map(|used| used.record.pod_uid.clone())
+            .collect()
     }
 
     fn note(&self, record: &Record, change: impl FnOnce(&mut Use)) {
@@ -123,9 +137,17 @@ impl Csi {
 
     async fn driver(&self, name: &str) -> Result<Arc<Driver>, BoxError> {
         let mut drivers = self.drivers.subscribe();
-        match tokio::time::timeout(DRIVER_TIMEOUT, drivers.wait_for(|drivers| drivers.contains_key(name))).await {
+        match tokio::time::timeout(
+            DRIVER_TIMEOUT,
+            drivers.wait_for(|drivers| drivers.contains_key(name)),
+        )
+        .await
+        {
             Ok(Ok(drivers)) => Ok(drivers[name].clone()),
-            _ => Err(format!("driver name {name} not found in the list of registered CSI drivers").into()),
+            _ => Err(
+                format!("driver name {name} not found in the list of registered CSI drivers")
+                    .into(),
+            ),
         }
     }
 
@@ -134,15 +156,23 @@ impl Csi {
     }
 
     async fn secrets(&self, reference: Option<&SecretReference>) -> Result<Texts, BoxError> {
-        let Some(SecretReference { name: Some(name), namespace: Some(namespace) }) = reference else {
+        let Some(SecretReference {
+            name: Some(name),
+            namespace: Some(namespace),
+        }) = reference
+        else {
             return Ok(Texts::new());
         };
         let secret = self.client.namespaced::<Secret>(namespace).get(name).await;
         let secret = secret.map_err(|error| {
-            format!("failed to find the secret {name} in the namespace {namespace} with error: {error}")
+            format!(
+                "failed to find the secret {name} in the namespace {namespace} with error: {error}"
+            )
         })?;
         let data = secret.data.into_iter().flatten();
-        Ok(data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
+        Ok(data
+            .map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()))
+            .collect())
     }
 }
 

@@ -1,4 +1,5 @@
-//! What the kernel shows of the drivers' mounts. Reading its table touches no volume, so it works while one hangs.
+//! What the kernel shows of the drivers' mounts. Reading its table touches no volume, so it works
+//! while one hangs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,13 @@ impl MountPoints {
         // The kernel lists real paths.
         let (real, table) = (root.canonicalize()?, keelson_files::mounts::read()?);
         let below = |point: PathBuf| Some(root.join(point.strip_prefix(&real).ok()?));
-        Ok(MountPoints(table.into_iter().map(|mount| mount.point).filter_map(below).collect()))
+        Ok(MountPoints(
+            table
+                .into_iter()
+                .map(|mount| mount.point)
+                .filter_map(below)
+                .collect(),
+        ))
     }
 
     /// Whether anything is mounted at the path or below it.

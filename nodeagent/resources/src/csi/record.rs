@@ -1,4 +1,5 @@
-//! What has to be known to take a volume from a pod when the API knows neither any more, and the paths that follow from it.
+//! What has to be known to take a volume from a pod when the API knows neither any more, and the
+//! paths that follow from it.
 //!
 //! Paths and the file's keys are the kubelet's: drivers and backup programs look for them.
 
@@ -74,8 +75,13 @@ pub fn hashed_name(parts: &[&str]) -> String {
 pub fn owner_of(root: &Path, target: &Path) -> Option<Key> {
     let below = target.strip_prefix(root).ok()?.to_str()?;
     let (pod_uid, name) = match below.strip_prefix(&format!("{PLUGIN}/{DEVICES}/")) {
-        Some(device) => device.split_once('/').map(|(name, pod_uid)| (pod_uid, name))?,
-        None => below.strip_prefix("pods/")?.strip_suffix("/mount")?.split_once(&format!("/{FOLDER}/"))?,
+        Some(device) => device
+            .split_once('/')
+            .map(|(name, pod_uid)| (pod_uid, name))?,
+        None => below
+            .strip_prefix("pods/")?
+            .strip_suffix("/mount")?
+            .split_once(&format!("/{FOLDER}/"))?,
     };
     (!pod_uid.contains('/') && !name.contains('/')).then(|| (pod_uid.to_owned(), name.to_owned()))
 }
@@ -90,7 +96,11 @@ impl Record {
             name: volume.metadata.name.clone()?,
             driver_name: source.driver.clone(),
             volume_handle: source.volume_handle.clone(),
-            volume_mode: if described.volume_mode.as_deref() == Some("Block") { Mode::Block } else { Mode::Filesystem },
+            volume_mode: if described.volume_mode.as_deref() == Some("Block") {
+                Mode::Block
+            } else {
+                Mode::Filesystem
+            },
             ..Record::default()
         })
     }
@@ -98,18 +108,25 @@ impl Record {
     /// As much as [`Record::unique_name`] tells.
     pub fn of_unique_name(name: &str) -> Option<Record> {
         let (driver, handle) = name.strip_prefix(UNIQUE_PREFIX)?.split_once('^')?;
-        Some(Record { driver_name: driver.to_owned(), volume_handle: handle.to_owned(), ..Record::default() })
+        Some(Record {
+            driver_name: driver.to_owned(),
+            volume_handle: handle.to_owned(),
+            ..Record::default()
+        })
     }
 
     pub fn attach_to(&mut self, node: &str) {
         self.attachment = hashed_name(&[&self.volume_handle, &self.driver_name, node]);
     }
 
-    /// Takes the staging path of another use of the same disk: a driver stages a disk once for a node.
+    /// Takes the staging path of another use of the same disk: a driver stages a disk once for a
+    /// node.
     pub fn share_staging<'a>(&mut self, others: impl Iterator<Item = &'a Record>) {
         let mut raw = others.filter(|other| other.volume_mode == Mode::Block);
         let same = raw.find(|other| other.unique_name() == self.unique_name());
-        self.staged_as = same.map(|other| other.staging_name().to_owned()).filter(|name| *name != self.name);
+        self.staged_as = same
+            .map(|other| other.staging_name().to_owned())
+            .filter(|name| *name != self.name);
     }
 
     fn staging_name(&self) -> &str {
@@ -122,14 +139,21 @@ impl Record {
     }
 
     fn directory(&self, root: &Path) -> PathBuf {
-        root.join("pods").join(&self.pod_uid).join(FOLDER).join(&self.name)
+        root.join("pods")
+            .join(&self.pod_uid)
+            .join(FOLDER)
+            .join(&self.name)
     }
 
     /// Where the driver puts the volume for the pod.
     pub fn target(&self, root: &Path) -> PathBuf {
         match self.volume_mode {
             Mode::Filesystem => self.directory(root).join("mount"),
-            Mode::Block => root.join(PLUGIN).join(DEVICES).join(&self.name).join(&self.pod_uid),
+            Mode::Block => root
+                .join(PLUGIN)
+                .join(DEVICES)
+                .join(&self.name)
+                .join(&self.pod_uid),
         }
     }
 
@@ -137,17 +161,26 @@ impl Record {
     pub fn staging(&self, root: &Path) -> PathBuf {
         let handle = hex::encode(Sha256::digest(&self.volume_handle));
         match self.volume_mode {
-            Mode::Filesystem => root.join(PLUGIN).join(&self.driver_name).join(handle).join("globalmount"),
-            Mode::Block => root.join(PLUGIN).join("volumeDevices/staging").join(self.staging_name()),
+            Mode::Filesystem => root
+                .join(PLUGIN)
+                .join(&self.driver_name)
+                .join(handle)
+                .join("globalmount"),
+            Mode::Block => root
+                .join(PLUGIN)
+                .join("volumeDevices/staging")
+                .join(self.staging_name()),
         }
     }
 
-    /// Writes it down, and makes the directory that the driver expects around the target. Blocks until it is on disk: a driver must
-    /// hear of the end of a volume also after a power cut.
+    /// Writes it down, and makes the directory that the driver expects around the target. Blocks
+    /// until it is on disk: a driver must hear of the end of a volume also after a power cut.
     pub fn save(&self, root: &Path) -> io::Result<()> {
         let directory = self.directory(root);
         Durable.create_directory(&directory, PARENTS)?;
-        self.target(root).parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        self.target(root)
+            .parent()
+            .map_or(Ok(()), std::fs::create_dir_all)?;
         Durable.write(&directory.join(FILE), &serde_json::to_vec(self)?, 0o644)
     }
 
@@ -165,7 +198,8 @@ impl Record {
         let mounts = MountPoints::read(root)?;
         let mounted = mounts.iter().filter_map(|point| owner_of(root, point));
         let mut all: BTreeMap<Key, Found> = mounted.map(|key| (key, Found::Unknown)).collect();
-        let below = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
+        let below =
+            |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
         for volume in below(root.join("pods")).flat_map(|pod| below(pod.path().join(FOLDER))) {
             let path = volume.path().join(FILE);
             let found = match nodeagent_host::damage::read_json(&path) {
@@ -186,7 +220,12 @@ mod tests {
     use super::*;
 
     fn raw(name: &str) -> Record {
-        Record { pod_uid: "pod".into(), name: name.into(), volume_mode: Mode::Block, ..Record::default() }
+        Record {
+            pod_uid: "pod".into(),
+            name: name.into(),
+            volume_mode: Mode::Block,
+            ..Record::default()
+        }
     }
 
     #[test]

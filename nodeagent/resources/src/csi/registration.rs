@@ -16,7 +16,8 @@ use super::Csi;
 use super::driver::Driver;
 use crate::plugins::registry::{self, FOLDER, PluginInfo, Socket, sockets};
 
-/// Between scans when nothing happens; also between two publications for a driver that asks for them.
+/// Between scans when nothing happens; also between two publications for a driver that asks for
+/// them.
 const PERIOD: Duration = Duration::from_secs(60);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// A plugin that hangs keeps those that come after it waiting for no longer.
@@ -50,7 +51,9 @@ impl Csi {
         let mut retry = Backoff::new(FIRST_RETRY, PERIOD);
         nodes.synced().await;
         loop {
-            let uid = nodes.get("", &self.node).and_then(|node| node.metadata.uid.clone());
+            let uid = nodes
+                .get("", &self.node)
+                .and_then(|node| node.metadata.uid.clone());
             let is_settled = match uid {
                 Some(uid) => self.settle(&mut known, uid).await,
                 None => false,
@@ -76,8 +79,11 @@ impl Csi {
         known.plugins.retain(|socket, _| sockets.contains(socket));
         known.others.retain(|socket| sockets.contains(socket));
         let is_stale = known.plugins.len() < before || known.announced.as_ref() != Some(&node_uid);
-        let new: Vec<Socket> =
-            sockets.difference(&known.others).filter(|socket| !known.plugins.contains_key(socket)).cloned().collect();
+        let new: Vec<Socket> = sockets
+            .difference(&known.others)
+            .filter(|socket| !known.plugins.contains_key(socket))
+            .cloned()
+            .collect();
         let meet = |socket: Socket| async move {
             match PluginInfo::of(&socket.1).await {
                 Ok(info) => Ok((timeout(TIMEOUT, self.meet(&socket.1, info)).await, socket)),
@@ -90,7 +96,8 @@ impl Csi {
         while let Some(meeting) = met.next().await {
             let (driver, socket) = match meeting {
                 Ok(met) => met,
-                // Nobody is told: a plugin that has taken over a dead socket's name meanwhile would end at this news.
+                // Nobody is told: a plugin that has taken over a dead socket's name meanwhile would
+                // end at this news.
                 Err((error, socket)) => {
                     tracing::warn!(socket = %socket.1.display(), %error, "cannot register a plugin");
                     is_settled = false;
@@ -124,7 +131,9 @@ impl Csi {
             self.identify().await?;
             self.report_uses().await
         };
-        let told = told.await.inspect_err(|error| tracing::warn!(%error, "cannot report the node's CSI drivers yet"));
+        let told = told.await.inspect_err(
+            |error| tracing::warn!(%error, "cannot report the node's CSI drivers yet"),
+        );
         is_settled && told.is_ok()
     }
 
@@ -135,14 +144,27 @@ impl Csi {
             other => return Err(format!("no handler registered for plugin type: {other}").into()),
         }
         let versions = &info.supported_versions;
-        if !versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
-            return Err(format!("none of the versions {versions:?} is supported: this node speaks CSI 1").into());
+        if !versions
+            .iter()
+            .any(|version| version.trim_start_matches('v').starts_with("1."))
+        {
+            return Err(format!(
+                "none of the versions {versions:?} is supported: this node speaks CSI 1"
+            )
+            .into());
         }
-        Ok(Some(Driver::meet(&self.root, &info.name, info.named_endpoint(socket)).await?))
+        Ok(Some(
+            Driver::meet(&self.root, &info.name, info.named_endpoint(socket)).await?,
+        ))
     }
 
     /// A driver counts once the API server has taken what it says of itself.
-    async fn admit(&self, known: &mut Known, socket: &Socket, driver: Driver) -> Result<(), BoxError> {
+    async fn admit(
+        &self,
+        known: &mut Known,
+        socket: &Socket,
+        driver: Driver,
+    ) -> Result<(), BoxError> {
         let mut drivers = by_name(known);
         drivers.insert(&driver.name, &driver);
         self.announce(&drivers).await?;
@@ -153,10 +175,20 @@ impl Csi {
     }
 
     fn offer(&self, known: &Known) {
-        self.drivers.send_replace(known.plugins.values().map(|driver| (driver.name.clone(), driver.clone())).collect());
+        self.drivers.send_replace(
+            known
+                .plugins
+                .values()
+                .map(|driver| (driver.name.clone(), driver.clone()))
+                .collect(),
+        );
     }
 }
 
 fn by_name(known: &Known) -> BTreeMap<&str, &Driver> {
-    known.plugins.values().map(|driver| (driver.name.as_str(), driver.as_ref())).collect()
+    known
+        .plugins
+        .values()
+        .map(|driver| (driver.name.as_str(), driver.as_ref()))
+        .collect()
 }

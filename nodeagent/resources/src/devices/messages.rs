@@ -52,7 +52,8 @@ pub struct NumaNode {
     pub id: i64,
 }
 
-/// The request of PreStartContainer, and a container's part of an Allocate request and of a GetPreferredAllocation response.
+/// The request of PreStartContainer, and a container's part of an Allocate request and of a
+/// GetPreferredAllocation response.
 #[derive(Message)]
 pub struct DeviceIds {
     #[prost(string, repeated, tag = "1")]

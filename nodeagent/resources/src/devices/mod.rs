@@ -1,8 +1,10 @@
-//! The devices of this node: those of device plugins, which the node allocates, and those of DRA drivers, which the scheduler does.
+//! The devices of this node: those of device plugins, which the node allocates, and those of DRA
+//! drivers, which the scheduler does.
 //!
-//! A pod gets its devices before each sandbox, so also after a reboot, and gives them back when its sandbox has stopped. What it
-//! has is written to its directory ([`record`]), so an agent that restarts gives no device to two pods and forgets no claim. Plugins
-//! are called from the pod's own operations, never from admission: one that hangs holds up only the pods that need it.
+//! A pod gets its devices before each sandbox, so also after a reboot, and gives them back when its
+//! sandbox has stopped. What it has is written to its directory ([`record`]), so an agent that
+//! restarts gives no device to two pods and forgets no claim. Plugins are called from the pod's own
+//! operations, never from admission: one that hangs holds up only the pods that need it.
 
 mod allocation;
 mod claims;
@@ -36,7 +38,8 @@ use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use crate::plugins::{registry, server};
 use crate::{cpus, spec};
 
-/// Plugins register again within this time after the agent's start. Until then it is no news that one is missing.
+/// Plugins register again within this time after the agent's start. Until then it is no news that
+/// one is missing.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the pods of this node.
@@ -48,7 +51,8 @@ pub struct Devices {
     node: String,
     client: Client,
     inventory: watch::Sender<Inventory>,
-    /// The registered DRA drivers, the newest last: a driver has two instances during its rolling update.
+    /// The registered DRA drivers, the newest last: a driver has two instances during its rolling
+    /// update.
     drivers: watch::Sender<Vec<drivers::Driver>>,
     /// Tells the registrations of a plugin apart.
     registrations: AtomicU64,
@@ -71,7 +75,10 @@ impl Devices {
             root: root.to_owned(),
             node: node.to_owned(),
             client,
-            inventory: watch::Sender::new(Inventory::remembered(record::load_resources(root), Instant::now())),
+            inventory: watch::Sender::new(Inventory::remembered(
+                record::load_resources(root),
+                Instant::now(),
+            )),
             drivers: watch::Sender::default(),
             registrations: AtomicU64::new(0),
             records: Mutex::new(Record::load_all(root)),
@@ -84,25 +91,45 @@ impl Devices {
     }
 
     /// Opens the kubelet's sockets and follows the plugins until the process stops.
-    pub fn start(self: &Arc<Self>, process: &Process, pods: Pods, cpus: Arc<cpus::Manager>) -> io::Result<()> {
+    pub fn start(
+        self: &Arc<Self>,
+        process: &Process,
+        pods: Pods,
+        cpus: Arc<cpus::Manager>,
+    ) -> io::Result<()> {
         for folder in [plugin::FOLDER, pod_resources::FOLDER, registry::FOLDER] {
             std::fs::create_dir_all(self.root.join(folder))?;
         }
-        // Plugins register again when their socket is removed (Intel's), or when the kubelet's is created (NVIDIA's).
+        // Plugins register again when their socket is removed (Intel's), or when the kubelet's is
+        // created (NVIDIA's).
         for (_, socket) in registry::sockets(&self.root.join(plugin::FOLDER)) {
             nodeagent_host::untrusted::remove_tree(&socket)?;
         }
         for (name, folder, handler) in [
-            ("device plugin registration", plugin::FOLDER, self.registration_service(process.shutdown.clone())),
-            ("pod resources", pod_resources::FOLDER, self.pod_resources_service(pods, cpus)),
+            (
+                "device plugin registration",
+                plugin::FOLDER,
+                self.registration_service(process.shutdown.clone()),
+            ),
+            (
+                "pod resources",
+                pod_resources::FOLDER,
+                self.pod_resources_service(pods, cpus),
+            ),
         ] {
             let listener = Arc::new(server::listen(&self.root.join(folder), "kubelet.sock")?);
-            supervise(process, name, move || server::serve(listener.clone(), handler.clone()));
+            supervise(process, name, move || {
+                server::serve(listener.clone(), handler.clone())
+            });
         }
         let devices = self.clone();
-        supervise(process, "plugin registry", move || devices.clone().follow_registry());
+        supervise(process, "plugin registry", move || {
+            devices.clone().follow_registry()
+        });
         let devices = self.clone();
-        supervise(process, "stale ResourceSlices", move || devices.clone().remove_stale_slices());
+        supervise(process, "stale ResourceSlices", move || {
+            devices.clone().remove_stale_slices()
+        });
         Ok(())
     }
 
@@ -121,7 +148,8 @@ impl Devices {
         self.inventory.borrow().show(wanted, Instant::now());
     }
 
-    /// Waits until the health of allocated devices may have changed, and returns the uids of their pods.
+    /// Waits until the health of allocated devices may have changed, and returns the uids of their
+    /// pods.
     pub async fn affected_pods(&self) -> BTreeSet<String> {
         self.health_changed.notified().await;
         std::mem::take(&mut self.affected.lock())
@@ -129,7 +157,9 @@ impl Devices {
 
     /// Fills in each container's `allocatedResourcesStatus` (KEP-4680).
     pub fn show_health(&self, pod: &Pod, status: &mut PodStatus) {
-        let Some(record) = self.record(spec::uid(pod)) else { return };
+        let Some(record) = self.record(spec::uid(pod)) else {
+            return;
+        };
         let inventory = self.inventory.borrow();
         for container in status.container_statuses.iter_mut().flatten() {
             for assignment in record.assignments_of(&container.name) {
@@ -139,19 +169,34 @@ impl Devices {
                     ..ResourceHealth::default()
                 };
                 let resources = Some(assignment.devices.keys().map(health).collect());
-                let shown = ResourceStatus { name: assignment.resource.clone(), resources };
-                container.allocated_resources_status.get_or_insert_default().push(shown);
+                let shown = ResourceStatus {
+                    name: assignment.resource.clone(),
+                    resources,
+                };
+                container
+                    .allocated_resources_status
+                    .get_or_insert_default()
+                    .push(shown);
             }
             let declared = spec::find_container(pod, &container.name);
-            for shown in declared.into_iter().flat_map(|(declared, _)| self.health_of_claims(&record, declared)) {
-                container.allocated_resources_status.get_or_insert_default().push(shown);
+            for shown in declared
+                .into_iter()
+                .flat_map(|(declared, _)| self.health_of_claims(&record, declared))
+            {
+                container
+                    .allocated_resources_status
+                    .get_or_insert_default()
+                    .push(shown);
             }
         }
     }
 
     /// Whether a DRA driver may have prepared something for the pod.
     pub fn has_claims(&self, pod_uid: &str) -> bool {
-        self.records.lock().get(pod_uid).is_some_and(|record| !record.claims.is_empty())
+        self.records
+            .lock()
+            .get(pod_uid)
+            .is_some_and(|record| !record.claims.is_empty())
     }
 
     /// The uids of the pods that have devices.
@@ -162,8 +207,11 @@ impl Devices {
     /// Takes all devices from a pod that has no running container.
     #[keelson_process::boxed]
     pub async fn release(&self, pod_uid: &str) -> Result<(), String> {
-        let Some(record) = self.record(pod_uid) else { return Ok(()) };
-        self.change_record(pod_uid, |record| record.assignments.clear()).await?;
+        let Some(record) = self.record(pod_uid) else {
+            return Ok(());
+        };
+        self.change_record(pod_uid, |record| record.assignments.clear())
+            .await?;
         for claim in &record.claims {
             self.unprepare(pod_uid, claim).await?;
         }
@@ -175,12 +223,18 @@ impl Devices {
     }
 
     /// A pod runs one operation on its devices at a time. The change counts once it is on disk.
-    async fn change_record(&self, pod_uid: &str, change: impl FnOnce(&mut Record)) -> Result<(), String> {
+    async fn change_record(
+        &self,
+        pod_uid: &str,
+        change: impl FnOnce(&mut Record),
+    ) -> Result<(), String> {
         let mut record = self.record(pod_uid).unwrap_or_default();
         change(&mut record);
         let (root, uid) = (self.root.clone(), pod_uid.to_owned());
         let saved =
-            nodeagent_host::untrusted::blocking(move || record.save(&root, &uid).map(|()| record)).await.flatten();
+            nodeagent_host::untrusted::blocking(move || record.save(&root, &uid).map(|()| record))
+                .await
+                .flatten();
         let record = saved.map_err(|error| format!("cannot save the pod's devices: {error}"))?;
         match record.is_empty() {
             true => self.records.lock().remove(pod_uid),
@@ -235,5 +289,10 @@ fn supervise<Loop: Future<Output = ()> + Send + 'static>(
     make: impl Fn() -> Loop + Send + Sync + 'static,
 ) {
     let shutdown = process.shutdown.clone();
-    keelson_process::spawn(async move { shutdown.token().run_until_cancelled(supervised!(name, make())).await });
+    keelson_process::spawn(async move {
+        shutdown
+            .token()
+            .run_until_cancelled(supervised!(name, make()))
+            .await
+    });
 }

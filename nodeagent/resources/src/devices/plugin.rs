@@ -19,7 +19,8 @@ const VERSION: &str = "v1beta1";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_RETRY: Duration = Duration::from_millis(250);
 
-/// A registered plugin. Its resource has no plugin once this is dropped, unless another has registered for it.
+/// A registered plugin. Its resource has no plugin once this is dropped, unless another has
+/// registered for it.
 pub struct Connection {
     devices: Arc<Devices>,
     resource: String,
@@ -38,11 +39,19 @@ impl Devices {
                 }
                 let request: RegisterRequest = decode(request)?;
                 let connection = devices.register(&request).await.map_err(|error| {
-                    tracing::warn!(resource = request.resource_name, error, "cannot register a device plugin");
+                    tracing::warn!(
+                        resource = request.resource_name,
+                        error,
+                        "cannot register a device plugin"
+                    );
                     Status::unknown(error)
                 })?;
-                let following = async move { keelson_process::supervised!("device-plugin", connection.follow()).await };
-                keelson_process::spawn(async move { shutdown.token().run_until_cancelled(following).await });
+                let following = async move {
+                    keelson_process::supervised!("device-plugin", connection.follow()).await
+                };
+                keelson_process::spawn(async move {
+                    shutdown.token().run_until_cancelled(following).await
+                });
                 Ok(Vec::new())
             })
         })
@@ -50,11 +59,22 @@ impl Devices {
 
     async fn register(self: &Arc<Self>, request: &RegisterRequest) -> Result<Connection, String> {
         let endpoint = Path::new(request.endpoint.trim_start_matches('/'));
-        if endpoint.components().any(|part| part == Component::ParentDir) {
-            return Err(format!("the endpoint {:?} is not in the directory of device plugins", request.endpoint));
+        if endpoint
+            .components()
+            .any(|part| part == Component::ParentDir)
+        {
+            return Err(format!(
+                "the endpoint {:?} is not in the directory of device plugins",
+                request.endpoint
+            ));
         }
         let socket = self.root.join(FOLDER).join(endpoint);
-        self.connect(&request.resource_name, std::slice::from_ref(&request.version), socket).await
+        self.connect(
+            &request.resource_name,
+            std::slice::from_ref(&request.version),
+            socket,
+        )
+        .await
     }
 
     /// Errors are upstream's texts.
@@ -75,15 +95,27 @@ impl Devices {
         }
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let options = loop {
-            match call(&socket, "/v1beta1.DevicePlugin/GetDevicePluginOptions", &(), CONNECT_TIMEOUT).await {
+            match call(
+                &socket,
+                "/v1beta1.DevicePlugin/GetDevicePluginOptions",
+                &(),
+                CONNECT_TIMEOUT,
+            )
+            .await
+            {
                 Ok(options) => break options,
                 // Some plugins register while their server is still starting.
-                Err(error) if error.code == tonic::Code::Unavailable && Instant::now() < deadline => {}
+                Err(error)
+                    if error.code == tonic::Code::Unavailable && Instant::now() < deadline => {}
                 Err(error) => return Err(format!("failed to get device plugin options: {error}")),
             }
             tokio::time::sleep(CONNECT_RETRY).await;
         };
-        let plugin = Plugin { registration: self.next_registration(), socket, options };
+        let plugin = Plugin {
+            registration: self.next_registration(),
+            socket,
+            options,
+        };
         let mut outcome = Ok(());
         self.change_inventory(|inventory| {
             outcome = inventory.register(resource, plugin.clone());
@@ -91,7 +123,11 @@ impl Devices {
         });
         outcome?;
         tracing::info!(resource, "a device plugin has registered");
-        Ok(Connection { devices: self.clone(), resource: resource.to_owned(), plugin })
+        Ok(Connection {
+            devices: self.clone(),
+            resource: resource.to_owned(),
+            plugin,
+        })
     }
 }
 
@@ -100,8 +136,11 @@ impl Connection {
     pub async fn follow(&self) -> bool {
         let mut inventory = self.devices.inventory.subscribe();
         let replaced = async {
-            let _ =
-                inventory.wait_for(|inventory| !inventory.is_current(&self.resource, self.plugin.registration)).await;
+            let _ = inventory
+                .wait_for(|inventory| {
+                    !inventory.is_current(&self.resource, self.plugin.registration)
+                })
+                .await;
         };
         tokio::select! {
             () = replaced => true,
@@ -114,9 +153,12 @@ impl Connection {
     }
 
     async fn list_and_watch(&self) -> Result<(), CallError> {
-        let mut lists = Responses::of(&self.plugin.socket, "/v1beta1.DevicePlugin/ListAndWatch").await?;
+        let mut lists =
+            Responses::of(&self.plugin.socket, "/v1beta1.DevicePlugin/ListAndWatch").await?;
         while let Some(list) = lists.next().await? {
-            self.devices.change_inventory(|inventory| inventory.list(&self.resource, self.plugin.registration, list));
+            self.devices.change_inventory(|inventory| {
+                inventory.list(&self.resource, self.plugin.registration, list)
+            });
         }
         Ok(())
     }
@@ -125,11 +167,15 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let (resource, registration) = (&self.resource, self.plugin.registration);
-        self.devices.change_inventory(|inventory| inventory.disconnect(resource, registration, Instant::now()));
+        self.devices.change_inventory(|inventory| {
+            inventory.disconnect(resource, registration, Instant::now())
+        });
     }
 }
 
 fn is_extended_resource(name: &str) -> bool {
     let is_native = !name.contains('/') || name.contains("kubernetes.io/");
-    !is_native && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
+    !is_native
+        && !name.starts_with("requests.")
+        && names::qualified_name(&format!("requests.{name}")).is_empty()
 }

@@ -1,4 +1,5 @@
-//! The pod resources API at `pod-resources/kubelet.sock`: which container has which device. Exporters of GPU metrics and Multus ask.
+//! The pod resources API at `pod-resources/kubelet.sock`: which container has which device.
+//! Exporters of GPU metrics and Multus ask.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,9 +99,20 @@ struct ClaimResource {
 }
 
 impl Devices {
-    pub(super) fn pod_resources_service(self: &Arc<Self>, pods: Pods, cpus: Arc<Manager>) -> Handler {
+    pub(super) fn pod_resources_service(
+        self: &Arc<Self>,
+        pods: Pods,
+        cpus: Arc<Manager>,
+    ) -> Handler {
         let devices = self.clone();
-        Arc::new(move |method, request| Box::pin(std::future::ready(devices.respond(&method, request, pods(), &cpus))))
+        Arc::new(move |method, request| {
+            Box::pin(std::future::ready(devices.respond(
+                &method,
+                request,
+                pods(),
+                &cpus,
+            )))
+        })
     }
 
     fn respond(
@@ -116,19 +128,32 @@ impl Devices {
             "/v1.PodResourcesLister/List" | "/v1alpha1.PodResourcesLister/List" => {}
             "/v1.PodResourcesLister/Get" => {
                 let GetRequest { name, namespace } = decode(request)?;
-                let pod = pods.into_iter().find(|pod| spec::name(pod) == name && spec::namespace(pod) == namespace);
-                pods =
-                    vec![pod.ok_or_else(|| Status::unknown(format!("pod {name} in namespace {namespace} not found")))?];
+                let pod = pods
+                    .into_iter()
+                    .find(|pod| spec::name(pod) == name && spec::namespace(pod) == namespace);
+                pods = vec![pod.ok_or_else(|| {
+                    Status::unknown(format!("pod {name} in namespace {namespace} not found"))
+                })?];
             }
             "/v1.PodResourcesLister/GetAllocatableResources" => {
                 let inventory = self.inventory.borrow();
-                let devices = inventory.supply().into_keys().flat_map(|name| listed(&name, &inventory.healthy(&name)));
+                let devices = inventory
+                    .supply()
+                    .into_keys()
+                    .flat_map(|name| listed(&name, &inventory.healthy(&name)));
                 let cpu_ids = cpus.assignable().into_iter().map(i64::from).collect();
-                return Ok(AllocatableResponse { devices: devices.collect(), cpu_ids }.encode_to_vec());
+                return Ok(AllocatableResponse {
+                    devices: devices.collect(),
+                    cpu_ids,
+                }
+                .encode_to_vec());
             }
             _ => return Err(Status::unimplemented(format!("unknown method {method}"))),
         }
-        Ok(PodsResponse { pods: pods.iter().map(|pod| self.of_pod(pod, cpus)).collect() }.encode_to_vec())
+        Ok(PodsResponse {
+            pods: pods.iter().map(|pod| self.of_pod(pod, cpus)).collect(),
+        }
+        .encode_to_vec())
     }
 
     fn of_pod(&self, pod: &Pod, cpus: &Manager) -> PodResources {
@@ -137,30 +162,52 @@ impl Devices {
         PodResources {
             name: spec::name(pod).to_owned(),
             namespace: spec::namespace(pod).to_owned(),
-            containers: lasting.map(|(container, _)| of_container(&record, pod, container, cpus)).collect(),
+            containers: lasting
+                .map(|(container, _)| of_container(&record, pod, container, cpus))
+                .collect(),
         }
     }
 }
 
-fn of_container(record: &Record, pod: &Pod, container: &Container, cpus: &Manager) -> ContainerResources {
-    let dynamic_resources = claimed_by(record, pod, container).into_iter().map(|(claim, devices)| {
-        let claim_resources = devices.into_iter().map(|(driver, device)| ClaimResource {
-            cdi_devices: device.cdi_devices.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
-            driver_name: driver.to_owned(),
-            pool_name: device.pool.clone(),
-            device_name: device.device.clone(),
-            share_id: device.share_id.clone(),
-        });
-        DynamicResource {
-            claim_name: claim.name.clone(),
-            claim_namespace: claim.namespace.clone(),
-            claim_resources: claim_resources.collect(),
-        }
-    });
+fn of_container(
+    record: &Record,
+    pod: &Pod,
+    container: &Container,
+    cpus: &Manager,
+) -> ContainerResources {
+    let dynamic_resources =
+        claimed_by(record, pod, container)
+            .into_iter()
+            .map(|(claim, devices)| {
+                let claim_resources = devices.into_iter().map(|(driver, device)| ClaimResource {
+                    cdi_devices: device
+                        .cdi_devices
+                        .iter()
+                        .map(|name| CdiDevice { name: name.clone() })
+                        .collect(),
+                    driver_name: driver.to_owned(),
+                    pool_name: device.pool.clone(),
+                    device_name: device.device.clone(),
+                    share_id: device.share_id.clone(),
+                });
+                DynamicResource {
+                    claim_name: claim.name.clone(),
+                    claim_namespace: claim.namespace.clone(),
+                    claim_resources: claim_resources.collect(),
+                }
+            });
     ContainerResources {
         name: container.name.clone(),
-        devices: record.assignments_of(&container.name).flat_map(|one| listed(&one.resource, &one.devices)).collect(),
-        cpu_ids: cpus.exclusive(spec::uid(pod), &container.name).into_iter().flatten().map(i64::from).collect(),
+        devices: record
+            .assignments_of(&container.name)
+            .flat_map(|one| listed(&one.resource, &one.devices))
+            .collect(),
+        cpu_ids: cpus
+            .exclusive(spec::uid(pod), &container.name)
+            .into_iter()
+            .flatten()
+            .map(i64::from)
+            .collect(),
         dynamic_resources: dynamic_resources.collect(),
     }
 }
@@ -169,7 +216,11 @@ fn of_container(record: &Record, pod: &Pod, container: &Container, cpus: &Manage
 fn listed(resource: &str, devices: &BTreeMap<String, Vec<i64>>) -> Vec<ContainerDevices> {
     let mut listed = Vec::new();
     for (id, numa_nodes) in devices {
-        let topologies = numa_nodes.iter().map(|node| Some(Topology { nodes: vec![NumaNode { id: *node }] }));
+        let topologies = numa_nodes.iter().map(|node| {
+            Some(Topology {
+                nodes: vec![NumaNode { id: *node }],
+            })
+        });
         for topology in topologies.chain(numa_nodes.is_empty().then_some(None)) {
             listed.push(ContainerDevices {
                 resource_name: resource.to_owned(),

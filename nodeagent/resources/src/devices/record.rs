@@ -1,4 +1,5 @@
-//! What outlives the agent: the devices of each pod, in its directory, and the resources that plugins had registered.
+//! What outlives the agent: the devices of each pod, in its directory, and the resources that
+//! plugins had registered.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,7 +42,8 @@ pub struct Assignment {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Claim {
-    /// Its name in the pod's `spec.resourceClaims`. It is empty for the claim of the pod's extended resources.
+    /// Its name in the pod's `spec.resourceClaims`. It is empty for the claim of the pod's extended
+    /// resources.
     pub entry: String,
     pub namespace: String,
     pub name: String,
@@ -68,11 +70,15 @@ pub struct PreparedDevice {
 }
 
 impl PreparedDevice {
-    /// Returns true if the device is for this request of its claim. An empty name stands for all requests.
+    /// Returns true if the device is for this request of its claim. An empty name stands for all
+    /// requests.
     pub fn serves(&self, request: &str) -> bool {
         request.is_empty()
             || self.requests.is_empty()
-            || self.requests.iter().any(|own| own.split('/').next() == Some(request))
+            || self
+                .requests
+                .iter()
+                .any(|own| own.split('/').next() == Some(request))
     }
 }
 
@@ -81,19 +87,33 @@ impl Record {
         self.assignments.is_empty() && self.claims.is_empty()
     }
 
-    pub fn assignments_of<'a>(&'a self, container: &'a str) -> impl Iterator<Item = &'a Assignment> {
-        self.assignments.iter().filter(move |assignment| assignment.container == container)
+    pub fn assignments_of<'a>(
+        &'a self,
+        container: &'a str,
+    ) -> impl Iterator<Item = &'a Assignment> {
+        self.assignments
+            .iter()
+            .filter(move |assignment| assignment.container == container)
     }
 
     /// Loads the records of all pods, keyed by pod UID.
     pub fn load_all(root: &Path) -> BTreeMap<String, Record> {
-        let pods = std::fs::read_dir(root.join("pods")).into_iter().flatten().flatten();
-        let load =
-            |pod: &Path| read(&pod.join(POD_FILE)).unwrap_or(Some(Record { is_unknown: true, ..Record::default() }));
-        pods.filter_map(|pod| Some((pod.file_name().into_string().ok()?, load(&pod.path())?))).collect()
+        let pods = std::fs::read_dir(root.join("pods"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let load = |pod: &Path| {
+            read(&pod.join(POD_FILE)).unwrap_or(Some(Record {
+                is_unknown: true,
+                ..Record::default()
+            }))
+        };
+        pods.filter_map(|pod| Some((pod.file_name().into_string().ok()?, load(&pod.path())?)))
+            .collect()
     }
 
-    /// Blocks until it is on disk: a driver must hear of the end of a claim also after a power failure.
+    /// Blocks until it is on disk: a driver must hear of the end of a claim also after a power
+    /// failure.
     pub fn save(&self, root: &Path, pod_uid: &str) -> io::Result<()> {
         let directory = root.join("pods").join(pod_uid);
         if self.is_empty() {
@@ -105,11 +125,18 @@ impl Record {
 
 /// Each resource with the number of its healthy devices.
 pub fn load_resources(root: &Path) -> BTreeMap<String, i64> {
-    read(&root.join(RESOURCES_FILE)).ok().flatten().unwrap_or_default()
+    read(&root.join(RESOURCES_FILE))
+        .ok()
+        .flatten()
+        .unwrap_or_default()
 }
 
 pub fn save_resources(root: &Path, resources: BTreeMap<String, i64>) -> io::Result<()> {
-    Durable.write(&root.join(RESOURCES_FILE), &serde_json::to_vec(&resources)?, 0o644)
+    Durable.write(
+        &root.join(RESOURCES_FILE),
+        &serde_json::to_vec(&resources)?,
+        0o644,
+    )
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
@@ -138,7 +165,10 @@ mod tests {
         let record: Record = serde_json::from_str(STORED).expect("a record");
         record.save(root.path(), "pod").expect("saved");
         let loaded = serde_json::json!(Record::load_all(root.path())["pod"]);
-        assert_eq!(loaded, serde_json::from_str::<serde_json::Value>(STORED).expect("JSON"));
+        assert_eq!(
+            loaded,
+            serde_json::from_str::<serde_json::Value>(STORED).expect("JSON")
+        );
         std::fs::write(root.path().join("pods/pod").join(POD_FILE), "{").expect("damaged");
         assert!(Record::load_all(root.path())["pod"].is_unknown);
         Record::default().save(root.path(), "pod").expect("removed");

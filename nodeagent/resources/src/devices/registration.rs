@@ -1,4 +1,5 @@
-//! Device plugins and DRA drivers that register by a socket in the plugin registry. Each socket has a task.
+//! Device plugins and DRA drivers that register by a socket in the plugin registry. Each socket has
+//! a task.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,7 +29,11 @@ impl Devices {
                 tasks.entry(socket).or_insert_with_key(|(_, path)| {
                     let (devices, path) = (self.clone(), path.clone());
                     AbortOnDropHandle::new(keelson_process::spawn(async move {
-                        keelson_process::supervised!("plugin-socket", devices.clone().follow_socket(path.clone())).await
+                        keelson_process::supervised!(
+                            "plugin-socket",
+                            devices.clone().follow_socket(path.clone())
+                        )
+                        .await
                     }))
                 });
             }
@@ -43,7 +48,8 @@ impl Devices {
         let mut failures = 1;
         loop {
             let begun = Instant::now();
-            // That a socket does not respond, or is of an unknown type, is logged where CSI drivers register.
+            // That a socket does not respond, or is of an unknown type, is logged where CSI drivers
+            // register.
             if let Ok(info) = PluginInfo::of(&socket).await {
                 match self.serve_plugin(&socket, &info).await {
                     Ok(true) => return,
@@ -54,17 +60,28 @@ impl Devices {
                     }
                 }
             }
-            failures = if begun.elapsed() > MAX_RETRY_DELAY { 1 } else { failures + 1 };
+            failures = if begun.elapsed() > MAX_RETRY_DELAY {
+                1
+            } else {
+                failures + 1
+            };
             tokio::time::sleep(Backoff::new(FIRST_RETRY, MAX_RETRY_DELAY).after(failures)).await;
         }
     }
 
-    /// Returns when the plugin has gone, or with true when there is nothing more to do for this socket.
-    async fn serve_plugin(self: &Arc<Self>, socket: &Path, info: &PluginInfo) -> Result<bool, String> {
+    /// Returns when the plugin has gone, or with true when there is nothing more to do for this
+    /// socket.
+    async fn serve_plugin(
+        self: &Arc<Self>,
+        socket: &Path,
+        info: &PluginInfo,
+    ) -> Result<bool, String> {
         let endpoint = info.local_endpoint(&self.root, socket);
         match info.kind.as_str() {
             registry::DEVICE_PLUGIN => {
-                let connection = self.connect(&info.name, &info.supported_versions, endpoint).await?;
+                let connection = self
+                    .connect(&info.name, &info.supported_versions, endpoint)
+                    .await?;
                 registry::notify(socket, None).await;
                 Ok(connection.follow().await)
             }

@@ -1,7 +1,8 @@
 //! `$(NAME)` references in environment values, commands and arguments.
 //!
-//! The rules are Kubernetes' own (core/v1 `EnvVar.value`): `$(NAME)` is replaced when NAME is known and left as it
-//! stands when it is not, `$$` is an escaped dollar, and everything else is taken literally.
+//! The rules are Kubernetes' own (core/v1 `EnvVar.value`): `$(NAME)` is replaced when NAME is known
+//! and left as it stands when it is not, `$$` is an escaped dollar, and everything else is taken
+//! literally.
 
 use std::collections::HashMap;
 
@@ -12,11 +13,19 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
 
 /// An environment as a table for lookups.
 pub fn by_name(environment: &[(String, String)]) -> HashMap<&str, &str> {
-    environment.iter().rev().map(|(name, value)| (name.as_str(), value.as_str())).collect()
+    environment
+        .iter()
+        .rev()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect()
 }
 
 /// `None` as soon as the values make the result longer than `limit`.
-pub(super) fn expand_up_to<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>, limit: usize) -> Option<String> {
+pub(super) fn expand_up_to<'a>(
+    text: &str,
+    lookup: impl Fn(&str) -> Option<&'a str>,
+    limit: usize,
+) -> Option<String> {
     let mut expanded = String::with_capacity(text.len());
     // Or each of many open references would be searched to the end of the text.
     let mut can_close = true;

@@ -1,4 +1,5 @@
-//! The downward API: fields of the pod (`fieldRef`) and resources of its containers (`resourceFieldRef`) as text.
+//! The downward API: fields of the pod (`fieldRef`) and resources of its containers
+//! (`resourceFieldRef`) as text.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,7 +30,10 @@ pub fn field(pod: &Pod, path: &str, around: &Surroundings<'_>) -> Result<String,
             "metadata.annotations" => metadata.annotations.as_ref(),
             _ => return Err(unsupported(path)),
         };
-        return Ok(map.and_then(|map| map.get(key)).cloned().unwrap_or_default());
+        return Ok(map
+            .and_then(|map| map.get(key))
+            .cloned()
+            .unwrap_or_default());
     }
     let value = match path {
         "metadata.name" => spec::name(pod).to_owned(),
@@ -38,10 +42,21 @@ pub fn field(pod: &Pod, path: &str, around: &Surroundings<'_>) -> Result<String,
         "metadata.labels" => lines(metadata.labels.as_ref()),
         "metadata.annotations" => lines(metadata.annotations.as_ref()),
         "spec.nodeName" => spec::spec(pod).node_name.clone().unwrap_or_default(),
-        "spec.serviceAccountName" => spec::spec(pod).service_account_name.clone().unwrap_or_default(),
-        "status.hostIP" => around.host_ips.first().map(IpAddr::to_string).unwrap_or_default(),
+        "spec.serviceAccountName" => spec::spec(pod)
+            .service_account_name
+            .clone()
+            .unwrap_or_default(),
+        "status.hostIP" => around
+            .host_ips
+            .first()
+            .map(IpAddr::to_string)
+            .unwrap_or_default(),
         "status.hostIPs" => join(around.host_ips),
-        "status.podIP" => around.pod_ips.first().map(IpAddr::to_string).unwrap_or_default(),
+        "status.podIP" => around
+            .pod_ips
+            .first()
+            .map(IpAddr::to_string)
+            .unwrap_or_default(),
         "status.podIPs" => join(around.pod_ips),
         _ => return Err(unsupported(path)),
     };
@@ -58,47 +73,72 @@ fn subscript(path: &str) -> Option<(&str, &str)> {
 }
 
 fn join(ips: &[IpAddr]) -> String {
-    ips.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(",")
+    ips.iter()
+        .map(IpAddr::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// `key="value"` a line, in the keys' order, with Go's escapes.
 fn lines(map: Option<&BTreeMap<String, String>>) -> String {
-    let lines: Vec<String> = map.into_iter().flatten().map(|(key, value)| format!("{key}={}", quote(value))).collect();
+    let lines: Vec<String> = map
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| format!("{key}={}", quote(value)))
+        .collect();
     lines.join("\n")
 }
 
-/// The value of a `resourceFieldRef`; `container` is the one that it is for unless the reference names another.
+/// The value of a `resourceFieldRef`; `container` is the one that it is for unless the reference
+/// names another.
 pub fn resource(
     pod: &Pod,
     container: Option<&Container>,
     selector: &ResourceFieldSelector,
     around: &Surroundings<'_>,
 ) -> Result<String, ConfigError> {
-    let named = selector.container_name.as_deref().filter(|name| !name.is_empty());
+    let named = selector
+        .container_name
+        .as_deref()
+        .filter(|name| !name.is_empty());
     let container = match named {
         Some(name) => spec::find_container(pod, name).map(|(container, _)| container),
         None => container,
     };
-    let container =
-        container.ok_or_else(|| ConfigError(format!("container {} not found", named.unwrap_or_default())))?;
-    let unsupported = || ConfigError(format!("unsupported container resource : {}", selector.resource));
+    let container = container
+        .ok_or_else(|| ConfigError(format!("container {} not found", named.unwrap_or_default())))?;
+    let unsupported = || {
+        ConfigError(format!(
+            "unsupported container resource : {}",
+            selector.resource
+        ))
+    };
     let (list, name) = selector.resource.split_once('.').ok_or_else(unsupported)?;
-    let known = matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with("hugepages-");
+    let known =
+        matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with("hugepages-");
     if !known {
         return Err(unsupported());
     }
     let resources = container.resources.as_ref();
     let holders = resources.into_iter().chain(&spec::spec(pod).resources);
-    let limit = holders.filter_map(|resources| resources.limits.as_ref()).find_map(|limits| limits.get(name));
+    let limit = holders
+        .filter_map(|resources| resources.limits.as_ref())
+        .find_map(|limits| limits.get(name));
     let amount = match list {
         "limits" => limit.or_else(|| around.allocatable.get(name)),
-        "requests" => resources.and_then(|resources| resources.requests.as_ref()).and_then(|list| list.get(name)),
+        "requests" => resources
+            .and_then(|resources| resources.requests.as_ref())
+            .and_then(|list| list.get(name)),
         _ => return Err(unsupported()),
     };
     let zero = Quantity("0".to_owned());
     let amount = amount.unwrap_or(&zero);
     let one = Quantity("1".to_owned());
-    let divisor = selector.divisor.as_ref().filter(|divisor| quantity_milli(divisor) > 0).unwrap_or(&one);
+    let divisor = selector
+        .divisor
+        .as_ref()
+        .filter(|divisor| quantity_milli(divisor) > 0)
+        .unwrap_or(&one);
     let value = if name == "cpu" {
         divide_up(quantity_milli(amount), quantity_milli(divisor))
     } else {
@@ -131,11 +171,20 @@ mod tests {
 
     #[test]
     fn fields_and_resources_are_read() {
-        let allocatable =
-            BTreeMap::from([("cpu".to_owned(), Quantity("2".into())), ("memory".to_owned(), Quantity("1Gi".into()))]);
-        let ips = ["10.0.0.7".parse().expect("an address"), "fd00::7".parse().expect("an address")];
+        let allocatable = BTreeMap::from([
+            ("cpu".to_owned(), Quantity("2".into())),
+            ("memory".to_owned(), Quantity("1Gi".into())),
+        ]);
+        let ips = [
+            "10.0.0.7".parse().expect("an address"),
+            "fd00::7".parse().expect("an address"),
+        ];
         let hosts = ["192.0.2.1".parse().expect("an address")];
-        let around = Surroundings { pod_ips: &ips, host_ips: &hosts, allocatable: &allocatable };
+        let around = Surroundings {
+            pod_ips: &ips,
+            host_ips: &hosts,
+            allocatable: &allocatable,
+        };
         let pod = pod();
         let table = [
             ("metadata.name", "web"),

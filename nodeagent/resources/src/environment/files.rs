@@ -1,6 +1,8 @@
-//! Variables from a file that a container before has written into a volume (`fileKeyRef`, KEP-3721).
+//! Variables from a file that a container before has written into a volume (`fileKeyRef`,
+//! KEP-3721).
 //!
-//! Each is `NAME='value'`, which may span lines, as a shell would read it. Empty lines and comments stand between.
+//! Each is `NAME='value'`, which may span lines, as a shell would read it. Empty lines and comments
+//! stand between.
 
 use std::io;
 use std::path::Path;
@@ -10,10 +12,14 @@ use nodeagent_host::untrusted::Handle;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const BLANKS: [char; 2] = [' ', '\t'];
 
-/// The pod decides what lies at `path`: its links lead no further than the volume, and no device or pipe is opened.
+/// The pod decides what lies at `path`: its links lead no further than the volume, and no device or
+/// pipe is opened.
 pub fn read(volume: &Path, path: &str) -> io::Result<String> {
-    let text = Handle::open(volume)?.resolve(Path::new(path))?.read_start(MAX_FILE_BYTES)?;
-    String::from_utf8(text).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
+    let text = Handle::open(volume)?
+        .resolve(Path::new(path))?
+        .read_start(MAX_FILE_BYTES)?;
+    String::from_utf8(text)
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not valid UTF-8"))
 }
 
 /// The first value of `key`. The error says what is wrong before it, and shows nothing of the text.

@@ -9,7 +9,8 @@ pub mod variables;
 
 pub use budget::Budget;
 
-/// Configuration that cannot be resolved now: `CreateContainerConfigError`, with upstream's text. It is tried again.
+/// Configuration that cannot be resolved now: `CreateContainerConfigError`, with upstream's text.
+/// It is tried again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);

@@ -1,9 +1,10 @@
-//! The variables that tell a container of the Services around it, in Kubernetes' form and in Docker's old link form.
+//! The variables that tell a container of the Services around it, in Kubernetes' form and in
+//! Docker's old link form.
 
 use k8s_openapi::api::core::v1::Service;
 
-/// Variables for the services that a pod of `namespace` sees: those of its own namespace, if it wants links, and always
-/// the API server's.
+/// Variables for the services that a pod of `namespace` sees: those of its own namespace, if it
+/// wants links, and always the API server's.
 pub fn variables<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,
@@ -37,17 +38,28 @@ fn cluster_ip(service: &Service) -> Option<&str> {
 }
 
 fn describe(service: &Service, variables: &mut Vec<(String, String)>) {
-    let Some(ip) = cluster_ip(service) else { return };
-    let Some(ports) = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()) else { return };
+    let Some(ip) = cluster_ip(service) else {
+        return;
+    };
+    let Some(ports) = service.spec.as_ref().and_then(|spec| spec.ports.as_ref()) else {
+        return;
+    };
     let Some(first) = ports.first() else { return };
     let prefix = variable_name(service.metadata.name.as_deref().unwrap_or_default());
-    let address = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
+    let address = if ip.contains(':') {
+        format!("[{ip}]")
+    } else {
+        ip.to_owned()
+    };
 
     variables.push((format!("{prefix}_SERVICE_HOST"), ip.to_owned()));
     variables.push((format!("{prefix}_SERVICE_PORT"), first.port.to_string()));
     for port in ports {
         if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
-            variables.push((format!("{prefix}_SERVICE_PORT_{}", variable_name(name)), port.port.to_string()));
+            variables.push((
+                format!("{prefix}_SERVICE_PORT_{}", variable_name(name)),
+                port.port.to_string(),
+            ));
         }
     }
     for (index, port) in ports.iter().enumerate() {
@@ -57,7 +69,11 @@ fn describe(service: &Service, variables: &mut Vec<(String, String)>) {
         if index == 0 {
             variables.push((format!("{prefix}_PORT"), url.clone()));
         }
-        let port_prefix = format!("{prefix}_PORT_{}_{}", port.port, protocol.to_ascii_uppercase());
+        let port_prefix = format!(
+            "{prefix}_PORT_{}_{}",
+            port.port,
+            protocol.to_ascii_uppercase()
+        );
         variables.push((port_prefix.clone(), url));
         variables.push((format!("{port_prefix}_PROTO"), scheme));
         variables.push((format!("{port_prefix}_PORT"), port.port.to_string()));
@@ -111,8 +127,15 @@ mod tests {
         ] {
             assert!(all.iter().any(|line| line == want), "{want} in {all:?}");
         }
-        assert!(!all.iter().any(|line| line.starts_with("HEADLESS") || line.starts_with("ELSEWHERE")));
-        assert!(names("shop", false).iter().all(|line| line.starts_with("KUBERNETES_")));
+        assert!(
+            !all.iter()
+                .any(|line| line.starts_with("HEADLESS") || line.starts_with("ELSEWHERE"))
+        );
+        assert!(
+            names("shop", false)
+                .iter()
+                .all(|line| line.starts_with("KUBERNETES_"))
+        );
         assert_eq!(names("default", true).len(), names("shop", false).len());
     }
 }

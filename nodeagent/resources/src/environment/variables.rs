@@ -5,13 +5,16 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Container, EnvVarSource, FileKeySelector, Pod, Secret,
+};
 
 use super::fields::{self, Surroundings};
 use super::{Budget, ConfigError, files};
 use crate::spec;
 
-/// What a variable from `envFrom` costs beside its name and value: its entries in the tables that it passes.
+/// What a variable from `envFrom` costs beside its name and value: its entries in the tables that
+/// it passes.
 const OVERHEAD: usize = 64;
 
 /// Where values come from; looks into what the agent has, asks nobody.
@@ -24,7 +27,8 @@ pub trait Sources {
     }
 }
 
-/// The environment of `container`, in the order in which it is defined; a name defined twice keeps its last value.
+/// The environment of `container`, in the order in which it is defined; a name defined twice keeps
+/// its last value.
 pub fn resolve(
     pod: &Pod,
     container: &Container,
@@ -53,7 +57,10 @@ pub fn resolve(
                 Some(secret) => {
                     for (key, value) in secret.data.iter().flatten() {
                         budget.spend(OVERHEAD + prefix.len() + key.len() + value.0.len())?;
-                        variables.set(format!("{prefix}{key}"), String::from_utf8_lossy(&value.0).into_owned());
+                        variables.set(
+                            format!("{prefix}{key}"),
+                            String::from_utf8_lossy(&value.0).into_owned(),
+                        );
                     }
                 }
                 None if reference.optional.unwrap_or(false) => {}
@@ -61,12 +68,18 @@ pub fn resolve(
             }
         }
     }
-    let service_values: HashMap<&str, &str> =
-        services.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let service_values: HashMap<&str, &str> = services
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
     for variable in container.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
             (Some(value), _) if !value.is_empty() => {
-                let lookup = |name: &str| variables.get(name).or_else(|| service_values.get(name).copied());
+                let lookup = |name: &str| {
+                    variables
+                        .get(name)
+                        .or_else(|| service_values.get(name).copied())
+                };
                 Some(budget.expand(value, lookup)?)
             }
             (_, Some(source)) => {
@@ -105,7 +118,11 @@ fn from_source(
     if let Some(reference) = &source.config_map_key_ref {
         let optional = reference.optional.unwrap_or(false);
         let Some(map) = sources.config_map(&reference.name) else {
-            return if optional { Ok(None) } else { Err(missing("configmap", &reference.name)) };
+            return if optional {
+                Ok(None)
+            } else {
+                Err(missing("configmap", &reference.name))
+            };
         };
         return match map.data.as_ref().and_then(|data| data.get(&reference.key)) {
             Some(value) => Ok(Some(value.clone())),
@@ -116,9 +133,17 @@ fn from_source(
     if let Some(reference) = &source.secret_key_ref {
         let optional = reference.optional.unwrap_or(false);
         let Some(secret) = sources.secret(&reference.name) else {
-            return if optional { Ok(None) } else { Err(missing("secret", &reference.name)) };
+            return if optional {
+                Ok(None)
+            } else {
+                Err(missing("secret", &reference.name))
+            };
         };
-        return match secret.data.as_ref().and_then(|data| data.get(&reference.key)) {
+        return match secret
+            .data
+            .as_ref()
+            .and_then(|data| data.get(&reference.key))
+        {
             Some(value) => Ok(Some(String::from_utf8_lossy(&value.0).into_owned())),
             None if optional => Ok(None),
             None => Err(no_key(&reference.key, "Secret", pod, &reference.name)),
@@ -130,19 +155,32 @@ fn from_source(
     Ok(Some(String::new()))
 }
 
-fn from_file(reference: &FileKeySelector, sources: &dyn Sources) -> Result<Option<String>, ConfigError> {
-    let FileKeySelector { volume_name, path, key, optional } = reference;
+fn from_file(
+    reference: &FileKeySelector,
+    sources: &dyn Sources,
+) -> Result<Option<String>, ConfigError> {
+    let FileKeySelector {
+        volume_name,
+        path,
+        key,
+        optional,
+    } = reference;
     let optional = optional.unwrap_or(false);
     let volume = sources.volume(volume_name);
-    let volume = volume
-        .ok_or_else(|| ConfigError(format!("cannot find the volume {volume_name:?} referenced by FileKeyRef")))?;
+    let volume = volume.ok_or_else(|| {
+        ConfigError(format!(
+            "cannot find the volume {volume_name:?} referenced by FileKeyRef"
+        ))
+    })?;
     let unreadable = |why: String| ConfigError(format!("couldn't parse env file {path:?}: {why}"));
     let text = match files::read(&volume, path) {
         Err(error) if optional && error.kind() == ErrorKind::NotFound => return Ok(None),
         outcome => outcome.map_err(|error| unreadable(error.to_string()))?,
     };
     match files::value(&text, key).map_err(|why| unreadable(why.to_owned()))? {
-        None if !optional => Err(ConfigError(format!("environment variable key {key:?} not found in file {path:?}"))),
+        None if !optional => Err(ConfigError(format!(
+            "environment variable key {key:?} not found in file {path:?}"
+        ))),
         value => Ok(value.map(str::to_owned)),
     }
 }
@@ -152,7 +190,10 @@ fn missing(kind: &str, name: &str) -> ConfigError {
 }
 
 fn no_key(key: &str, kind: &str, pod: &Pod, name: &str) -> ConfigError {
-    ConfigError(format!("couldn't find key {key} in {kind} {}/{name}", spec::namespace(pod)))
+    ConfigError(format!(
+        "couldn't find key {key} in {kind} {}/{name}",
+        spec::namespace(pod)
+    ))
 }
 
 #[derive(Default)]
@@ -163,7 +204,9 @@ struct Variables {
 
 impl Variables {
     fn get(&self, name: &str) -> Option<&str> {
-        self.positions.get(name).map(|position| self.entries[*position].1.as_str())
+        self.positions
+            .get(name)
+            .map(|position| self.entries[*position].1.as_str())
     }
 
     fn set(&mut self, name: String, value: String) {
@@ -190,7 +233,8 @@ mod tests {
     impl Sources for Fixed {
         fn config_map(&self, name: &str) -> Option<Arc<ConfigMap>> {
             let map = json!({"data": {"color": "blue", "size": "9"}});
-            (name == "settings").then(|| Arc::new(serde_json::from_value(map).expect("a config map")))
+            (name == "settings")
+                .then(|| Arc::new(serde_json::from_value(map).expect("a config map")))
         }
 
         fn secret(&self, name: &str) -> Option<Arc<Secret>> {
@@ -205,11 +249,26 @@ mod tests {
         }))
         .expect("a pod");
         let allocatable = BTreeMap::new();
-        let around = Surroundings { pod_ips: &[], host_ips: &[], allocatable: &allocatable };
+        let around = Surroundings {
+            pod_ips: &[],
+            host_ips: &[],
+            allocatable: &allocatable,
+        };
         let services = vec![("KUBERNETES_SERVICE_HOST".to_owned(), "10.96.0.1".to_owned())];
-        resolve(&pod, &spec::app_containers(&pod)[0], &Fixed, &around, services)
-            .map(|variables| variables.into_iter().map(|(name, value)| format!("{name}={value}")).collect())
-            .map_err(|error| error.to_string())
+        resolve(
+            &pod,
+            &spec::app_containers(&pod)[0],
+            &Fixed,
+            &around,
+            services,
+        )
+        .map(|variables| {
+            variables
+                .into_iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect()
+        })
+        .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -243,12 +302,18 @@ mod tests {
     #[test]
     fn what_is_missing_is_named() {
         let table = [
-            (json!({"valueFrom": {"configMapKeyRef": {"name": "none", "key": "k"}}}), "configmap \"none\" not found"),
+            (
+                json!({"valueFrom": {"configMapKeyRef": {"name": "none", "key": "k"}}}),
+                "configmap \"none\" not found",
+            ),
             (
                 json!({"valueFrom": {"configMapKeyRef": {"name": "settings", "key": "k"}}}),
                 "couldn't find key k in ConfigMap ns/settings",
             ),
-            (json!({"valueFrom": {"secretKeyRef": {"name": "none", "key": "k"}}}), "secret \"none\" not found"),
+            (
+                json!({"valueFrom": {"secretKeyRef": {"name": "none", "key": "k"}}}),
+                "secret \"none\" not found",
+            ),
             (
                 json!({"valueFrom": {"secretKeyRef": {"name": "keys", "key": "k"}}}),
                 "couldn't find key k in Secret ns/keys",
@@ -256,7 +321,10 @@ mod tests {
         ];
         for (mut variable, want) in table {
             variable["name"] = json!("V");
-            assert_eq!(resolved(json!({"name": "c", "env": [variable]})), Err(want.to_owned()));
+            assert_eq!(
+                resolved(json!({"name": "c", "env": [variable]})),
+                Err(want.to_owned())
+            );
         }
         let from = json!({"name": "c", "envFrom": [{"secretRef": {"name": "none"}}]});
         assert_eq!(resolved(from), Err("secret \"none\" not found".to_owned()));
@@ -264,9 +332,12 @@ mod tests {
 
     #[test]
     fn many_short_variables_meet_the_limit() {
-        let source = |number| json!({"prefix": format!("P{number}_"), "configMapRef": {"name": "settings"}});
+        let source =
+            |number| json!({"prefix": format!("P{number}_"), "configMapRef": {"name": "settings"}});
         let container = json!({"name": "c", "envFrom": Vec::from_iter((0..70_000).map(source))});
-        assert!(resolved(container).is_err_and(|error| error.ends_with("would be larger than 8 MiB")));
+        assert!(
+            resolved(container).is_err_and(|error| error.ends_with("would be larger than 8 MiB"))
+        );
     }
 
     #[test]
@@ -282,9 +353,15 @@ mod tests {
         }
         let mut env = vec![serde_json::json!({ "name": "A", "value": "x" })];
         env.resize(60, serde_json::json!({ "name": "A", "value": "$(A)$(A)" }));
-        let container = serde_json::from_value(serde_json::json!({ "name": "a", "env": env })).expect("a container");
-        let around = Surroundings { pod_ips: &[], host_ips: &[], allocatable: &Default::default() };
-        let error = resolve(&Pod::default(), &container, &Nothing, &around, Vec::new()).expect_err("too large");
+        let container = serde_json::from_value(serde_json::json!({ "name": "a", "env": env }))
+            .expect("a container");
+        let around = Surroundings {
+            pod_ips: &[],
+            host_ips: &[],
+            allocatable: &Default::default(),
+        };
+        let error = resolve(&Pod::default(), &container, &Nothing, &around, Vec::new())
+            .expect_err("too large");
         assert!(error.0.ends_with("would be larger than 8 MiB"), "{error}");
     }
 }

@@ -1,8 +1,9 @@
 //! Makes the requests of gRPC clients acceptable to hyper.
 //!
-//! A Go client that dials a socket by its path, as NVIDIA's and Intel's device plugins do, sends that path as the `:authority` of
-//! its requests. The `h2` crate resets such a stream, and has no option to accept it. So a client's frames pass through here, and
-//! each header block is written again without that field.
+//! A Go client that dials a socket by its path, as NVIDIA's and Intel's device plugins do, sends
+//! that path as the `:authority` of its requests. The `h2` crate resets such a stream, and has no
+//! option to accept it. So a client's frames pass through here, and each header block is written
+//! again without that field.
 
 use std::io;
 
@@ -29,8 +30,12 @@ struct Frame {
     payload: Vec<u8>,
 }
 
-/// Copies what a client sends to `server`. It ends with an error, also when the client has closed the connection.
-pub async fn relay(mut client: impl AsyncRead + Unpin, mut server: impl AsyncWrite + Unpin) -> io::Result<()> {
+/// Copies what a client sends to `server`. It ends with an error, also when the client has closed
+/// the connection.
+pub async fn relay(
+    mut client: impl AsyncRead + Unpin,
+    mut server: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
     let mut preface = [0; PREFACE_LENGTH];
     client.read_exact(&mut preface).await?;
     server.write_all(&preface).await?;
@@ -51,14 +56,24 @@ pub async fn relay(mut client: impl AsyncRead + Unpin, mut server: impl AsyncWri
 async fn header_block(first: &Frame, client: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let is_padded = first.flags & PADDED != 0;
     let start = usize::from(is_padded) + if first.flags & PRIORITY != 0 { 5 } else { 0 };
-    let padding = first.payload.first().filter(|_| is_padded).map_or(0, |length| usize::from(*length));
-    let fields = first.payload.get(start..first.payload.len().saturating_sub(padding));
-    let mut block = fields.ok_or_else(|| io::Error::other("a HEADERS frame is shorter than its padding"))?.to_vec();
+    let padding = first
+        .payload
+        .first()
+        .filter(|_| is_padded)
+        .map_or(0, |length| usize::from(*length));
+    let fields = first
+        .payload
+        .get(start..first.payload.len().saturating_sub(padding));
+    let mut block = fields
+        .ok_or_else(|| io::Error::other("a HEADERS frame is shorter than its padding"))?
+        .to_vec();
     let mut flags = first.flags;
     while flags & END_HEADERS == 0 {
         let next = Frame::read(client).await?;
         if next.kind != CONTINUATION || block.len() + next.payload.len() > MAX_FRAME {
-            return Err(io::Error::other("a header block is incomplete or too large"));
+            return Err(io::Error::other(
+                "a header block is incomplete or too large",
+            ));
         }
         block.extend(next.payload);
         flags = next.flags;
@@ -66,7 +81,11 @@ async fn header_block(first: &Frame, client: &mut (impl AsyncRead + Unpin)) -> i
     Ok(block)
 }
 
-fn without_authority(block: &[u8], decoder: &mut Decoder<'_>, encoder: &mut Encoder<'_>) -> io::Result<Vec<u8>> {
+fn without_authority(
+    block: &[u8],
+    decoder: &mut Decoder<'_>,
+    encoder: &mut Encoder<'_>,
+) -> io::Result<Vec<u8>> {
     let (mut fields, mut size) = (Vec::new(), 0);
     let decoded = decoder.decode_with_cb(block, |name, value| {
         size += name.len() + value.len() + 32;
@@ -78,7 +97,11 @@ fn without_authority(block: &[u8], decoder: &mut Decoder<'_>, encoder: &mut Enco
     if size > MAX_FRAME {
         return Err(io::Error::other("the headers of a request are too large"));
     }
-    Ok(encoder.encode(fields.iter().map(|(name, value)| (name.as_slice(), value.as_slice()))))
+    Ok(encoder.encode(
+        fields
+            .iter()
+            .map(|(name, value)| (name.as_slice(), value.as_slice())),
+    ))
 }
 
 impl Frame {
@@ -88,16 +111,29 @@ impl Frame {
         let [high, middle, low, kind, flags, stream @ ..] = head;
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
         if length > MAX_FRAME {
-            return Err(io::Error::other("a frame is too large, or the client does not speak HTTP/2"));
+            return Err(io::Error::other(
+                "a frame is too large, or the client does not speak HTTP/2",
+            ));
         }
         let mut payload = vec![0; length];
         client.read_exact(&mut payload).await?;
-        Ok(Frame { kind, flags, stream, payload })
+        Ok(Frame {
+            kind,
+            flags,
+            stream,
+            payload,
+        })
     }
 
     fn bytes(&self) -> Vec<u8> {
         let length = (self.payload.len() as u32).to_be_bytes();
-        [&length[1..], &[self.kind, self.flags], &self.stream, &self.payload].concat()
+        [
+            &length[1..],
+            &[self.kind, self.flags],
+            &self.stream,
+            &self.payload,
+        ]
+        .concat()
     }
 }
 
@@ -109,30 +145,53 @@ mod tests {
 
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-    /// Two requests, of which the first is padded and continued, and the second refers to the fields of the first.
+    /// Two requests, of which the first is padded and continued, and the second refers to the
+    /// fields of the first.
     fn requests() -> Vec<u8> {
-        let fields: [(&[u8], &[u8]); 3] =
-            [(b":authority", b"/var/lib/kubelet/kubelet.sock"), (b":path", b"/Register"), (b"te", b"trailers")];
+        let fields: [(&[u8], &[u8]); 3] = [
+            (b":authority", b"/var/lib/kubelet/kubelet.sock"),
+            (b":path", b"/Register"),
+            (b"te", b"trailers"),
+        ];
         let mut encoder = Encoder::new();
         let (first, second) = (encoder.encode(fields), encoder.encode(fields));
-        let frame = |kind, flags, payload: &[u8]| Frame { kind, flags, stream: [0, 0, 0, 1], payload: payload.into() };
+        let frame = |kind, flags, payload: &[u8]| Frame {
+            kind,
+            flags,
+            stream: [0, 0, 0, 1],
+            payload: payload.into(),
+        };
         let frames = [
             frame(HEADERS, PADDED, &[&[2], &first[..5], &[0, 0]].concat()),
             frame(CONTINUATION, END_HEADERS, &first[5..]),
             frame(HEADERS, END_HEADERS | END_STREAM, &second),
         ];
-        [PREFACE.to_vec(), frames.iter().flat_map(Frame::bytes).collect()].concat()
+        [
+            PREFACE.to_vec(),
+            frames.iter().flat_map(Frame::bytes).collect(),
+        ]
+        .concat()
     }
 
     #[tokio::test]
     async fn only_the_authority_is_taken_out() {
         let mut relayed = Vec::new();
-        relay(requests().as_slice(), &mut relayed).await.expect_err("the input ends");
+        relay(requests().as_slice(), &mut relayed)
+            .await
+            .expect_err("the input ends");
         let (mut rest, mut decoder) = (&relayed[PREFACE_LENGTH..], Decoder::new());
         for flags in [END_HEADERS, END_HEADERS | END_STREAM] {
             let frame = Frame::read(&mut rest).await.expect("a frame");
-            let names: Vec<_> = decoder.decode(&frame.payload).expect("fields").into_iter().map(|one| one.0).collect();
-            assert_eq!((frame.flags, names), (flags, vec![b":path".to_vec(), b"te".to_vec()]));
+            let names: Vec<_> = decoder
+                .decode(&frame.payload)
+                .expect("fields")
+                .into_iter()
+                .map(|one| one.0)
+                .collect();
+            assert_eq!(
+                (frame.flags, names),
+                (flags, vec![b":path".to_vec(), b"te".to_vec()])
+            );
         }
     }
 

@@ -27,21 +27,34 @@ pub struct CallError {
 
 impl CallError {
     pub fn redacted(self, redaction: &nodeagent_host::redaction::Redaction) -> CallError {
-        CallError { message: redaction.apply(&self.message), ..self }
+        CallError {
+            message: redaction.apply(&self.message),
+            ..self
+        }
     }
 
     /// The driver has given up; after other errors it may still be at work.
     pub fn is_final(&self) -> bool {
         use Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable, Unknown};
-        !matches!(self.code, Aborted | Cancelled | DeadlineExceeded | ResourceExhausted | Unavailable | Unknown)
+        !matches!(
+            self.code,
+            Aborted | Cancelled | DeadlineExceeded | ResourceExhausted | Unavailable | Unknown
+        )
     }
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> CallError {
         // Only a broken connection has a source. What the plugin itself responded has none.
-        let code = if status.source().is_some() { Code::Unavailable } else { status.code() };
-        CallError { code, message: status.message().to_owned() }
+        let code = if status.source().is_some() {
+            Code::Unavailable
+        } else {
+            status.code()
+        };
+        CallError {
+            code,
+            message: status.message().to_owned(),
+        }
     }
 }
 
@@ -54,15 +67,25 @@ pub async fn call<Response: Message + Default>(
     decode(exchange(socket, method, request.encode_to_vec(), timeout).await?)
 }
 
-async fn exchange(socket: &Path, method: &str, request: Vec<u8>, timeout: Duration) -> Result<Bytes, CallError> {
+async fn exchange(
+    socket: &Path,
+    method: &str,
+    request: Vec<u8>,
+    timeout: Duration,
+) -> Result<Bytes, CallError> {
     let exchange = async {
         let (mut client, method) = connect(socket, method).await?;
         let mut request = Request::new(request);
         request.set_timeout(timeout);
         Ok(client.unary(request, method, Encoded).await?.into_inner())
     };
-    let late = |_| CallError { code: Code::DeadlineExceeded, message: "context deadline exceeded".to_owned() };
-    tokio::time::timeout(timeout, exchange).await.map_err(late)?
+    let late = |_| CallError {
+        code: Code::DeadlineExceeded,
+        message: "context deadline exceeded".to_owned(),
+    };
+    tokio::time::timeout(timeout, exchange)
+        .await
+        .map_err(late)?
 }
 
 /// The responses to a call that goes on until the plugin stops.
@@ -72,25 +95,42 @@ impl Responses {
     /// Calls a method that takes nothing.
     pub async fn of(socket: &Path, method: &str) -> Result<Responses, CallError> {
         let (mut client, method) = connect(socket, method).await?;
-        Ok(Responses(client.server_streaming(Request::new(Vec::new()), method, Encoded).await?.into_inner()))
+        Ok(Responses(
+            client
+                .server_streaming(Request::new(Vec::new()), method, Encoded)
+                .await?
+                .into_inner(),
+        ))
     }
 
-    pub async fn next<Response: Message + Default>(&mut self) -> Result<Option<Response>, CallError> {
+    pub async fn next<Response: Message + Default>(
+        &mut self,
+    ) -> Result<Option<Response>, CallError> {
         self.0.message().await?.map(decode).transpose()
     }
 }
 
-/// Holds an idle connection to a plugin, and returns when the plugin has closed it: one that was killed leaves its socket behind.
+/// Holds an idle connection to a plugin, and returns when the plugin has closed it: one that was
+/// killed leaves its socket behind.
 pub async fn closed(socket: &Path) -> Result<(), CallError> {
     let (_file, path) = short_path(socket).map_err(|error| unreachable(socket, &error))?;
-    let stream = tokio::net::UnixStream::connect(path).await.map_err(|error| unreachable(socket, &error))?;
-    let handshake =
-        hyper::client::conn::http2::handshake::<_, _, tonic::body::Body>(TokioExecutor::new(), TokioIo::new(stream));
-    let (_sender, connection) = handshake.await.map_err(|error| unreachable(socket, &error))?;
-    connection.await.map_err(|error| unreachable(socket, &error))
+    let stream = tokio::net::UnixStream::connect(path)
+        .await
+        .map_err(|error| unreachable(socket, &error))?;
+    let handshake = hyper::client::conn::http2::handshake::<_, _, tonic::body::Body>(
+        TokioExecutor::new(),
+        TokioIo::new(stream),
+    );
+    let (_sender, connection) = handshake
+        .await
+        .map_err(|error| unreachable(socket, &error))?;
+    connection
+        .await
+        .map_err(|error| unreachable(socket, &error))
 }
 
-/// Another name for `path`, which may be longer than the 107 bytes of a socket's address. It holds while the file is open.
+/// Another name for `path`, which may be longer than the 107 bytes of a socket's address. It holds
+/// while the file is open.
 pub(super) fn short_path(path: &Path) -> nix::Result<(OwnedFd, PathBuf)> {
     let file = open(path, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;
     let short = format!("/proc/self/fd/{}", file.as_raw_fd()).into();
@@ -100,18 +140,30 @@ pub(super) fn short_path(path: &Path) -> nix::Result<(OwnedFd, PathBuf)> {
 async fn connect(socket: &Path, method: &str) -> Result<(Grpc<Channel>, PathAndQuery), CallError> {
     let method = PathAndQuery::try_from(method).map_err(|error| unreachable(socket, &error))?;
     let (_file, path) = short_path(socket).map_err(|error| unreachable(socket, &error))?;
-    let mut client =
-        Grpc::new(nodeagent_containerd::channel_to(path.as_ref()).await.map_err(|error| unreachable(socket, &error))?);
-    client.ready().await.map_err(|error| unreachable(socket, &error))?;
+    let mut client = Grpc::new(
+        nodeagent_containerd::channel_to(path.as_ref())
+            .await
+            .map_err(|error| unreachable(socket, &error))?,
+    );
+    client
+        .ready()
+        .await
+        .map_err(|error| unreachable(socket, &error))?;
     Ok((client, method))
 }
 
 fn unreachable(socket: &Path, error: &dyn std::error::Error) -> CallError {
-    CallError { code: Code::Unavailable, message: format!("cannot reach {}: {}", socket.display(), chain(error)) }
+    CallError {
+        code: Code::Unavailable,
+        message: format!("cannot reach {}: {}", socket.display(), chain(error)),
+    }
 }
 
 fn decode<Response: Message + Default>(bytes: Bytes) -> Result<Response, CallError> {
-    Response::decode(bytes).map_err(|error| CallError { code: Code::Internal, message: error.to_string() })
+    Response::decode(bytes).map_err(|error| CallError {
+        code: Code::Internal,
+        message: error.to_string(),
+    })
 }
 
 /// Messages pass as bytes, so that the client is compiled once and not for each of them.

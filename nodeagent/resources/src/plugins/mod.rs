@@ -1,4 +1,5 @@
-//! gRPC over sockets in the file system, as CSI drivers, device plugins and DRA drivers speak it with the kubelet.
+//! gRPC over sockets in the file system, as CSI drivers, device plugins and DRA drivers speak it
+//! with the kubelet.
 
 mod authority;
 pub mod client;

@@ -1,4 +1,5 @@
-//! The plugin registry: a plugin makes itself known by a socket in `plugins_registry`, and is gone when that is.
+//! The plugin registry: a plugin makes itself known by a socket in `plugins_registry`, and is gone
+//! when that is.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -43,13 +44,24 @@ struct RegistrationStatus {
 
 impl PluginInfo {
     pub async fn of(socket: &Path) -> Result<PluginInfo, CallError> {
-        call(socket, "/pluginregistration.Registration/GetInfo", &(), INFO_TIMEOUT).await
+        call(
+            socket,
+            "/pluginregistration.Registration/GetInfo",
+            &(),
+            INFO_TIMEOUT,
+        )
+        .await
     }
 
-    /// Where the plugin says that it serves: at the socket by which it registered, unless it names another.
+    /// Where the plugin says that it serves: at the socket by which it registered, unless it names
+    /// another.
     pub fn named_endpoint<'a>(&'a self, socket: &'a Path) -> &'a Path {
         let endpoint = self.endpoint.trim_start_matches("unix://");
-        if endpoint.is_empty() { socket } else { Path::new(endpoint) }
+        if endpoint.is_empty() {
+            socket
+        } else {
+            Path::new(endpoint)
+        }
     }
 
     /// The same as the agent with the directory `root` reaches it.
@@ -60,7 +72,10 @@ impl PluginInfo {
 
 /// Tells a plugin that it is registered, or why it is not.
 pub async fn notify(socket: &Path, error: Option<String>) {
-    let status = RegistrationStatus { registered: error.is_none(), error: error.unwrap_or_default() };
+    let status = RegistrationStatus {
+        registered: error.is_none(),
+        error: error.unwrap_or_default(),
+    };
     let method = "/pluginregistration.Registration/NotifyRegistrationStatus";
     // A registrar that hears of a failure ends without a response.
     let _ = call::<()>(socket, method, &status, NOTIFY_TIMEOUT).await;
@@ -70,7 +85,10 @@ pub fn sockets(folder: &Path) -> BTreeSet<Socket> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let shown = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
     let socket = |entry: std::fs::DirEntry| {
-        let file = entry.metadata().ok().filter(|file| file.file_type().is_socket())?;
+        let file = entry
+            .metadata()
+            .ok()
+            .filter(|file| file.file_type().is_socket())?;
         Some(((file.mtime(), file.mtime_nsec()), entry.path()))
     };
     shown.filter_map(socket).collect()

@@ -32,10 +32,12 @@ const PREFIX: usize = 5;
 const ACCEPT_RETRY: Duration = Duration::from_secs(1);
 
 /// Takes the path of a method and its encoded request, and returns the encoded response.
-pub type Handler = Arc<dyn Fn(String, Bytes) -> BoxFuture<'static, Result<Vec<u8>, Status>> + Send + Sync>;
+pub type Handler =
+    Arc<dyn Fn(String, Bytes) -> BoxFuture<'static, Result<Vec<u8>, Status>> + Send + Sync>;
 
 /// Takes a whole request, for calls that are not all unary.
-pub type Responder = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+pub type Responder =
+    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
 /// Listens at `name` in `directory`, in place of an earlier socket of that name.
 pub fn listen(directory: &Path, name: &str) -> io::Result<UnixListener> {
@@ -45,7 +47,11 @@ pub fn listen(directory: &Path, name: &str) -> io::Result<UnixListener> {
 }
 
 pub async fn serve(listener: Arc<UnixListener>, handler: Handler) {
-    serve_requests(listener, Arc::new(move |request| Box::pin(respond(request, handler.clone())))).await;
+    serve_requests(
+        listener,
+        Arc::new(move |request| Box::pin(respond(request, handler.clone()))),
+    )
+    .await;
 }
 
 pub async fn serve_requests(listener: Arc<UnixListener>, responder: Responder) {
@@ -74,7 +80,9 @@ async fn serve_connection(stream: UnixStream, responder: Responder) {
     let service = hyper::service::service_fn(move |request| responder(request).map(Ok::<_, !>));
     let mut builder = http2::Builder::new(TokioExecutor::new());
     let transport = TokioIo::new(tokio::io::join(relayed, to_client));
-    let connection = builder.max_concurrent_streams(MAX_STREAMS).serve_connection(transport, service);
+    let connection = builder
+        .max_concurrent_streams(MAX_STREAMS)
+        .serve_connection(transport, service);
     tokio::select! {
         _ = connection => {}
         Err(error) = authority::relay(from_client, to_server) => if error.kind() == io::ErrorKind::Other {
@@ -86,12 +94,22 @@ async fn serve_connection(stream: UnixStream, responder: Responder) {
 /// To a unary call.
 pub async fn respond(request: Request<Incoming>, handler: Handler) -> Response<Body> {
     let method = request.uri().path().to_owned();
-    let outcome = match Limited::new(request.into_body(), MAX_REQUEST).collect().await.map(|body| body.to_bytes()) {
-        Ok(body) if body.len() >= PREFIX && body[0] == 0 => handler(method, body.slice(PREFIX..)).await,
-        Ok(_) => Err(Status::unimplemented("a request must be one uncompressed message")),
+    let outcome = match Limited::new(request.into_body(), MAX_REQUEST)
+        .collect()
+        .await
+        .map(|body| body.to_bytes())
+    {
+        Ok(body) if body.len() >= PREFIX && body[0] == 0 => {
+            handler(method, body.slice(PREFIX..)).await
+        }
+        Ok(_) => Err(Status::unimplemented(
+            "a request must be one uncompressed message",
+        )),
         Err(error) => Err(Status::resource_exhausted(error.to_string())),
     };
-    outcome.map_or_else(Status::into_http, |message| stream(futures::stream::iter([message])))
+    outcome.map_or_else(Status::into_http, |message| {
+        stream(futures::stream::iter([message]))
+    })
 }
 
 /// A response of any number of encoded messages.
@@ -103,6 +121,9 @@ pub fn stream(messages: impl Stream<Item = Vec<u8>> + Send + 'static) -> Respons
     let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, 0.into())]);
     let body = StreamBody::new(frames).with_trailers(std::future::ready(Some(Ok(trailers))));
     let mut response = Response::new(Body::new(body));
-    response.headers_mut().insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+    response.headers_mut().insert(
+        http::header::CONTENT_TYPE,
+        tonic::metadata::GRPC_CONTENT_TYPE,
+    );
     response
 }

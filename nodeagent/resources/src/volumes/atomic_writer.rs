@@ -1,10 +1,11 @@
 //! Files that change all at once: a reader sees the old set or the new one, never a mixture.
 //!
-//! The layout is the one that Kubernetes volumes have and that programs watch: each set of files lies in a directory
-//! of its own (`..2006_01_02_15_04_05.nnn`), `..data` is a symbolic link to the current one and is replaced by a
-//! rename, and each visible name is a link through `..data`.
+//! The layout is the one that Kubernetes volumes have and that programs watch: each set of files
+//! lies in a directory of its own (`..2006_01_02_15_04_05.nnn`), `..data` is a symbolic link to the
+//! current one and is replaced by a rename, and each visible name is a link through `..data`.
 //!
-//! Nothing is synced: a new agent compares each volume with its source before it starts a container, which mends what a power cut tore.
+//! Nothing is synced: a new agent compares each volume with its source before it starts a
+//! container, which mends what a power cut tore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
@@ -41,13 +42,21 @@ pub enum Error {
     #[error("invalid path {0:?}: must be relative and without '..'")]
     Path(String),
     #[error("cannot {action} {path}: {source}")]
-    Io { action: &'static str, path: PathBuf, source: io::Error },
+    Io {
+        action: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
 }
 
 /// Returns a function for `map_err` that adds the action and the path to an I/O error.
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     let path = path.to_owned();
-    move |source| Error::Io { action, path, source }
+    move |source| Error::Io {
+        action,
+        path,
+        source,
+    }
 }
 
 /// Makes `directory` show exactly `payload`. Returns false when it already did.
@@ -74,25 +83,39 @@ pub fn write(directory: &Path, payload: &Payload) -> Result<bool, Error> {
     let new_data = directory.join(NEW_DATA_LINK);
     if_found(std::fs::remove_file(&new_data)).map_err(failed("remove", &new_data))?;
     symlink(&set, &new_data).map_err(failed("link", &new_data))?;
-    keelson_files::Volatile.rename(&new_data, &directory.join(DATA_LINK)).map_err(failed("rename", &new_data))?;
+    keelson_files::Volatile
+        .rename(&new_data, &directory.join(DATA_LINK))
+        .map_err(failed("rename", &new_data))?;
     link_visible(directory, payload)?;
     remove_stale(directory, payload, &set)?;
     Ok(true)
 }
 
-/// Rejects a path that is empty, absolute, too long or too deep, or that could leave the volume or collide with `..data`.
+/// Rejects a path that is empty, absolute, too long or too deep, or that could leave the volume or
+/// collide with `..data`.
 fn check_path(path: &str) -> Result<(), Error> {
-    let plain = Path::new(path).components().all(|component| matches!(component, Component::Normal(_)));
+    let plain = Path::new(path)
+        .components()
+        .all(|component| matches!(component, Component::Normal(_)));
     let hidden = path.starts_with("..");
-    if path.is_empty() || !plain || hidden || path.len() > 4096 || path.split('/').count() > MAX_DEPTH {
+    if path.is_empty()
+        || !plain
+        || hidden
+        || path.len() > 4096
+        || path.split('/').count() > MAX_DEPTH
+    {
         return Err(Error::Path(path.to_owned()));
     }
     Ok(())
 }
 
-/// Returns true if the directory `set` holds exactly the payload's files, with the same contents and modes.
+/// Returns true if the directory `set` holds exactly the payload's files, with the same contents
+/// and modes.
 fn matches_payload(set: &Path, payload: &Payload) -> bool {
-    let wanted: BTreeMap<&Path, &File> = payload.iter().map(|(path, file)| (Path::new(path), file)).collect();
+    let wanted: BTreeMap<&Path, &File> = payload
+        .iter()
+        .map(|(path, file)| (Path::new(path), file))
+        .collect();
     let mut count = 0;
     let compare = |found: &Handle, path: &Path| {
         if found.metadata().is_dir() {
@@ -106,7 +129,10 @@ fn matches_payload(set: &Path, payload: &Payload) -> bool {
         count += 1;
         Ok(())
     };
-    Handle::open(set).and_then(|set| untrusted::walk(&set, Mounts::Skip, compare)).is_ok() && count == wanted.len()
+    Handle::open(set)
+        .and_then(|set| untrusted::walk(&set, Mounts::Skip, compare))
+        .is_ok()
+        && count == wanted.len()
 }
 
 /// Makes the directory for a new set, named by the time, and gives its name.
@@ -140,19 +166,26 @@ fn fill(set: &Path, payload: &Payload) -> Result<(), Error> {
             .mode(file.mode)
             .open(&path)
             .map_err(failed("make", &path))?;
-        handle.write_all(&file.data).map_err(failed("write", &path))?;
+        handle
+            .write_all(&file.data)
+            .map_err(failed("write", &path))?;
         if file.user.is_some() || file.group.is_some() {
             chown(&path, file.user, file.group).map_err(failed("give away", &path))?;
         }
         // The process' umask took bits away from the mode that the file was opened with.
         let mode = std::fs::Permissions::from_mode(file.mode);
-        handle.set_permissions(mode).map_err(failed("set the mode of", &path))?;
+        handle
+            .set_permissions(mode)
+            .map_err(failed("set the mode of", &path))?;
     }
     Ok(())
 }
 
 fn top_level_names(payload: &Payload) -> BTreeSet<&str> {
-    payload.keys().map(|path| path.split('/').next().unwrap_or(path)).collect()
+    payload
+        .keys()
+        .map(|path| path.split('/').next().unwrap_or(path))
+        .collect()
 }
 
 /// Creates the symlink `NAME -> ..data/NAME` for each top-level name of the payload that lacks one.
@@ -164,7 +197,9 @@ fn link_visible(directory: &Path, payload: &Payload) -> Result<(), Error> {
             continue;
         }
         match symlink(&target, &link) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed("link", &link)(error)),
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                return Err(failed("link", &link)(error));
+            }
             _ => {}
         }
     }
@@ -202,7 +237,15 @@ mod tests {
         files
             .iter()
             .map(|(path, data)| {
-                ((*path).to_owned(), File { data: data.as_bytes().to_vec(), mode: 0o644, user: None, group: None })
+                (
+                    (*path).to_owned(),
+                    File {
+                        data: data.as_bytes().to_vec(),
+                        mode: 0o644,
+                        user: None,
+                        group: None,
+                    },
+                )
             })
             .collect()
     }
@@ -218,7 +261,11 @@ mod tests {
                 if path.is_dir() {
                     walk(root, &path, found);
                 } else {
-                    let name = path.strip_prefix(root).expect("below the root").display().to_string();
+                    let name = path
+                        .strip_prefix(root)
+                        .expect("below the root")
+                        .display()
+                        .to_string();
                     found.insert(name, std::fs::read_to_string(&path).expect("a file"));
                 }
             }
@@ -235,14 +282,26 @@ mod tests {
         let first = payload(&[("a", "1"), ("dir/b", "2"), ("dir/sub/c", "3")]);
         assert!(write(root, &first).expect("written"));
         assert_eq!(shown(root).len(), 3);
-        assert_eq!(std::fs::read_link(root.join("a")).expect("a link"), Path::new("..data/a"));
+        assert_eq!(
+            std::fs::read_link(root.join("a")).expect("a link"),
+            Path::new("..data/a")
+        );
         let before = std::fs::read_link(root.join(DATA_LINK)).expect("a link");
 
-        assert!(!write(root, &first).expect("unchanged"), "the same payload writes nothing");
-        assert_eq!(std::fs::read_link(root.join(DATA_LINK)).expect("a link"), before);
+        assert!(
+            !write(root, &first).expect("unchanged"),
+            "the same payload writes nothing"
+        );
+        assert_eq!(
+            std::fs::read_link(root.join(DATA_LINK)).expect("a link"),
+            before
+        );
 
         assert!(write(root, &payload(&[("a", "one"), ("new", "4")])).expect("written"));
-        let want = BTreeMap::from([("a".to_owned(), "one".to_owned()), ("new".to_owned(), "4".to_owned())]);
+        let want = BTreeMap::from([
+            ("a".to_owned(), "one".to_owned()),
+            ("new".to_owned(), "4".to_owned()),
+        ]);
         assert_eq!(shown(root), want);
         assert!(!root.join(before).exists(), "the old set is gone");
 
@@ -256,7 +315,10 @@ mod tests {
         let mut files = payload(&[("key", "x")]);
         files.get_mut("key").expect("a file").mode = 0o666;
         write(directory.path(), &files).expect("written");
-        let mode = std::fs::metadata(directory.path().join("key")).expect("a file").permissions().mode();
+        let mode = std::fs::metadata(directory.path().join("key"))
+            .expect("a file")
+            .permissions()
+            .mode();
         assert_eq!(mode & 0o777, 0o666);
     }
 
@@ -264,7 +326,13 @@ mod tests {
     fn paths_that_leave_the_volume_are_refused() {
         let directory = tempfile::tempdir().expect("a directory");
         for path in ["", "/etc/passwd", "../x", "a/../../x", "..data/x"] {
-            assert!(matches!(write(directory.path(), &payload(&[(path, "x")])), Err(Error::Path(_))), "{path:?}");
+            assert!(
+                matches!(
+                    write(directory.path(), &payload(&[(path, "x")])),
+                    Err(Error::Path(_))
+                ),
+                "{path:?}"
+            );
         }
     }
 }

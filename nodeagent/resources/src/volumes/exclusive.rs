@@ -1,6 +1,8 @@
-//! Gives a ReadWriteOncePod volume to one pod at a time. The scheduler does not see a pod that names its node.
+//! Gives a ReadWriteOncePod volume to one pod at a time. The scheduler does not see a pod that
+//! names its node.
 //!
-//! The holder has an empty directory with the volume's name in its own, so that a restart of the agent changes nothing.
+//! The holder has an empty directory with the volume's name in its own, so that a restart of the
+//! agent changes nothing.
 
 use std::io;
 use std::path::Path;
@@ -10,13 +12,19 @@ use keelson_files::Volatile;
 
 const HELD: &str = "exclusive-volumes";
 /// These are upstream's words.
-const IN_USE: &str = "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
+const IN_USE: &str =
+    "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
 
 pub fn applies_to(volume: &PersistentVolume) -> bool {
-    volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode == "ReadWriteOncePod")
+    volume
+        .spec
+        .iter()
+        .flat_map(|spec| spec.access_modes.iter().flatten())
+        .any(|mode| mode == "ReadWriteOncePod")
 }
 
-/// Fails if another pod holds the volume. A pod that `has_it` already, from an earlier release, keeps it. Blocks.
+/// Fails if another pod holds the volume. A pod that `has_it` already, from an earlier release,
+/// keeps it. Blocks.
 pub fn acquire(pod_directory: &Path, volume: &str, has_it: bool) -> io::Result<()> {
     static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let (_turn, marker) = (TURN.lock(), |pod: &Path| pod.join(HELD).join(volume));

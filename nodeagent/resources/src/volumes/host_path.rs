@@ -6,15 +6,27 @@ use std::path::Path;
 
 use nodeagent_host::untrusted::if_found;
 
-/// Checks `path` against the volume's type, and makes it where the type says so. The error is upstream's text.
+/// Checks `path` against the volume's type, and makes it where the type says so. The error is
+/// upstream's text.
 pub fn check(path: &Path, kind: &str) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    let found = if_found(std::fs::metadata(path)).map_err(failed)?.map(|metadata| metadata.file_type());
+    let found = if_found(std::fs::metadata(path))
+        .map_err(failed)?
+        .map(|metadata| metadata.file_type());
     if kind == "DirectoryOrCreate" && found.is_none() {
-        return std::fs::DirBuilder::new().recursive(true).mode(0o755).create(path).map_err(failed);
+        return std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(path)
+            .map_err(failed);
     }
     if kind == "FileOrCreate" && found.is_none() {
-        let made = OpenOptions::new().write(true).create(true).truncate(false).mode(0o644).open(path);
+        let made = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o644)
+            .open(path);
         return made.map(drop).map_err(failed);
     }
     let (fits, name): (fn(&FileType) -> bool, &str) = match kind {
@@ -28,7 +40,10 @@ pub fn check(path: &Path, kind: &str) -> Result<(), String> {
     };
     match found {
         Some(found) if fits(&found) => Ok(()),
-        _ => Err(format!("hostPath type check failed: {} is not a {name}", path.display())),
+        _ => Err(format!(
+            "hostPath type check failed: {} is not a {name}",
+            path.display()
+        )),
     }
 }
 
@@ -53,7 +68,10 @@ mod tests {
             (&file, "Socket", "socket"),
             (&file, "CharDevice", "character device"),
         ] {
-            let want = format!("hostPath type check failed: {} is not a {what}", path.display());
+            let want = format!(
+                "hostPath type check failed: {} is not a {what}",
+                path.display()
+            );
             assert_eq!(check(path, kind), Err(want), "{kind}");
         }
         assert_eq!(check(&root.join("made/deep"), "DirectoryOrCreate"), Ok(()));

@@ -1,8 +1,8 @@
 //! The volumes of a pod: their content on the node, and where containers see it.
 //!
-//! Everything is idempotent: a volume that is in place is left as it is, so the agent can be killed at any moment and
-//! set the same volumes up again. Content that the agent makes (ConfigMaps, Secrets, tokens …) changes in running pods
-//! whenever its source does, by [`atomic_writer`].
+//! Everything is idempotent: a volume that is in place is left as it is, so the agent can be killed
+//! at any moment and set the same volumes up again. Content that the agent makes (ConfigMaps,
+//! Secrets, tokens …) changes in running pods whenever its source does, by [`atomic_writer`].
 
 pub mod atomic_writer;
 pub mod certificates;
@@ -35,7 +35,8 @@ pub use nodeagent_host::machine::{kernel, kubelet_directory};
 use crate::environment::ConfigError;
 use crate::spec;
 
-/// The subdirectory of a pod's `volumes` that has the symlinks to its PersistentVolumeClaim and CSI volumes.
+/// The subdirectory of a pod's `volumes` that has the symlinks to its PersistentVolumeClaim and CSI
+/// volumes.
 const CLAIMS: &str = "keelson.dev~claim";
 
 /// The subdirectory of a pod's `volumes` that has its emptyDirs.
@@ -47,18 +48,36 @@ pub enum Error {
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {source}")]
     Content { volume: String, source: ConfigError },
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {source}")]
-    Write { volume: String, source: atomic_writer::Error },
+    Write {
+        volume: String,
+        source: atomic_writer::Error,
+    },
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {reason}")]
     Refused { volume: String, reason: String },
     #[error("{step} failed for volume \"{volume}\" : {reason}")]
-    Driver { step: &'static str, volume: String, reason: String },
+    Driver {
+        step: &'static str,
+        volume: String,
+        reason: String,
+    },
     #[error("MountVolume.SetUp failed for volume \"{volume}\" : {action} {path}: {source}")]
-    Io { volume: String, action: &'static str, path: PathBuf, source: std::io::Error },
+    Io {
+        volume: String,
+        action: &'static str,
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error(
         "Unable to attach or mount volumes: unmounted volumes=[{volume}], unattached volumes=[], failed to process volumes=[{volume}]: error processing PVC {claim}: {reason}"
     )]
-    Claim { volume: String, claim: String, reason: String },
-    #[error("Unable to attach or mount volumes: volume \"{volume}\" has a type that this node does not support")]
+    Claim {
+        volume: String,
+        claim: String,
+        reason: String,
+    },
+    #[error(
+        "Unable to attach or mount volumes: volume \"{volume}\" has a type that this node does not support"
+    )]
     Unsupported { volume: String },
 }
 
@@ -86,7 +105,10 @@ fn plugin(volume: &Volume) -> Option<&'static str> {
 /// The host's path of a volume's content; `None` for a kind of volume that is not supported.
 pub fn path(pod_directory: &Path, volume: &Volume) -> Option<PathBuf> {
     if let Some(host_path) = &volume.host_path {
-        return Some(kubelet_directory::resolve(kubelet_directory::of_pod(pod_directory), Path::new(&host_path.path)));
+        return Some(kubelet_directory::resolve(
+            kubelet_directory::of_pod(pod_directory),
+            Path::new(&host_path.path),
+        ));
     }
     if let Some(path) = claimed::path(pod_directory, volume) {
         return Some(path);
@@ -104,52 +126,93 @@ pub fn empty_dirs(pod_directory: &Path) -> PathBuf {
     all(pod_directory).join(EMPTY_DIRS)
 }
 
-/// Returns true if the volume holds a Secret, a token or a key. Such a volume gets a tmpfs, so that it never touches the disk.
+/// Returns true if the volume holds a Secret, a token or a key. Such a volume gets a tmpfs, so that
+/// it never touches the disk.
 fn in_memory(volume: &Volume) -> bool {
     let mut projections = spec::projections(volume).iter();
     volume.secret.is_some()
         || projections.any(|source| {
-            source.service_account_token.is_some() || source.secret.is_some() || source.pod_certificate.is_some()
+            source.service_account_token.is_some()
+                || source.secret.is_some()
+                || source.pod_certificate.is_some()
         })
 }
 
-/// Returns true if the container can write to a volume that outlives its pod and may lie on the node's own disk.
+/// Returns true if the container can write to a volume that outlives its pod and may lie on the
+/// node's own disk.
 pub fn writes_persistent_data(pod: &Pod, container: &Container) -> bool {
     let mut persistent = (spec::spec(pod).volumes.iter().flatten())
         .filter(|volume| volume.persistent_volume_claim.is_some() || volume.host_path.is_some());
-    let writable = container.volume_mounts.iter().flatten().filter(|mount| mount.read_only != Some(true));
+    let writable = container
+        .volume_mounts
+        .iter()
+        .flatten()
+        .filter(|mount| mount.read_only != Some(true));
     persistent.any(|volume| writable.clone().any(|mount| mount.name == volume.name))
 }
 
-/// Sets up one volume. `files` is its content if the agent makes it ([`payload::Origin::files`]). Blocks.
-pub fn set_up(pod_directory: &Path, pod: &Pod, volume: &Volume, files: Option<payload::Files>) -> Result<(), Error> {
-    let unsupported = || Error::Unsupported { volume: volume.name.clone() };
+/// Sets up one volume. `files` is its content if the agent makes it ([`payload::Origin::files`]).
+/// Blocks.
+pub fn set_up(
+    pod_directory: &Path,
+    pod: &Pod,
+    volume: &Volume,
+    files: Option<payload::Files>,
+) -> Result<(), Error> {
+    let unsupported = || Error::Unsupported {
+        volume: volume.name.clone(),
+    };
     let path = path(pod_directory, volume).ok_or_else(unsupported)?;
     if let Some(source) = &volume.host_path {
-        return host_path::check(&path, source.type_.as_deref().unwrap_or_default())
-            .map_err(|reason| Error::Refused { volume: volume.name.clone(), reason });
+        return host_path::check(&path, source.type_.as_deref().unwrap_or_default()).map_err(
+            |reason| Error::Refused {
+                volume: volume.name.clone(),
+                reason,
+            },
+        );
     }
     if let Some(source) = &volume.empty_dir {
-        let page_size = crate::huge_pages::of_medium(source.medium.as_deref().unwrap_or_default(), pod);
-        if let Some(page_size) = page_size.map_err(|reason| Error::Refused { volume: volume.name.clone(), reason })? {
-            return empty_dir::set_up_huge(&path, page_size, fs_group(pod)).map_err(|failure| failure.of(&volume.name));
+        let page_size =
+            crate::huge_pages::of_medium(source.medium.as_deref().unwrap_or_default(), pod);
+        if let Some(page_size) = page_size.map_err(|reason| Error::Refused {
+            volume: volume.name.clone(),
+            reason,
+        })? {
+            return empty_dir::set_up_huge(&path, page_size, fs_group(pod))
+                .map_err(|failure| failure.of(&volume.name));
         }
-        return empty_dir::set_up(&path, source, fs_group(pod)).map_err(|failure| failure.of(&volume.name));
+        return empty_dir::set_up(&path, source, fs_group(pod))
+            .map_err(|failure| failure.of(&volume.name));
     }
     if let Some(source) = &volume.nfs {
-        return nfs::ensure(&path, &source.server, &source.path, source.read_only == Some(true), &[])
-            .map_err(|problem| problem.of(&volume.name));
+        return nfs::ensure(
+            &path,
+            &source.server,
+            &source.path,
+            source.read_only == Some(true),
+            &[],
+        )
+        .map_err(|problem| problem.of(&volume.name));
     }
     if volume.image.is_some() {
         // The runtime has mounted it.
         return Ok(());
     }
     let files = files.ok_or_else(unsupported)?;
-    let files = files.map_err(|source| Error::Content { volume: volume.name.clone(), source })?;
+    let files = files.map_err(|source| Error::Content {
+        volume: volume.name.clone(),
+        source,
+    })?;
     if in_memory(volume) {
-        tmpfs::ensure(&path, tmpfs::Options::default()).map_err(|failure| failure.of(&volume.name))?;
+        tmpfs::ensure(&path, tmpfs::Options::default())
+            .map_err(|failure| failure.of(&volume.name))?;
     }
-    atomic_writer::write(&path, &files).map(drop).map_err(|source| Error::Write { volume: volume.name.clone(), source })
+    atomic_writer::write(&path, &files)
+        .map(drop)
+        .map_err(|source| Error::Write {
+            volume: volume.name.clone(),
+            source,
+        })
 }
 
 /// Makes a directory for a mount; true where something is mounted there already. Blocks.
@@ -158,18 +221,24 @@ pub fn make_mount_point(path: &Path) -> Result<bool, Failure> {
     tmpfs::is_mount_point(path).map_err(Failure::at("stat", path))
 }
 
-/// Creates the volume's symlink in the pod's directory. It points to `target`, where the content has been prepared. Blocks.
+/// Creates the volume's symlink in the pod's directory. It points to `target`, where the content
+/// has been prepared. Blocks.
 pub fn lead_to(pod_directory: &Path, volume: &Volume, target: &Path) -> Result<(), Error> {
-    let link = path(pod_directory, volume).ok_or_else(|| Error::Unsupported { volume: volume.name.clone() })?;
+    let link = path(pod_directory, volume).ok_or_else(|| Error::Unsupported {
+        volume: volume.name.clone(),
+    })?;
     claimed::ensure_symlink(&link, target).map_err(|failure| failure.of(&volume.name))
 }
 
 pub fn fs_group(pod: &Pod) -> Option<u32> {
     let security = spec::spec(pod).security_context.as_ref()?;
-    security.fs_group.and_then(|group| u32::try_from(group).ok())
+    security
+        .fs_group
+        .and_then(|group| u32::try_from(group).ok())
 }
 
-/// Unmounts everything below the pod's directory, so that the caller can safely remove the directory. Blocks.
+/// Unmounts everything below the pod's directory, so that the caller can safely remove the
+/// directory. Blocks.
 pub fn tear_down(pod_directory: &Path) -> std::io::Result<()> {
     local_mounts::release(pod_directory)?;
     unmounting::unmount_below(pod_directory)
@@ -197,11 +266,17 @@ impl Failure {
 
     /// Converts the failure into an error that names the volume.
     fn of(self, volume: impl Into<String>) -> Error {
-        Error::Io { volume: volume.into(), action: self.action, path: self.path, source: self.source }
+        Error::Io {
+            volume: volume.into(),
+            action: self.action,
+            path: self.path,
+            source: self.source,
+        }
     }
 }
 
-/// The reason why a volume could not be set up, without the volume's name: a message, or a failed file system operation.
+/// The reason why a volume could not be set up, without the volume's name: a message, or a failed
+/// file system operation.
 #[derive(Debug)]
 pub enum Problem {
     Refused(String),
@@ -212,7 +287,10 @@ impl Problem {
     /// Converts the problem into an error that names the volume.
     pub fn of(self, volume: &str) -> Error {
         match self {
-            Problem::Refused(reason) => Error::Refused { volume: volume.to_owned(), reason },
+            Problem::Refused(reason) => Error::Refused {
+                volume: volume.to_owned(),
+                reason,
+            },
             Problem::Failed(failure) => failure.of(volume),
         }
     }

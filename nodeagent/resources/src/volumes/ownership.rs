@@ -15,32 +15,42 @@ use crate::spec;
 
 /// The mode bits that fsGroup adds to a file: read and write for the owner and the group.
 const FILE_MODE_BITS: u32 = 0o660;
-/// The mode bits that fsGroup adds to a directory: full access for the owner and the group, and setgid.
+/// The mode bits that fsGroup adds to a directory: full access for the owner and the group, and
+/// setgid.
 const DIRECTORY_MODE_BITS: u32 = 0o2770;
 
 fn required_mode_bits(metadata: &Metadata) -> u32 {
-    if metadata.is_dir() { DIRECTORY_MODE_BITS } else { FILE_MODE_BITS }
+    if metadata.is_dir() {
+        DIRECTORY_MODE_BITS
+    } else {
+        FILE_MODE_BITS
+    }
 }
 
-/// Applies the pod's fsGroup, if it has one, to the tree at `path`, according to its fsGroupChangePolicy.
+/// Applies the pod's fsGroup, if it has one, to the tree at `path`, according to its
+/// fsGroupChangePolicy.
 pub fn give_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
-    let Some(group) = super::fs_group(pod) else { return Ok(()) };
+    let Some(group) = super::fs_group(pod) else {
+        return Ok(());
+    };
     let security = spec::spec(pod).security_context.as_ref();
     let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
     set_tree_group(path, group, policy == Some("OnRootMismatch"))
 }
 
-/// Applies the pod's fsGroup to a shared volume, unless its root has that group. Pods on other nodes may be using its files.
+/// Applies the pod's fsGroup to a shared volume, unless its root has that group. Pods on other
+/// nodes may be using its files.
 pub fn give_shared_to_pod(path: &Path, pod: &Pod) -> Result<(), Failure> {
     super::fs_group(pod).map_or(Ok(()), |group| set_tree_group(path, group, true))
 }
 
-/// Sets the group and adds the group's permissions throughout `path`. With `root_is_enough`, does nothing if the root already
-/// has both.
+/// Sets the group and adds the group's permissions throughout `path`. With `root_is_enough`, does
+/// nothing if the root already has both.
 fn set_tree_group(path: &Path, group: u32, root_is_enough: bool) -> Result<(), Failure> {
     let root = Handle::open(path).map_err(Failure::at("stat", path))?;
     let needed = required_mode_bits(root.metadata());
-    if root_is_enough && root.metadata().gid() == group && root.metadata().mode() & needed == needed {
+    if root_is_enough && root.metadata().gid() == group && root.metadata().mode() & needed == needed
+    {
         return Ok(());
     }
     // The root is changed last, so a matching root proves that the rest is done.
@@ -91,9 +101,14 @@ mod tests {
         assert_eq!(mode(&inside.join("deep/file")), 0o660);
         assert_eq!(mode(&outside), 0o600);
 
-        std::fs::set_permissions(inside.join("deep/file"), Permissions::from_mode(0o600)).expect("closed");
+        std::fs::set_permissions(inside.join("deep/file"), Permissions::from_mode(0o600))
+            .expect("closed");
         set_tree_group(&inside, group, true).expect("looked at");
-        assert_eq!(mode(&inside.join("deep/file")), 0o600, "the root was right, and that was enough");
+        assert_eq!(
+            mode(&inside.join("deep/file")),
+            0o600,
+            "the root was right, and that was enough"
+        );
     }
 
     #[test]
@@ -101,13 +116,21 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let (inside, outside) = (root.path().join("volume"), root.path().join("outside"));
         std::fs::create_dir(&inside).expect("made");
-        let closed = |path: &Path| File::options().create_new(true).write(true).mode(0o600).open(path).expect("made");
+        let closed = |path: &Path| {
+            File::options()
+                .create_new(true)
+                .write(true)
+                .mode(0o600)
+                .open(path)
+                .expect("made")
+        };
         let group = closed(&outside).metadata().expect("there").gid();
         // They make the time long between a check of the file and its change.
         (0..500).for_each(|number| drop(closed(&inside.join(number.to_string()))));
         let (fresh, swapped) = (root.path().join("fresh"), inside.join("swapped"));
         std::thread::scope(|scope| {
-            let giving = scope.spawn(|| (0..50).try_for_each(|_| set_tree_group(&inside, group, false)));
+            let giving =
+                scope.spawn(|| (0..50).try_for_each(|_| set_tree_group(&inside, group, false)));
             while !giving.is_finished() {
                 closed(&fresh);
                 std::fs::rename(&fresh, &swapped).expect("a file");
@@ -116,6 +139,9 @@ mod tests {
             }
             giving.join().expect("no panic").expect("given");
         });
-        assert_eq!(std::fs::metadata(&outside).expect("there").mode() & 0o777, 0o600);
+        assert_eq!(
+            std::fs::metadata(&outside).expect("there").mode() & 0o777,
+            0o600
+        );
     }
 }

@@ -30,15 +30,18 @@ pub enum Comparison {
 pub struct Standbys {
     /// How the updates of this node's groups go, by the ID of their pair.
     pub outgoing: Mutex<HashMap<String, Stage>>,
-    /// How far the check has come that precedes a group's move to its standby, by the ID of its pair.
+    /// How far the check has come that precedes a group's move to its standby, by the ID of its
+    /// pair.
     pub checks: Mutex<HashMap<String, Stage>>,
     /// The volumes of this node whose images are so damaged that they do not mount.
     pub damaged: Mutex<HashSet<String>>,
-    /// The last comparison for each volume of this node, with the ID of the pair and the generation for which it holds.
+    /// The last comparison for each volume of this node, with the ID of the pair and the generation
+    /// for which it holds.
     comparisons: watch::Sender<HashMap<String, (String, u64, Comparison)>>,
     /// The last session for each copy on this node, by the name of its volume.
     pub incoming: Mutex<HashMap<String, Incoming>>,
-    /// Notified when a copy on this node has been created, or has got the first proof of a session or a verdict.
+    /// Notified when a copy on this node has been created, or has got the first proof of a session
+    /// or a verdict.
     pub changed: Notify,
 }
 
@@ -48,8 +51,8 @@ impl Standbys {
         self.incoming.lock().get(name).cloned().unwrap_or_default()
     }
 
-    /// Notes a comparison for the volumes of a group. `None` means that they have to be compared again. A standby that stops
-    /// responding still has the later writes that it has reported.
+    /// Notes a comparison for the volumes of a group. `None` means that they have to be compared
+    /// again. A standby that stops responding still has the later writes that it has reported.
     pub fn note_comparison(&self, group: &[Volume], comparison: Option<Comparison>) {
         self.comparisons.send_modify(|all| {
             for volume in group {
@@ -57,19 +60,29 @@ impl Standbys {
                     continue;
                 }
                 match comparison.zip(volume.pair.as_ref()) {
-                    Some((new, pair)) => all.insert(volume.name.clone(), (pair.id.clone(), volume.generation(), new)),
+                    Some((new, pair)) => all.insert(
+                        volume.name.clone(),
+                        (pair.id.clone(), volume.generation(), new),
+                    ),
                     None => all.remove(&volume.name),
                 };
             }
         });
     }
 
-    /// Waits for the comparison of a volume of this node. Returns `None` if it has no standby, or that takes too long.
+    /// Waits for the comparison of a volume of this node. Returns `None` if it has no standby, or
+    /// that takes too long.
     pub async fn comparison(&self, volume: &Volume) -> Option<Comparison> {
         volume.pair.as_ref()?;
         let mut comparisons = self.comparisons.subscribe();
         let compared = comparisons.wait_for(|all| find(all, volume).is_some());
-        find(&*tokio::time::timeout(COMPARISON_TIMEOUT, compared).await.ok()?.ok()?, volume)
+        find(
+            &*tokio::time::timeout(COMPARISON_TIMEOUT, compared)
+                .await
+                .ok()?
+                .ok()?,
+            volume,
+        )
     }
 }
 
@@ -90,17 +103,28 @@ pub struct Incoming {
 /// Returns the members of the volume's pair that are in the cache.
 pub fn group_of(volumes: &Informer<PersistentVolume>, name: &str) -> Vec<Volume> {
     let find = |name: &str| volumes.get("", name).map(|volume| state_of(&volume));
-    find(name).unwrap_or_default().members().iter().filter_map(|name| find(name)).collect()
+    find(name)
+        .unwrap_or_default()
+        .members()
+        .iter()
+        .filter_map(|name| find(name))
+        .collect()
 }
 
 /// Returns the shape that the volume's image has after a pending growth.
 pub fn largest_shape(volume: &PersistentVolume) -> Option<Shape> {
     let (shape, grow_to) = (shape(volume)?, state_of(volume).image.grow_to);
-    Some(Shape { capacity: shape.capacity.max(grow_to.unwrap_or(0)), ..shape })
+    Some(Shape {
+        capacity: shape.capacity.max(grow_to.unwrap_or(0)),
+        ..shape
+    })
 }
 
 /// Reads a volume from the API server, which forbids that to a node that has nothing to do with it.
-pub async fn fetch(client: &Client, name: &str) -> Result<Option<PersistentVolume>, keelson_client::Error> {
+pub async fn fetch(
+    client: &Client,
+    name: &str,
+) -> Result<Option<PersistentVolume>, keelson_client::Error> {
     match client.all().find(name).await {
         Err(error) if error.is_forbidden() => Ok(None),
         found => found,
@@ -117,15 +141,25 @@ mod tests {
     #[tokio::test]
     async fn a_pod_waits_for_a_comparison_of_this_very_pair() {
         let paired = |id: &str| {
-            let pair = Some(Pair { id: id.into(), node: "b".into(), members: Vec::new() });
-            [Volume { pair, ..Volume::default() }]
+            let pair = Some(Pair {
+                id: id.into(),
+                node: "b".into(),
+                members: Vec::new(),
+            });
+            [Volume {
+                pair,
+                ..Volume::default()
+            }]
         };
         let standbys = Standbys::default();
         let outcome = |id| standbys.comparison(&paired(id)[0]).now_or_never();
         assert_eq!(outcome("p"), None);
         for comparison in [Comparison::Behind, Comparison::NoResponse] {
             standbys.note_comparison(&paired("p"), Some(comparison));
-            assert_eq!([outcome("p"), outcome("q")], [Some(Some(Comparison::Behind)), None]);
+            assert_eq!(
+                [outcome("p"), outcome("q")],
+                [Some(Some(Comparison::Behind)), None]
+            );
         }
         standbys.note_comparison(&paired("p"), None);
         assert_eq!(outcome("p"), None);

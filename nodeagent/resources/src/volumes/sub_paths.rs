@@ -1,5 +1,6 @@
-//! A subPath is checked by its name, and another container of the pod may put a link in its place a moment later. So what was
-//! checked is opened without following links, and bound to a path that no pod can reach.
+//! A subPath is checked by its name, and another container of the pod may put a link in its place a
+//! moment later. So what was checked is opened without following links, and bound to a path that no
+//! pod can reach.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -23,31 +24,63 @@ pub(super) fn make_directory(path: &Path, mode: Permissions) -> io::Result<()> {
     fs::set_permissions(made.path(), mode)
 }
 
-/// Bind-mounts each subPath at a path that no pod can reach, and makes that the mount's source, so that a symlink cannot be
-/// swapped in later. `mounts` must be in the order of the container's volumeMounts. Blocks.
+/// Bind-mounts each subPath at a path that no pod can reach, and makes that the mount's source, so
+/// that a symlink cannot be swapped in later. `mounts` must be in the order of the container's
+/// volumeMounts. Blocks.
 pub fn pin(pod_directory: &Path, container: &Container, mounts: &mut [Mount]) -> io::Result<()> {
     let home = pod_directory.join(FOLDER).join(&container.name);
     unmount_below(&home)?;
-    // The previous instance may have had other subPaths, and a copy of a running node has their files here.
+    // The previous instance may have had other subPaths, and a copy of a running node has their
+    // files here.
     nodeagent_host::untrusted::remove_tree(&home)?;
-    for (number, (asked, one)) in container.volume_mounts.iter().flatten().zip(mounts).enumerate() {
-        if asked.sub_path.iter().chain(&asked.sub_path_expr).all(String::is_empty) {
+    for (number, (asked, one)) in container
+        .volume_mounts
+        .iter()
+        .flatten()
+        .zip(mounts)
+        .enumerate()
+    {
+        if asked
+            .sub_path
+            .iter()
+            .chain(&asked.sub_path_expr)
+            .all(String::is_empty)
+        {
             continue;
         }
-        let (held, directory) = (Handle::open_without_symlinks(&one.source)?, home.join(number.to_string()));
+        let (held, directory) = (
+            Handle::open_without_symlinks(&one.source)?,
+            home.join(number.to_string()),
+        );
         fs::create_dir_all(&home)?;
-        if held.metadata().is_dir() { fs::create_dir(&directory) } else { File::create_new(&directory).map(drop) }?;
-        mount(Some(&held.path()), &directory, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        if held.metadata().is_dir() {
+            fs::create_dir(&directory)
+        } else {
+            File::create_new(&directory).map(drop)
+        }?;
+        mount(
+            Some(&held.path()),
+            &directory,
+            None::<&str>,
+            MsFlags::MS_BIND,
+            None::<&str>,
+        )?;
         if one.propagation != MountPropagation::Bidirectional {
-            mount(None::<&str>, &directory, None::<&str>, MsFlags::MS_SLAVE, None::<&str>)?;
+            mount(
+                None::<&str>,
+                &directory,
+                None::<&str>,
+                MsFlags::MS_SLAVE,
+                None::<&str>,
+            )?;
         }
         one.source = directory;
     }
     Ok(())
 }
 
-/// Unmounts the pod's subPaths. Call this before a CSI driver unpublishes a volume, because they would keep its disk mounted.
-/// Blocks.
+/// Unmounts the pod's subPaths. Call this before a CSI driver unpublishes a volume, because they
+/// would keep its disk mounted. Blocks.
 pub fn release(pod_directory: &Path) -> io::Result<()> {
     unmount_below(&pod_directory.join(FOLDER))
 }
@@ -62,8 +95,8 @@ mod tests {
         let root = directory.path().canonicalize().expect("its path");
         fs::create_dir_all(root.join("real/below")).expect("made");
         std::os::unix::fs::symlink("real", root.join("link")).expect("linked");
-        let opened =
-            ["real/below", "link", "link/below"].map(|path| Handle::open_without_symlinks(&root.join(path)).is_ok());
+        let opened = ["real/below", "link", "link/below"]
+            .map(|path| Handle::open_without_symlinks(&root.join(path)).is_ok());
         assert_eq!(opened, [true, false, false]);
     }
 }

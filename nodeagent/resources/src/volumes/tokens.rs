@@ -1,10 +1,12 @@
-//! Service-account tokens for pods: asked for when needed, kept while they are good, renewed before they are not.
+//! Service-account tokens for pods: asked for when needed, kept while they are good, renewed before
+//! they are not.
 //!
-//! A token is bound to its pod (TokenRequest API): it dies with it. It is renewed when 80 % of its life is over, and
-//! after a day at the latest, as upstream does it.
+//! A token is bound to its pod (TokenRequest API): it dies with it. It is renewed when 80 % of its
+//! life is over, and after a day at the latest, as upstream does it.
 //!
-//! A token that was issued under a wrong clock is invalid once that is corrected. So all are renewed when this machine's clock
-//! is set, and every minute while the API server's differs from it.
+//! A token that was issued under a wrong clock is invalid once that is corrected. So all are
+//! renewed when this machine's clock is set, and every minute while the API server's differs from
+//! it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +15,9 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest as Request, TokenRequestSpec};
+use k8s_openapi::api::authentication::v1::{
+    BoundObjectReference, TokenRequest as Request, TokenRequestSpec,
+};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use keelson_client::Client;
 use keelson_client::offline::Folder;
@@ -50,13 +54,19 @@ struct Issued {
 }
 
 impl Issued {
-    /// Returns when the token must be renewed. That time is in the past if the wall clock has jumped since the request.
+    /// Returns when the token must be renewed. That time is in the past if the wall clock has
+    /// jumped since the request.
     fn due(&self, now: Clocks) -> Timestamp {
-        if now.was_set_since(self.asked) { Timestamp::UNIX_EPOCH } else { self.renew_at }
+        if now.was_set_since(self.asked) {
+            Timestamp::UNIX_EPOCH
+        } else {
+            self.renew_at
+        }
     }
 }
 
-/// Simultaneous readings of the wall clock and the monotonic clock, for detecting jumps of the wall clock.
+/// Simultaneous readings of the wall clock and the monotonic clock, for detecting jumps of the wall
+/// clock.
 #[derive(Clone, Copy, Debug)]
 struct Clocks {
     wall: Timestamp,
@@ -65,33 +75,50 @@ struct Clocks {
 
 impl Clocks {
     fn now() -> Clocks {
-        Clocks { wall: Timestamp::now(), monotonic: Instant::now() }
+        Clocks {
+            wall: Timestamp::now(),
+            monotonic: Instant::now(),
+        }
     }
 
-    /// Returns true if the wall clock has jumped by more than [`MAX_CLOCK_SKEW`] since `earlier`, which includes a suspend of the
-    /// machine.
+    /// Returns true if the wall clock has jumped by more than [`MAX_CLOCK_SKEW`] since `earlier`,
+    /// which includes a suspend of the machine.
     fn was_set_since(self, earlier: Clocks) -> bool {
-        let passed = self.monotonic.saturating_duration_since(earlier.monotonic).as_secs_f64();
-        (self.wall.duration_since(earlier.wall).as_secs_f64() - passed).abs() > MAX_CLOCK_SKEW.as_secs_f64()
+        let passed = self
+            .monotonic
+            .saturating_duration_since(earlier.monotonic)
+            .as_secs_f64();
+        (self.wall.duration_since(earlier.wall).as_secs_f64() - passed).abs()
+            > MAX_CLOCK_SKEW.as_secs_f64()
     }
 }
 
 impl Tokens {
     pub fn new(client: Client) -> Tokens {
-        Tokens { client, issued: Arc::default() }
+        Tokens {
+            client,
+            issued: Arc::default(),
+        }
     }
 
-    /// Returns the cached token for a pod's volume, or requests a new one if there is none or it is due for renewal.
+    /// Returns the cached token for a pod's volume, or requests a new one if there is none or it is
+    /// due for renewal.
     #[keelson_process::boxed]
     pub async fn get(&self, pod: &Pod, request: &TokenRequest) -> Result<String, ConfigError> {
-        let known = self.issued.lock().get(spec::uid(pod)).and_then(|tokens| tokens.get(request)).cloned();
+        let known = self
+            .issued
+            .lock()
+            .get(spec::uid(pod))
+            .and_then(|tokens| tokens.get(request))
+            .cloned();
         match known {
             Some(known) if known.due(Clocks::now()) > Timestamp::now() => Ok(known.token),
             _ => self.issue_and_cache(pod, request).await,
         }
     }
 
-    /// Like [`Tokens::get`], but returns the token that was last saved in `folder` while the node is offline.
+    /// Like [`Tokens::get`], but returns the token that was last saved in `folder` while the node
+    /// is offline.
     pub async fn get_or_saved(
         &self,
         pod: &Pod,
@@ -99,12 +126,27 @@ impl Tokens {
         folder: &Arc<Folder>,
     ) -> Result<String, ConfigError> {
         let seconds = request.expiration_seconds.to_string();
-        let token = folder.remember(&["token", &seconds, &request.audience], self.get(pod, request)).await?;
+        let token = folder
+            .remember(
+                &["token", &seconds, &request.audience],
+                self.get(pod, request),
+            )
+            .await?;
         let (asked, mut issued) = (Clocks::now(), self.issued.lock());
         let own = issued.entry(spec::uid(pod).to_owned()).or_default();
-        if own.get(request).is_none_or(|known| known.due(asked) <= asked.wall) {
+        if own
+            .get(request)
+            .is_none_or(|known| known.due(asked) <= asked.wall)
+        {
             let renew_at = later(asked.wall, SAVED_USE_TIME);
-            own.insert(request.clone(), Issued { token: token.clone(), renew_at, asked });
+            own.insert(
+                request.clone(),
+                Issued {
+                    token: token.clone(),
+                    renew_at,
+                    asked,
+                },
+            );
         }
         Ok(token)
     }
@@ -112,10 +154,16 @@ impl Tokens {
     /// When the first of the pod's tokens is due for renewal.
     pub fn renew_at(&self, pod_uid: &str) -> Option<Timestamp> {
         let now = Clocks::now();
-        self.issued.lock().get(pod_uid)?.values().map(|issued| issued.due(now)).min()
+        self.issued
+            .lock()
+            .get(pod_uid)?
+            .values()
+            .map(|issued| issued.due(now))
+            .min()
     }
 
-    /// Calls `wake` with the uid of each pod that has tokens, when the clock was set: their timers do not notice. Never returns.
+    /// Calls `wake` with the uid of each pod that has tokens, when the clock was set: their timers
+    /// do not notice. Never returns.
     pub async fn follow_clock<Woken: Future<Output = ()>>(&self, wake: impl Fn(String) -> Woken) {
         let mut before = Clocks::now();
         loop {
@@ -137,7 +185,11 @@ impl Tokens {
         self.issued.lock().remove(pod_uid);
     }
 
-    async fn issue_and_cache(&self, pod: &Pod, request: &TokenRequest) -> Result<String, ConfigError> {
+    async fn issue_and_cache(
+        &self,
+        pod: &Pod,
+        request: &TokenRequest,
+    ) -> Result<String, ConfigError> {
         let asked = Clocks::now();
         let (token, expires) = self.issue(pod, request).await?;
         let issued = Issued {
@@ -145,13 +197,25 @@ impl Tokens {
             renew_at: renewal_time(Timestamp::now(), issued_at(&token), expires),
             asked,
         };
-        self.issued.lock().entry(spec::uid(pod).to_owned()).or_default().insert(request.clone(), issued);
+        self.issued
+            .lock()
+            .entry(spec::uid(pod).to_owned())
+            .or_default()
+            .insert(request.clone(), issued);
         Ok(token)
     }
 
-    /// Requests a token bound to the pod from the API server, and returns it with its expiry time. The cache is not used.
-    pub async fn issue(&self, pod: &Pod, request: &TokenRequest) -> Result<(String, Timestamp), ConfigError> {
-        let account = spec::spec(pod).service_account_name.as_deref().filter(|name| !name.is_empty());
+    /// Requests a token bound to the pod from the API server, and returns it with its expiry time.
+    /// The cache is not used.
+    pub async fn issue(
+        &self,
+        pod: &Pod,
+        request: &TokenRequest,
+    ) -> Result<(String, Timestamp), ConfigError> {
+        let account = spec::spec(pod)
+            .service_account_name
+            .as_deref()
+            .filter(|name| !name.is_empty());
         let account = account.unwrap_or("default");
         let audiences = (!request.audience.is_empty()).then(|| vec![request.audience.clone()]);
         let body = Request {
@@ -168,7 +232,9 @@ impl Tokens {
             }),
             ..Request::default()
         };
-        let accounts = self.client.namespaced::<ServiceAccount>(spec::namespace(pod));
+        let accounts = self
+            .client
+            .namespaced::<ServiceAccount>(spec::namespace(pod));
         let response: Request = accounts
             .create_subresource(account, "token", &body)
             .await
@@ -176,7 +242,11 @@ impl Tokens {
         let (token, expires) = response
             .status
             .and_then(|status| Some((status.token?, status.expiration_timestamp?.0)))
-            .ok_or_else(|| ConfigError("failed to fetch token: the API server's response has no token".to_owned()))?;
+            .ok_or_else(|| {
+                ConfigError(
+                    "failed to fetch token: the API server's response has no token".to_owned(),
+                )
+            })?;
         Ok((token, expires))
     }
 }
@@ -188,13 +258,17 @@ fn issued_at(token: &str) -> Option<Timestamp> {
     Timestamp::from_second(claims["iat"].as_i64()?).ok()
 }
 
-/// Returns when to renew a token: after 80 % of its life and within a day, or after a minute if the clocks disagree. `received`
-/// is by this machine's clock, and the other times are by the API server's.
+/// Returns when to renew a token: after 80 % of its life and within a day, or after a minute if the
+/// clocks disagree. `received` is by this machine's clock, and the other times are by the API
+/// server's.
 fn renewal_time(received: Timestamp, issued: Option<Timestamp>, expires: Timestamp) -> Timestamp {
     if issued.is_some_and(|issued| issued.duration_since(received).abs() > MAX_CLOCK_SKEW) {
         return later(received, MAX_CLOCK_SKEW);
     }
-    later(received, (expires.duration_since(received) * 4 / 5).min(MAX_USE_TIME))
+    later(
+        received,
+        (expires.duration_since(received) * 4 / 5).min(MAX_USE_TIME),
+    )
 }
 
 #[cfg(test)]
@@ -206,16 +280,29 @@ mod tests {
         let issued = Timestamp::UNIX_EPOCH;
         for (life, want) in [(3600, 2880), (3607, 2885), (365 * 86400, 86400)] {
             let expires = later(issued, SignedDuration::from_secs(life));
-            assert_eq!(renewal_time(issued, Some(issued), expires).as_second(), want, "a life of {life} s");
+            assert_eq!(
+                renewal_time(issued, Some(issued), expires).as_second(),
+                want,
+                "a life of {life} s"
+            );
         }
     }
 
     #[test]
     fn a_token_of_a_server_with_another_clock_is_kept_for_a_minute() {
         for ahead in [-86400, 86400] {
-            let token = format!("e30.{}.x", URL_SAFE_NO_PAD.encode(format!(r#"{{"iat":{ahead}}}"#)));
-            let expires = later(Timestamp::UNIX_EPOCH, SignedDuration::from_secs(ahead + 3600));
-            assert_eq!(renewal_time(Timestamp::UNIX_EPOCH, issued_at(&token), expires).as_second(), 60);
+            let token = format!(
+                "e30.{}.x",
+                URL_SAFE_NO_PAD.encode(format!(r#"{{"iat":{ahead}}}"#))
+            );
+            let expires = later(
+                Timestamp::UNIX_EPOCH,
+                SignedDuration::from_secs(ahead + 3600),
+            );
+            assert_eq!(
+                renewal_time(Timestamp::UNIX_EPOCH, issued_at(&token), expires).as_second(),
+                60
+            );
         }
     }
 
@@ -223,9 +310,22 @@ mod tests {
     fn a_token_is_due_once_the_clock_was_set_either_way() {
         let asked = Clocks::now();
         let after = |seconds| later(asked.wall, SignedDuration::from_secs(seconds));
-        let issued = Issued { token: String::new(), renew_at: after(2880), asked };
-        for (by_the_wall, is_due) in [(600, false), (630, false), (1200, true), (0, true), (-86400, true)] {
-            let now = Clocks { wall: after(by_the_wall), monotonic: asked.monotonic + Duration::from_secs(600) };
+        let issued = Issued {
+            token: String::new(),
+            renew_at: after(2880),
+            asked,
+        };
+        for (by_the_wall, is_due) in [
+            (600, false),
+            (630, false),
+            (1200, true),
+            (0, true),
+            (-86400, true),
+        ] {
+            let now = Clocks {
+                wall: after(by_the_wall),
+                monotonic: asked.monotonic + Duration::from_secs(600),
+            };
             assert_eq!(issued.due(now) <= now.wall, is_due, "{by_the_wall}");
         }
     }

@@ -1,7 +1,8 @@
 //! Unmounts what is below a pod's directory.
 //!
-//! The mount table grows with the node's pods, and the kernel is slow to print it. Most pods have a few dozen files outside their
-//! mounts, so a walk finds those sooner. Neither way touches a mounted file system, which may hang.
+//! The mount table grows with the node's pods, and the kernel is slow to print it. Most pods have a
+//! few dozen files outside their mounts, so a walk finds those sooner. Neither way touches a
+//! mounted file system, which may hang.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,22 +15,30 @@ use nodeagent_host::untrusted::{Handle, if_found};
 /// A walk gives up after this many files.
 const MAX_WALKED: usize = 256;
 
-/// Unmounts everything at `directory` and below it. No running pod may be able to change its subdirectories. Blocks.
+/// Unmounts everything at `directory` and below it. No running pod may be able to change its
+/// subdirectories. Blocks.
 pub fn unmount_below(directory: &Path) -> io::Result<()> {
     // The kernel lists real paths, and what stayed mounted would be emptied with the directory.
-    let Some(directory) = &if_found(directory.canonicalize())? else { return Ok(()) };
+    let Some(directory) = &if_found(directory.canonicalize())? else {
+        return Ok(());
+    };
     unmount_by_walking(directory).or_else(|_| unmount_by_table(directory))
 }
 
 fn unmount_by_walking(directory: &Path) -> io::Result<()> {
-    let (parent, name) = directory.parent().zip(directory.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let (parent, name) = directory
+        .parent()
+        .zip(directory.file_name())
+        .ok_or(io::ErrorKind::InvalidInput)?;
     let base = Handle::open(parent)?;
     let within_mount = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS);
     let mut pending = vec![PathBuf::from(name)];
     for _ in 0..MAX_WALKED {
-        let Some(path) = pending.pop() else { return Ok(()) };
+        let Some(path) = pending.pop() else {
+            return Ok(());
+        };
         match openat2(&base, &path, within_mount) {
             Ok(_) => {
                 for entry in std::fs::read_dir(parent.join(&path))?.take(MAX_WALKED) {
@@ -50,8 +59,11 @@ fn unmount_by_walking(directory: &Path) -> io::Result<()> {
 
 fn unmount_by_table(directory: &Path) -> io::Result<()> {
     let table = keelson_files::mounts::read()?;
-    let mut points: Vec<PathBuf> =
-        table.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(directory)).collect();
+    let mut points: Vec<PathBuf> = table
+        .into_iter()
+        .map(|mount| mount.point)
+        .filter(|point| point.starts_with(directory))
+        .collect();
     points.sort_by_key(|point| std::cmp::Reverse(point.components().count()));
     points.iter().try_for_each(|point| detach(point))
 }
@@ -78,15 +90,21 @@ mod tests {
                 for point in other pod/stacked pod/stacked pod/stacked/inner; do mkdir -p $point; mount -t tmpfs test $point; done
                 mount --bind source pod/many/bound; mount --bind source/file pod/file"
             );
-            let made = std::process::Command::new("sh").args(["-ec", &script]).current_dir(&root).status();
+            let made = std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .current_dir(&root)
+                .status();
             assert!(made.expect("a shell").success());
             let [pod, other] = ["pod", "other"].map(|name| root.path().join(name));
             let walked = unmount_by_walking(&pod);
             assert_eq!(walked.is_ok(), files == 1, "{walked:?}");
             walked.or_else(|_| unmount_below(&pod)).expect("unmounted");
             let table = keelson_files::mounts::read().expect("the table");
-            let left: Vec<_> =
-                table.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(&root)).collect();
+            let left: Vec<_> = table
+                .into_iter()
+                .map(|mount| mount.point)
+                .filter(|point| point.starts_with(&root))
+                .collect();
             detach(&other).expect("unmounted");
             assert_eq!(left, [other]);
         }

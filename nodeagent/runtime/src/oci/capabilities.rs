@@ -1,4 +1,5 @@
-//! Capabilities: the runtime's default set, what a security context adds and drops, and what the host has.
+//! Capabilities: the runtime's default set, what a security context adds and drops, and what the
+//! host has.
 
 use std::collections::HashSet;
 
@@ -75,7 +76,12 @@ pub fn all() -> HashSet<Capability> {
 }
 
 pub fn from_mask(mask: u64) -> HashSet<Capability> {
-    BY_BIT.into_iter().enumerate().filter(|(bit, _)| mask & (1 << bit) != 0).map(|(_, one)| one).collect()
+    BY_BIT
+        .into_iter()
+        .enumerate()
+        .filter(|(bit, _)| mask & (1 << bit) != 0)
+        .map(|(_, one)| one)
+        .collect()
 }
 
 /// Returns the kernel's name of a capability, such as `CAP_SYS_ADMIN`.
@@ -84,16 +90,28 @@ pub fn name(capability: Capability) -> String {
 }
 
 fn parse(text: &str) -> Result<Capability, Error> {
-    let plain = text.strip_prefix("CAP_").unwrap_or(text).to_ascii_uppercase();
+    let plain = text
+        .strip_prefix("CAP_")
+        .unwrap_or(text)
+        .to_ascii_uppercase();
     BY_BIT
         .into_iter()
         .find(|capability| capability.to_string() == plain)
         .ok_or_else(|| Error::InvalidSpec(format!("unknown capability {text:?}")))
 }
 
-/// Returns a container's OCI capability sets: what its security context asks for, limited to what the host has.
-pub fn of_container(security: &Security, of_host: &HashSet<Capability>) -> Result<LinuxCapabilities, Error> {
-    build(requested(security)?.intersection(of_host).copied().collect())
+/// Returns a container's OCI capability sets: what its security context asks for, limited to what
+/// the host has.
+pub fn of_container(
+    security: &Security,
+    of_host: &HashSet<Capability>,
+) -> Result<LinuxCapabilities, Error> {
+    build(
+        requested(security)?
+            .intersection(of_host)
+            .copied()
+            .collect(),
+    )
 }
 
 /// Returns empty OCI capability sets.
@@ -101,8 +119,8 @@ pub fn none() -> Result<LinuxCapabilities, Error> {
     build(HashSet::new())
 }
 
-/// Returns the default capabilities with `add` and `drop` applied, or all for a privileged container. `ALL` is applied first in
-/// both lists, so that single names override it.
+/// Returns the default capabilities with `add` and `drop` applied, or all for a privileged
+/// container. `ALL` is applied first in both lists, so that single names override it.
 fn requested(security: &Security) -> Result<HashSet<Capability>, Error> {
     if security.privileged {
         return Ok(all());
@@ -115,10 +133,18 @@ fn requested(security: &Security) -> Result<HashSet<Capability>, Error> {
     if security.capabilities_drop.iter().any(|text| is_all(&text)) {
         set.clear();
     }
-    for text in security.capabilities_add.iter().filter(|text| !is_all(text)) {
+    for text in security
+        .capabilities_add
+        .iter()
+        .filter(|text| !is_all(text))
+    {
         set.insert(parse(text)?);
     }
-    for text in security.capabilities_drop.iter().filter(|text| !is_all(text)) {
+    for text in security
+        .capabilities_drop
+        .iter()
+        .filter(|text| !is_all(text))
+    {
         set.remove(&parse(text)?);
     }
     Ok(set)
@@ -131,7 +157,8 @@ fn build(set: HashSet<Capability>) -> Result<LinuxCapabilities, Error> {
         .bounding(set.clone())
         .effective(set.clone())
         .permitted(set)
-        // Nothing is inheritable, or a process that drops root could regain capabilities through execve.
+        // Nothing is inheritable, or a process that drops root could regain capabilities through
+        // execve.
         .inheritable(empty.clone())
         .ambient(empty)
         .build()
@@ -144,8 +171,16 @@ mod tests {
 
     fn names(add: &[&str], drop: &[&str]) -> Vec<String> {
         let texts = |list: &[&str]| list.iter().map(|text| text.to_string()).collect();
-        let security = Security { capabilities_add: texts(add), capabilities_drop: texts(drop), ..Security::default() };
-        let mut names: Vec<String> = requested(&security).expect("known names").into_iter().map(name).collect();
+        let security = Security {
+            capabilities_add: texts(add),
+            capabilities_drop: texts(drop),
+            ..Security::default()
+        };
+        let mut names: Vec<String> = requested(&security)
+            .expect("known names")
+            .into_iter()
+            .map(name)
+            .collect();
         names.sort();
         names
     }
@@ -163,6 +198,9 @@ mod tests {
     #[test]
     fn the_order_is_the_kernels() {
         assert_eq!(from_mask(1 << 21), HashSet::from([Capability::SysAdmin]));
-        assert_eq!(from_mask(1 << 40), HashSet::from([Capability::CheckpointRestore]));
+        assert_eq!(
+            from_mask(1 << 40),
+            HashSet::from([Capability::CheckpointRestore])
+        );
     }
 }

@@ -25,22 +25,39 @@ pub fn of_container(spec: &ContainerSpec) -> Result<Vec<ContainerDevice>, Error>
         collect(Path::new("/dev"), &mut devices);
     }
     for device in &spec.devices {
-        let node = device_node(&device.source, &device.destination)?
-            .ok_or_else(|| Error::InvalidSpec(format!("{} is not a device", device.source.display())))?;
+        let node = device_node(&device.source, &device.destination)?.ok_or_else(|| {
+            Error::InvalidSpec(format!("{} is not a device", device.source.display()))
+        })?;
         devices.retain(|known| known.node.path() != node.path());
-        devices.push(ContainerDevice { node, permissions: device.permissions.clone() });
+        devices.push(ContainerDevice {
+            node,
+            permissions: device.permissions.clone(),
+        });
     }
     Ok(devices)
 }
 
-/// Adds the device nodes below `directory` to `devices`. Skips unreadable entries, and the terminals, shared memory and message
-/// queues, of which a container has its own.
+/// Adds the device nodes below `directory` to `devices`. Skips unreadable entries, and the
+/// terminals, shared memory and message queues, of which a container has its own.
 fn collect(directory: &Path, devices: &mut Vec<ContainerDevice>) {
-    const SKIPPED_NAMES: [&str; 7] = ["pts", "shm", "fd", "mqueue", "console", ".lxc", ".lxd-mounts"];
-    let Ok(entries) = fs::read_dir(directory) else { return };
+    const SKIPPED_NAMES: [&str; 7] = [
+        "pts",
+        "shm",
+        "fd",
+        "mqueue",
+        "console",
+        ".lxc",
+        ".lxd-mounts",
+    ];
+    let Ok(entries) = fs::read_dir(directory) else {
+        return;
+    };
     for entry in entries.flatten() {
         let path = entry.path();
-        let own = path.file_name().and_then(|name| name.to_str()).is_some_and(|name| SKIPPED_NAMES.contains(&name));
+        let own = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .is_some_and(|name| SKIPPED_NAMES.contains(&name));
         if own || devices.len() >= MAX_HOST_DEVICES {
             continue;
         }
@@ -49,7 +66,10 @@ fn collect(directory: &Path, devices: &mut Vec<ContainerDevice>) {
             Ok(kind) if kind.is_symlink() => {}
             Ok(_) => {
                 if let Ok(Some(node)) = device_node(&path, &path) {
-                    devices.push(ContainerDevice { node, permissions: "rwm".into() });
+                    devices.push(ContainerDevice {
+                        node,
+                        permissions: "rwm".into(),
+                    });
                 }
             }
             Err(_) => {}
@@ -57,7 +77,8 @@ fn collect(directory: &Path, devices: &mut Vec<ContainerDevice>) {
     }
 }
 
-/// Describes the host device `source` as an OCI device at `destination`. Returns `None` if `source` is not a device.
+/// Describes the host device `source` as an OCI device at `destination`. Returns `None` if `source`
+/// is not a device.
 fn device_node(source: &Path, destination: &PathBuf) -> Result<Option<LinuxDevice>, Error> {
     let metadata = fs::metadata(source).map_err(Error::io("looking at device", source))?;
     let kind = metadata.file_type();

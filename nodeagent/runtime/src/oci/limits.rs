@@ -21,8 +21,10 @@ impl HostLimits {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let own = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
         let limits = Self::from_texts(&status, own.trim());
-        let mut missing: Vec<String> =
-            capabilities::all().difference(&limits.capabilities).map(|one| capabilities::name(*one)).collect();
+        let mut missing: Vec<String> = capabilities::all()
+            .difference(&limits.capabilities)
+            .map(|one| capabilities::name(*one))
+            .collect();
         if !missing.is_empty() {
             missing.sort();
             tracing::warn!(
@@ -47,7 +49,10 @@ impl HostLimits {
         } else {
             own_oom_score_adj.parse().unwrap_or(0)
         };
-        HostLimits { capabilities, lowest_oom_score_adj }
+        HostLimits {
+            capabilities,
+            lowest_oom_score_adj,
+        }
     }
 
     /// Clamps `wanted` to the range of oom_score_adj that the agent may set.
@@ -65,7 +70,10 @@ mod tests {
         let limits = HostLimits::from_texts("Name:\tx\nCapBnd:\t000001fffeffffff\n", "100");
         assert!(!limits.capabilities.contains(&Capability::SysResource));
         assert!(limits.capabilities.contains(&Capability::SysAdmin));
-        assert_eq!((limits.oom_score_adj(-998), limits.oom_score_adj(2000)), (100, 1000));
+        assert_eq!(
+            (limits.oom_score_adj(-998), limits.oom_score_adj(2000)),
+            (100, 1000)
+        );
         let all = HostLimits::from_texts("CapBnd:\t000001ffffffffff\n", "0");
         assert_eq!(all.oom_score_adj(-998), -998);
     }

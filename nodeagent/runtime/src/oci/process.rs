@@ -17,10 +17,18 @@ const NOBODY: u32 = 65535;
 
 /// Builds the OCI process of the pause container, which runs without privileges.
 pub fn sandbox(image: Option<&Unpacked>, limits: &HostLimits) -> Result<Process, Error> {
-    let nobody = Identity { uid: NOBODY, gid: NOBODY, ..Identity::default() };
+    let nobody = Identity {
+        uid: NOBODY,
+        gid: NOBODY,
+        ..Identity::default()
+    };
     ProcessBuilder::default()
         .terminal(false)
-        .args(image.map(|image| image.execution.entrypoint.clone()).unwrap_or_default())
+        .args(
+            image
+                .map(|image| image.execution.entrypoint.clone())
+                .unwrap_or_default(),
+        )
         .env(vec![DEFAULT_PATH.to_string()])
         .cwd("/")
         .user(user(&nobody)?)
@@ -32,11 +40,13 @@ pub fn sandbox(image: Option<&Unpacked>, limits: &HostLimits) -> Result<Process,
         .map_err(invalid)
 }
 
-/// Builds a container's OCI process: command line, environment, working directory, user and privileges.
+/// Builds a container's OCI process: command line, environment, working directory, user and
+/// privileges.
 pub fn container(input: &ContainerInput<'_>) -> Result<Process, Error> {
     let (spec, image) = (input.spec, input.image);
     let identity = users::resolve(spec, &image.execution.user, input.root)?;
-    let no_new_privileges = !spec.security.allow_privilege_escalation.unwrap_or(true) && !spec.security.privileged;
+    let no_new_privileges =
+        !spec.security.allow_privilege_escalation.unwrap_or(true) && !spec.security.privileged;
     let working_dir = match spec.working_dir.as_deref() {
         Some(directory) if !directory.is_empty() => directory,
         _ if !image.execution.working_dir.is_empty() => &image.execution.working_dir,
@@ -52,7 +62,10 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Process, Error> {
         .env(environment(spec, image, &identity))
         .cwd(working_dir)
         .user(user(&identity)?)
-        .capabilities(capabilities::of_container(&spec.security, &input.limits.capabilities)?)
+        .capabilities(capabilities::of_container(
+            &spec.security,
+            &input.limits.capabilities,
+        )?)
         .no_new_privileges(no_new_privileges)
         .oom_score_adj(input.limits.oom_score_adj(spec.oom_score_adj))
         // The container inherits containerd's rlimits, because raising them may not be permitted.
@@ -61,13 +74,18 @@ pub fn container(input: &ContainerInput<'_>) -> Result<Process, Error> {
         .map_err(invalid)
 }
 
-/// Returns the process's command line. The container's command replaces the image's entrypoint and cmd; its args replace the
-/// cmd. <https://kubernetes.io/docs/tasks/inject-data-application/define-command-argument-container/>
+/// Returns the process's command line. The container's command replaces the image's entrypoint and
+/// cmd; its args replace the cmd.
+/// <https://kubernetes.io/docs/tasks/inject-data-application/define-command-argument-container/>
 fn arguments(spec: &ContainerSpec, image: &Unpacked) -> Result<Vec<String>, Error> {
     let mut arguments = Vec::new();
     if spec.command.is_empty() {
         arguments.extend(image.execution.entrypoint.iter().cloned());
-        let rest = if spec.args.is_empty() { &image.execution.cmd } else { &spec.args };
+        let rest = if spec.args.is_empty() {
+            &image.execution.cmd
+        } else {
+            &spec.args
+        };
         arguments.extend(rest.iter().cloned());
     } else {
         arguments.extend(spec.command.iter().cloned());
@@ -79,8 +97,8 @@ fn arguments(spec: &ContainerSpec, image: &Unpacked) -> Result<Vec<String>, Erro
     Ok(arguments)
 }
 
-/// Returns the environment as `NAME=value`: defaults, overridden by the image's variables, overridden by the container's. Names
-/// keep the order of their first appearance.
+/// Returns the environment as `NAME=value`: defaults, overridden by the image's variables,
+/// overridden by the container's. Names keep the order of their first appearance.
 fn environment(spec: &ContainerSpec, image: &Unpacked, identity: &Identity) -> Vec<String> {
     let mut variables: Vec<(String, String)> = Vec::new();
     let mut positions: HashMap<String, usize> = HashMap::new();
@@ -106,7 +124,10 @@ fn environment(spec: &ContainerSpec, image: &Unpacked, identity: &Identity) -> V
     for (name, value) in &spec.env {
         set(name, value);
     }
-    variables.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
+    variables
+        .into_iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect()
 }
 
 fn user(identity: &Identity) -> Result<User, Error> {
@@ -141,7 +162,8 @@ mod tests {
 
     #[test]
     fn command_and_args_replace_what_the_image_has() {
-        let texts = |list: &[&str]| -> Vec<String> { list.iter().map(|text| text.to_string()).collect() };
+        let texts =
+            |list: &[&str]| -> Vec<String> { list.iter().map(|text| text.to_string()).collect() };
         // The table of the Kubernetes documentation.
         let table: [(&[&str], &[&str], &[&str]); 4] = [
             (&[], &[], &["/ep-1", "foo", "bar"]),
@@ -150,8 +172,13 @@ mod tests {
             (&["/ep-2"], &["zoo"], &["/ep-2", "zoo"]),
         ];
         for (command, args, expected) in table {
-            let spec = ContainerSpec { command: texts(command), args: texts(args), ..ContainerSpec::default() };
-            let arguments = arguments(&spec, &image(&["/ep-1"], &["foo", "bar"])).expect("arguments");
+            let spec = ContainerSpec {
+                command: texts(command),
+                args: texts(args),
+                ..ContainerSpec::default()
+            };
+            let arguments =
+                arguments(&spec, &image(&["/ep-1"], &["foo", "bar"])).expect("arguments");
             assert_eq!(arguments, expected, "{command:?} {args:?}");
         }
         assert!(arguments(&ContainerSpec::default(), &image(&[], &[])).is_err());
@@ -163,7 +190,10 @@ mod tests {
             env: vec![("A".into(), "pod".into()), ("B".into(), "1=2".into())],
             ..ContainerSpec::default()
         };
-        let identity = Identity { home: Some("/root".into()), ..Identity::default() };
+        let identity = Identity {
+            home: Some("/root".into()),
+            ..Identity::default()
+        };
         let environment = environment(&spec, &image(&[], &[]), &identity);
         assert_eq!(environment, ["PATH=/image", "HOME=/root", "A=pod", "B=1=2"]);
     }

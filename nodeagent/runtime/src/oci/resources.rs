@@ -1,10 +1,11 @@
-//! Limits of a container, in the terms of the OCI specification (which are those of cgroup v1; runc converts).
+//! Limits of a container, in the terms of the OCI specification (which are those of cgroup v1; runc
+//! converts).
 
 use std::collections::HashMap;
 
 use oci_spec::runtime::{
-    LinuxCpuBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType, LinuxMemoryBuilder,
-    LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
+    LinuxCpuBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType,
+    LinuxMemoryBuilder, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
 };
 
 use super::devices::ContainerDevice;
@@ -12,13 +13,21 @@ use super::invalid;
 use crate::{Error, Resources};
 
 const DEFAULT_CPU_PERIOD_MICROS: u64 = 100_000;
-/// The CPU shares of the pause container. This is the kernel's minimum, since the process only sleeps.
+/// The CPU shares of the pause container. This is the kernel's minimum, since the process only
+/// sleeps.
 const SANDBOX_SHARES: u64 = 2;
 
 /// Returns the pause container's cgroup settings: minimal CPU shares and no extra devices.
 pub fn sandbox() -> Result<LinuxResources, Error> {
-    let cpu = LinuxCpuBuilder::default().shares(SANDBOX_SHARES).build().map_err(invalid)?;
-    LinuxResourcesBuilder::default().devices(vec![device_rule(false, None, "rwm")?]).cpu(cpu).build().map_err(invalid)
+    let cpu = LinuxCpuBuilder::default()
+        .shares(SANDBOX_SHARES)
+        .build()
+        .map_err(invalid)?;
+    LinuxResourcesBuilder::default()
+        .devices(vec![device_rule(false, None, "rwm")?])
+        .cpu(cpu)
+        .build()
+        .map_err(invalid)
 }
 
 /// Returns a container's cgroup settings: CPU, memory and PID limits, and device rules.
@@ -37,7 +46,12 @@ pub fn container(
     }
     let mut built = limits(resources, memory.no_swap)?.devices(rules);
     if let Some(limit) = resources.pids_limit {
-        built = built.pids(LinuxPidsBuilder::default().limit(limit).build().map_err(invalid)?);
+        built = built.pids(
+            LinuxPidsBuilder::default()
+                .limit(limit)
+                .build()
+                .map_err(invalid)?,
+        );
     }
     let mut files = HashMap::new();
     if memory.oom_group {
@@ -63,7 +77,8 @@ pub struct MemoryRules {
     pub unified: bool,
 }
 
-/// Returns the CPU and memory settings for resizing a running container. Its device rules stay unchanged.
+/// Returns the CPU and memory settings for resizing a running container. Its device rules stay
+/// unchanged.
 pub fn update(resources: &Resources, no_swap: bool) -> Result<LinuxResources, Error> {
     let mut built = limits(resources, no_swap)?.build().map_err(invalid)?;
     built.set_devices(None);
@@ -77,7 +92,9 @@ fn limits(resources: &Resources, no_swap: bool) -> Result<LinuxResourcesBuilder,
         cpu = cpu.shares(shares);
     }
     if let Some(quota) = resources.cpu_quota {
-        cpu = cpu.quota(quota).period(resources.cpu_period.unwrap_or(DEFAULT_CPU_PERIOD_MICROS));
+        cpu = cpu
+            .quota(quota)
+            .period(resources.cpu_period.unwrap_or(DEFAULT_CPU_PERIOD_MICROS));
     }
     if let Some(cpus) = &resources.cpuset_cpus {
         cpu = cpu.cpus(cpus.clone());
@@ -98,10 +115,19 @@ fn limits(resources: &Resources, no_swap: bool) -> Result<LinuxResourcesBuilder,
 }
 
 /// Builds a cgroup rule that allows or denies `access` to a device, or to all devices for `None`.
-fn device_rule(allow: bool, device: Option<&ContainerDevice>, access: &str) -> Result<LinuxDeviceCgroup, Error> {
-    let mut rule = LinuxDeviceCgroupBuilder::default().allow(allow).access(access.to_string());
+fn device_rule(
+    allow: bool,
+    device: Option<&ContainerDevice>,
+    access: &str,
+) -> Result<LinuxDeviceCgroup, Error> {
+    let mut rule = LinuxDeviceCgroupBuilder::default()
+        .allow(allow)
+        .access(access.to_string());
     rule = match device {
-        Some(device) => rule.typ(device.node.typ()).major(device.node.major()).minor(device.node.minor()),
+        Some(device) => rule
+            .typ(device.node.typ())
+            .major(device.node.major())
+            .minor(device.node.minor()),
         None => rule.typ(LinuxDeviceType::A),
     };
     rule.build().map_err(invalid)

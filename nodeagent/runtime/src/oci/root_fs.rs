@@ -1,7 +1,8 @@
-//! Reads a file of a container's root file system from the snapshot's directories, without mounting it.
+//! Reads a file of a container's root file system from the snapshot's directories, without mounting
+//! it.
 //!
-//! Names are looked up as overlayfs does it (Documentation/filesystems/overlayfs.rst), and symlinks as the container would follow
-//! them: through all layers, and never out of the image.
+//! Names are looked up as overlayfs does it (Documentation/filesystems/overlayfs.rst), and symlinks
+//! as the container would follow them: through all layers, and never out of the image.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -13,7 +14,8 @@ use nix::NixPath as _;
 use nix::errno::Errno;
 use nodeagent_host::untrusted::Handle;
 
-/// The most path components that are looked up to resolve one path, including those in its symlinks.
+/// The most path components that are looked up to resolve one path, including those in its
+/// symlinks.
 const MAX_LOOKUPS: usize = 1024;
 
 /// The directories that make up a root file system, the uppermost first.
@@ -25,34 +27,59 @@ pub struct RootFs {
 impl RootFs {
     /// Extracts the layer directories from the mounts that a snapshotter returns.
     pub fn of_mounts(mounts: &[Mount]) -> Self {
-        let Some(mount) = mounts.first() else { return RootFs::default() };
+        let Some(mount) = mounts.first() else {
+            return RootFs::default();
+        };
         if mount.r#type != "overlay" {
-            return RootFs { directories: vec![mount.source.clone().into()] };
+            return RootFs {
+                directories: vec![mount.source.clone().into()],
+            };
         }
-        let option = |name: &str| mount.options.iter().find_map(|option| option.strip_prefix(name));
+        let option = |name: &str| {
+            mount
+                .options
+                .iter()
+                .find_map(|option| option.strip_prefix(name))
+        };
         let upper = option("upperdir=").into_iter();
-        let lower = option("lowerdir=").unwrap_or_default().split(':').filter(|path| !path.is_empty());
-        RootFs { directories: upper.chain(lower).map(PathBuf::from).collect() }
+        let lower = option("lowerdir=")
+            .unwrap_or_default()
+            .split(':')
+            .filter(|path| !path.is_empty());
+        RootFs {
+            directories: upper.chain(lower).map(PathBuf::from).collect(),
+        }
     }
 
-    /// Removes and returns the top layer's directory. Returns `None` unless there are at least two layers.
+    /// Removes and returns the top layer's directory. Returns `None` unless there are at least two
+    /// layers.
     pub(crate) fn take_uppermost(&mut self) -> Option<PathBuf> {
         (self.directories.len() > 1).then(|| self.directories.remove(0))
     }
 
-    /// Opens the file of any type at `path`, following symlinks within the image. Returns `None` if it does not exist. Blocks.
+    /// Opens the file of any type at `path`, following symlinks within the image. Returns `None` if
+    /// it does not exist. Blocks.
     pub fn find(&self, path: &Path) -> io::Result<Option<Handle>> {
-        let top = || self.directories.iter().map(|directory| Handle::open(directory)).collect::<io::Result<Vec<_>>>();
+        let top = || {
+            self.directories
+                .iter()
+                .map(|directory| Handle::open(directory))
+                .collect::<io::Result<Vec<_>>>()
+        };
         // The names that are left, the next one last.
         let mut pending = reversed_components(path);
         let (mut current, mut layers) = (PathBuf::new(), top()?);
         for _ in 0..MAX_LOOKUPS {
-            let Some(name) = pending.pop() else { return Ok(layers.into_iter().next()) };
+            let Some(name) = pending.pop() else {
+                return Ok(layers.into_iter().next());
+            };
             let elsewhere = if name == ".." {
                 current.parent().unwrap_or(Path::new("")).to_owned()
             } else {
                 layers = lookup(&layers, &name)?;
-                let Some(found) = layers.first() else { return Ok(None) };
+                let Some(found) = layers.first() else {
+                    return Ok(None);
+                };
                 if !found.metadata().is_symlink() {
                     current.push(name);
                     continue;
@@ -67,16 +94,27 @@ impl RootFs {
 }
 
 fn reversed_components(path: &Path) -> Vec<OsString> {
-    path.iter().rev().filter(|name| *name != "/" && *name != ".").map(OsString::from).collect()
+    path.iter()
+        .rev()
+        .filter(|name| *name != "/" && *name != ".")
+        .map(OsString::from)
+        .collect()
 }
 
-/// Looks `name` up in the overlay directory made of `layers`. Returns one file, the layers of a subdirectory, or nothing if the
-/// name is absent or whited out.
+/// Looks `name` up in the overlay directory made of `layers`. Returns one file, the layers of a
+/// subdirectory, or nothing if the name is absent or whited out.
 fn lookup(layers: &[Handle], name: &OsStr) -> io::Result<Vec<Handle>> {
     let mut found = Vec::new();
     for layer in layers {
         let entry = match layer.child(name) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => continue,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                continue;
+            }
             entry => entry?,
         };
         let metadata = entry.metadata();
@@ -98,7 +136,12 @@ fn is_opaque(directory: &Handle) -> bool {
     let mut value = 0_u8;
     // SAFETY: both names end in NUL, and the buffer has the one byte that the kernel is told of.
     let length = directory.path().with_nix_path(|path| unsafe {
-        libc::getxattr(path.as_ptr(), c"trusted.overlay.opaque".as_ptr(), (&raw mut value).cast(), 1)
+        libc::getxattr(
+            path.as_ptr(),
+            c"trusted.overlay.opaque".as_ptr(),
+            (&raw mut value).cast(),
+            1,
+        )
     });
     length == Ok(1) && value == b'y'
 }
@@ -118,7 +161,11 @@ mod tests {
         for made in [upper.join("etc"), lower.join("etc"), lower.join("store")] {
             std::fs::create_dir_all(made).expect("made");
         }
-        for (file, text) in [("store/users", "stored"), ("etc/both", "lower"), ("etc/removed", "old")] {
+        for (file, text) in [
+            ("store/users", "stored"),
+            ("etc/both", "lower"),
+            ("etc/removed", "old"),
+        ] {
             std::fs::write(lower.join(file), text).expect("written");
         }
         std::fs::write(upper.join("etc/both"), "upper").expect("written");
@@ -132,9 +179,19 @@ mod tests {
         ] {
             symlink(target, upper.join(link)).expect("linked");
         }
-        let root = RootFs { directories: vec![upper, lower] };
-        let read = |path: &str| root.find(Path::new(path)).expect("found").map(|file| file.read(99).expect("read"));
-        for (path, text) in [("etc/relative", "stored"), ("/etc/absolute", "stored"), ("etc/both", "upper")] {
+        let root = RootFs {
+            directories: vec![upper, lower],
+        };
+        let read = |path: &str| {
+            root.find(Path::new(path))
+                .expect("found")
+                .map(|file| file.read(99).expect("read"))
+        };
+        for (path, text) in [
+            ("etc/relative", "stored"),
+            ("/etc/absolute", "stored"),
+            ("etc/both", "upper"),
+        ] {
             assert_eq!(read(path).as_deref(), Some(text.as_bytes()), "{path}");
         }
         for path in ["etc/out", "etc/removed", "etc/both/below", "none"] {
@@ -147,9 +204,16 @@ mod tests {
     fn overlays_are_read_from_the_top() {
         let mount = Mount {
             r#type: "overlay".into(),
-            options: vec!["workdir=/w".into(), "upperdir=/u".into(), "lowerdir=/b:/a".into()],
+            options: vec![
+                "workdir=/w".into(),
+                "upperdir=/u".into(),
+                "lowerdir=/b:/a".into(),
+            ],
             ..Mount::default()
         };
-        assert_eq!(RootFs::of_mounts(&[mount]).directories, ["/u", "/b", "/a"].map(PathBuf::from));
+        assert_eq!(
+            RootFs::of_mounts(&[mount]).directories,
+            ["/u", "/b", "/a"].map(PathBuf::from)
+        );
     }
 }

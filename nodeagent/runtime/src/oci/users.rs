@@ -9,11 +9,14 @@ use crate::{ContainerSpec, Error};
 /// The size limit for an image's `/etc/passwd` and `/etc/group`. Real files are far smaller.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
-/// Reads a text file of the image, or returns an empty string if it is missing. Anything but a regular file is rejected, since
-/// runc would open it too.
+/// Reads a text file of the image, or returns an empty string if it is missing. Anything but a
+/// regular file is rejected, since runc would open it too.
 fn read(root: &RootFs, path: &str) -> Result<String, Error> {
-    let text = root.find(Path::new(path)).and_then(|file| file.map(|file| file.read(MAX_FILE_BYTES)).transpose());
-    let text = text.map_err(|error| Error::InvalidSpec(format!("cannot read the image's {path}: {error}")))?;
+    let text = root
+        .find(Path::new(path))
+        .and_then(|file| file.map(|file| file.read(MAX_FILE_BYTES)).transpose());
+    let text = text
+        .map_err(|error| Error::InvalidSpec(format!("cannot read the image's {path}: {error}")))?;
     Ok(String::from_utf8_lossy(&text.unwrap_or_default()).into_owned())
 }
 
@@ -35,8 +38,9 @@ struct Account {
     home: String,
 }
 
-/// Determines a container's user and groups from its security context and its image, and enforces `runAsNonRoot`. `image_user`
-/// is the image's `USER`: empty, `name`, `uid`, `name:group`, `uid:gid`, …
+/// Determines a container's user and groups from its security context and its image, and enforces
+/// `runAsNonRoot`. `image_user` is the image's `USER`: empty, `name`, `uid`, `name:group`,
+/// `uid:gid`, …
 pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<Identity, Error> {
     let security = &spec.security;
     let (image_name, image_group) = match image_user.split_once(':') {
@@ -54,14 +58,25 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
         (None, "") => find_uid(&accounts, 0),
         (None, name) => match name.parse::<u32>() {
             Ok(uid) => find_uid(&accounts, uid),
-            Err(_) if security.run_as_non_root => return Err(Error::RunAsNonNumericUser(name.to_string())),
-            Err(_) => accounts.into_iter().find(|account| account.name == name).ok_or_else(|| {
-                Error::InvalidSpec(format!("unable to find user {name}: no matching entries in passwd file"))
-            })?,
+            Err(_) if security.run_as_non_root => {
+                return Err(Error::RunAsNonNumericUser(name.to_string()));
+            }
+            Err(_) => accounts
+                .into_iter()
+                .find(|account| account.name == name)
+                .ok_or_else(|| {
+                    Error::InvalidSpec(format!(
+                        "unable to find user {name}: no matching entries in passwd file"
+                    ))
+                })?,
         },
     };
     if security.run_as_non_root && account.uid == 0 {
-        return Err(if security.run_as_user.is_some() { Error::RunAsUserRoot } else { Error::RunAsNonRoot });
+        return Err(if security.run_as_user.is_some() {
+            Error::RunAsUserRoot
+        } else {
+            Error::RunAsNonRoot
+        });
     }
     let gid = match (security.run_as_group, security.run_as_user, image_group) {
         (Some(gid), _, _) => checked_id(gid, "runAsGroup")?,
@@ -69,7 +84,9 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
         (None, None, Some(group)) => match group.parse() {
             Ok(gid) => gid,
             Err(_) => group_id(&groups, group).ok_or_else(|| {
-                Error::InvalidSpec(format!("unable to find group {group}: no matching entries in group file"))
+                Error::InvalidSpec(format!(
+                    "unable to find group {group}: no matching entries in group file"
+                ))
             })?,
         },
         _ => account.gid,
@@ -81,24 +98,48 @@ pub fn resolve(spec: &ContainerSpec, image_user: &str, root: &RootFs) -> Result<
     }
     let mut seen = HashSet::new();
     additional.retain(|group| seen.insert(*group));
-    // To the kernel the highest id means "no change", and the process would stay root (CVE-2024-40635).
-    if let Some(large) = additional.iter().chain([&account.uid]).find(|id| i32::try_from(**id).is_err()) {
-        return Err(Error::InvalidSpec(format!("user or group id {large} is out of range")));
+    // To the kernel the highest id means "no change", and the process would stay root
+    // (CVE-2024-40635).
+    if let Some(large) = additional
+        .iter()
+        .chain([&account.uid])
+        .find(|id| i32::try_from(**id).is_err())
+    {
+        return Err(Error::InvalidSpec(format!(
+            "user or group id {large} is out of range"
+        )));
     }
     let home = (!account.home.is_empty()).then_some(account.home);
-    Ok(Identity { uid: account.uid, gid, additional_gids: additional, home })
+    Ok(Identity {
+        uid: account.uid,
+        gid,
+        additional_gids: additional,
+        home,
+    })
 }
 
 /// Converts a user or group ID to `u32`. The error names `field`.
 fn checked_id(number: i64, field: &str) -> Result<u32, Error> {
-    u32::try_from(number).map_err(|_| Error::InvalidSpec(format!("{field} {number} is out of range")))
+    u32::try_from(number)
+        .map_err(|_| Error::InvalidSpec(format!("{field} {number} is out of range")))
 }
 
-/// Returns the account with this UID. As in other runtimes, an unlisted UID gets a nameless account in group 0.
+/// Returns the account with this UID. As in other runtimes, an unlisted UID gets a nameless account
+/// in group 0.
 fn find_uid(accounts: &[Account], uid: u32) -> Account {
     match accounts.iter().find(|account| account.uid == uid) {
-        Some(found) => Account { name: found.name.clone(), uid, gid: found.gid, home: found.home.clone() },
-        None => Account { name: String::new(), uid, gid: 0, home: String::new() },
+        Some(found) => Account {
+            name: found.name.clone(),
+            uid,
+            gid: found.gid,
+            home: found.home.clone(),
+        },
+        None => Account {
+            name: String::new(),
+            uid,
+            gid: 0,
+            home: String::new(),
+        },
     }
 }
 
@@ -121,17 +162,22 @@ fn parse_passwd(passwd: &str) -> Vec<Account> {
 fn group_id(groups: &str, name: &str) -> Option<u32> {
     groups.lines().find_map(|line| {
         let mut fields = line.trim().split(':');
-        (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok()).flatten()
+        (fields.next() == Some(name))
+            .then(|| fields.nth(1)?.parse().ok())
+            .flatten()
     })
 }
 
 /// Returns the GIDs of the groups that list user `name` as a member in the text of `/etc/group`.
 fn memberships<'a>(groups: &'a str, name: &'a str) -> impl Iterator<Item = u32> + 'a {
-    groups.lines().filter(|_| !name.is_empty()).filter_map(move |line| {
-        let fields: Vec<&str> = line.trim().split(':').collect();
-        let member = fields.get(3)?.split(',').any(|member| member == name);
-        member.then(|| fields.get(2)?.parse().ok()).flatten()
-    })
+    groups
+        .lines()
+        .filter(|_| !name.is_empty())
+        .filter_map(move |line| {
+            let fields: Vec<&str> = line.trim().split(':').collect();
+            let member = fields.get(3)?.split(',').any(|member| member == name);
+            member.then(|| fields.get(2)?.parse().ok()).flatten()
+        })
 }
 
 #[cfg(test)]
@@ -147,19 +193,31 @@ mod tests {
             "root:x:0:0:root:/root:/bin/sh\nweb:x:101:102:web:/var/www:/sbin/nologin\n",
         )
         .expect("passwd");
-        std::fs::write(directory.path().join("etc/group"), "root:x:0:\nwww:x:102:\nlog:x:4:web,root\n").expect("group");
-        let root = RootFs { directories: vec![directory.path().to_path_buf()] };
+        std::fs::write(
+            directory.path().join("etc/group"),
+            "root:x:0:\nwww:x:102:\nlog:x:4:web,root\n",
+        )
+        .expect("group");
+        let root = RootFs {
+            directories: vec![directory.path().to_path_buf()],
+        };
         (directory, root)
     }
 
     fn spec(security: Security) -> ContainerSpec {
-        ContainerSpec { security, ..ContainerSpec::default() }
+        ContainerSpec {
+            security,
+            ..ContainerSpec::default()
+        }
     }
 
     #[test]
     fn users_come_from_the_security_context_or_the_image() {
         let (_directory, root) = root();
-        let user = |uid| Security { run_as_user: Some(uid), ..Security::default() };
+        let user = |uid| Security {
+            run_as_user: Some(uid),
+            ..Security::default()
+        };
         let table = [
             (Security::default(), "", (0, 0, vec![0, 4])),
             (Security::default(), "web", (101, 102, vec![102, 4])),
@@ -169,7 +227,11 @@ mod tests {
             (user(101), "root:root", (101, 102, vec![102, 4])),
             (user(5000), "", (5000, 0, vec![0])),
             (
-                Security { run_as_group: Some(3), supplemental_groups: vec![77, 3], ..user(5000) },
+                Security {
+                    run_as_group: Some(3),
+                    supplemental_groups: vec![77, 3],
+                    ..user(5000)
+                },
                 "",
                 (5000, 3, vec![3, 77]),
             ),
@@ -190,11 +252,26 @@ mod tests {
     #[test]
     fn run_as_non_root_is_held() {
         let (_directory, root) = root();
-        let security = Security { run_as_non_root: true, ..Security::default() };
-        assert!(matches!(resolve(&spec(security.clone()), "", &root), Err(Error::RunAsNonRoot)));
-        assert!(matches!(resolve(&spec(security.clone()), "web", &root), Err(Error::RunAsNonNumericUser(_))));
-        let asked = Security { run_as_user: Some(0), ..security.clone() };
-        assert!(matches!(resolve(&spec(asked), "101", &root), Err(Error::RunAsUserRoot)));
+        let security = Security {
+            run_as_non_root: true,
+            ..Security::default()
+        };
+        assert!(matches!(
+            resolve(&spec(security.clone()), "", &root),
+            Err(Error::RunAsNonRoot)
+        ));
+        assert!(matches!(
+            resolve(&spec(security.clone()), "web", &root),
+            Err(Error::RunAsNonNumericUser(_))
+        ));
+        let asked = Security {
+            run_as_user: Some(0),
+            ..security.clone()
+        };
+        assert!(matches!(
+            resolve(&spec(asked), "101", &root),
+            Err(Error::RunAsUserRoot)
+        ));
         assert!(resolve(&spec(security), "101", &root).is_ok());
     }
 
@@ -203,9 +280,13 @@ mod tests {
         for name in ["etc/passwd", "etc/group"] {
             let (directory, root) = root();
             std::fs::remove_file(directory.path().join(name)).expect("removed");
-            nix::unistd::mkfifo(&directory.path().join(name), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+            nix::unistd::mkfifo(&directory.path().join(name), nix::sys::stat::Mode::S_IRWXU)
+                .expect("a pipe");
             let error = resolve(&spec(Security::default()), "", &root).expect_err("refused");
-            assert_eq!(error.to_string(), format!("cannot read the image's /{name}: it is not a regular file"));
+            assert_eq!(
+                error.to_string(),
+                format!("cannot read the image's /{name}: it is not a regular file")
+            );
         }
     }
 }

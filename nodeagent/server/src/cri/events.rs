@@ -1,5 +1,5 @@
-//! `GetContainerEvents`, without which Falco does not use a runtime. Events are the differences between two views of the node, so a
-//! slow client needs no queue.
+//! `GetContainerEvents`, without which Falco does not use a runtime. Events are the differences
+//! between two views of the node, so a slow client needs no queue.
 
 use std::time::{Duration, SystemTime};
 
@@ -30,16 +30,29 @@ pub fn follow(service: Service) -> impl Stream<Item = Vec<u8>> + Send + 'static 
 }
 
 fn between(before: &View, now: &View) -> Vec<cri::Event> {
-    let state_in = |view: &View, id: &str| view.containers.iter().find(|one| one.id == id).map(view::state);
+    let state_in = |view: &View, id: &str| {
+        view.containers
+            .iter()
+            .find(|one| one.id == id)
+            .map(view::state)
+    };
     let mut events = Vec::new();
     for container in &now.containers {
         // It may have passed through several states.
-        let first = state_in(before, &container.id).map_or(cri::CONTAINER_CREATED, |state| state + 1);
-        let never_ran = container.exit().is_some_and(|exit| exit.started_at.is_none());
-        let passed = (first..=view::state(container)).filter(|state| !(never_ran && *state == cri::CONTAINER_RUNNING));
+        let first =
+            state_in(before, &container.id).map_or(cri::CONTAINER_CREATED, |state| state + 1);
+        let never_ran = container
+            .exit()
+            .is_some_and(|exit| exit.started_at.is_none());
+        let passed = (first..=view::state(container))
+            .filter(|state| !(never_ran && *state == cri::CONTAINER_RUNNING));
         events.extend(passed.map(|state| event(now, container, state)));
     }
-    for container in before.containers.iter().filter(|one| state_in(now, &one.id).is_none()) {
+    for container in before
+        .containers
+        .iter()
+        .filter(|one| state_in(now, &one.id).is_none())
+    {
         if container.is_running() {
             events.push(event(before, container, cri::CONTAINER_EXITED));
         }
@@ -49,13 +62,21 @@ fn between(before: &View, now: &View) -> Vec<cri::Event> {
 }
 
 fn event(view: &View, container: &Container, kind: i32) -> cri::Event {
-    let of_its_pod = view.containers.iter().filter(|one| one.sandbox_id == container.sandbox_id);
+    let of_its_pod = view
+        .containers
+        .iter()
+        .filter(|one| one.sandbox_id == container.sandbox_id);
     cri::Event {
         container_id: container.id.clone(),
         kind,
         created_at: nanoseconds(SystemTime::now()),
-        sandbox: view.find_sandbox(&container.sandbox_id).ok().map(|sandbox| view.sandbox_status(sandbox)),
-        containers: of_its_pod.map(|one| view.container_status(one, &Value::Null)).collect(),
+        sandbox: view
+            .find_sandbox(&container.sandbox_id)
+            .ok()
+            .map(|sandbox| view.sandbox_status(sandbox)),
+        containers: of_its_pod
+            .map(|one| view.container_status(one, &Value::Null))
+            .collect(),
     }
 }
 
@@ -67,13 +88,17 @@ mod tests {
     #[test]
     fn no_step_of_a_container_is_left_out() {
         let view = |containers: [(&str, bool); 3]| View {
-            containers: containers.map(|(id, is_running)| container(id, is_running)).into(),
+            containers: containers
+                .map(|(id, is_running)| container(id, is_running))
+                .into(),
             ..View::default()
         };
         let before = view([("same", true), ("started", false), ("gone", true)]);
         let now = view([("same", true), ("started", true), ("new", true)]);
-        let events: Vec<_> =
-            between(&before, &now).iter().map(|it| format!("{} {}", it.container_id, it.kind)).collect();
+        let events: Vec<_> = between(&before, &now)
+            .iter()
+            .map(|it| format!("{} {}", it.container_id, it.kind))
+            .collect();
         assert_eq!(events, ["started 1", "new 0", "new 1", "gone 2", "gone 3"]);
     }
 }

@@ -12,11 +12,19 @@ use tonic::Status;
 use tonic::body::Body;
 
 pub async fn to_containerd(socket: PathBuf, request: Request<Incoming>) -> Response<Body> {
-    let unreachable = |error| Status::unavailable(format!("cannot reach containerd at {}: {error}", socket.display()));
-    send(&socket, request).await.unwrap_or_else(|error| unreachable(error).into_http())
+    let unreachable = |error| {
+        Status::unavailable(format!(
+            "cannot reach containerd at {}: {error}",
+            socket.display()
+        ))
+    };
+    send(&socket, request)
+        .await
+        .unwrap_or_else(|error| unreachable(error).into_http())
 }
 
-/// Each call has a connection of its own, which ends with it, so containerd may restart at any time.
+/// Each call has a connection of its own, which ends with it, so containerd may restart at any
+/// time.
 async fn send(socket: &Path, mut request: Request<Incoming>) -> Result<Response<Body>, BoxError> {
     let stream = TokioIo::new(UnixStream::connect(socket).await?);
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await?;

@@ -18,13 +18,24 @@ use tokio::net::UnixListener;
 
 const NAME: &str = "cri.sock";
 
-/// A pod that has mounted the socket itself would never reach a new one, so `store` keeps it from one agent to the next.
-pub fn open(directory: &Path, names: &[PathBuf], store: Option<&SocketStore>) -> io::Result<UnixListener> {
+/// A pod that has mounted the socket itself would never reach a new one, so `store` keeps it from
+/// one agent to the next.
+pub fn open(
+    directory: &Path,
+    names: &[PathBuf],
+    store: Option<&SocketStore>,
+) -> io::Result<UnixListener> {
     let path = directory.join(NAME);
-    let listener = match store.and_then(|store| store.take().pop()).filter(|_| path.exists()) {
+    let listener = match store
+        .and_then(|store| store.take().pop())
+        .filter(|_| path.exists())
+    {
         Some(kept) => UnixListener::from_std(kept.into())?,
         None => {
-            names.iter().filter(|name| is_same(name, &path)).try_for_each(|stale| Volatile.remove(stale))?;
+            names
+                .iter()
+                .filter(|name| is_same(name, &path))
+                .try_for_each(|stale| Volatile.remove(stale))?;
             // The umask lets no other user write to it, which is what it takes to connect.
             server::listen(directory, NAME)?
         }
@@ -34,7 +45,9 @@ pub fn open(directory: &Path, names: &[PathBuf], store: Option<&SocketStore>) ->
         store.replace(&[listener.as_fd()])?;
     }
     for name in names.iter().filter(|name| !is_same(name, &path)) {
-        let made = name.parent().map_or(Ok(()), |parent| Volatile.create_directory(parent, PARENTS));
+        let made = name
+            .parent()
+            .map_or(Ok(()), |parent| Volatile.create_directory(parent, PARENTS));
         if let Err(error) = made.and_then(|()| fs::hard_link(&path, name)) {
             tracing::info!(path = %name.display(), %error, "the CRI socket is not at this path");
         }

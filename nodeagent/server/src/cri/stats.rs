@@ -8,34 +8,84 @@ use nodeagent_runtime::{Container, Count, Counts, Runtime, Sandbox};
 use super::messages::{self as cri, nanoseconds};
 use super::view::View;
 
-pub async fn of_containers(context: &Context, view: &View, containers: Vec<&Container>) -> Vec<cri::ContainerStats> {
+pub async fn of_containers(
+    context: &Context,
+    view: &View,
+    containers: Vec<&Container>,
+) -> Vec<cri::ContainerStats> {
     let mut all = Vec::new();
     for container in containers {
-        let cri::Container { id, metadata, labels, annotations, .. } = view.container(container);
+        let cri::Container {
+            id,
+            metadata,
+            labels,
+            annotations,
+            ..
+        } = view.container(container);
         // One that goes away meanwhile has no figures.
-        let writable_layer = context.runtime.written(container).await.ok().map(|written| cri::FilesystemUsage {
-            timestamp: nanoseconds(SystemTime::now()),
-            mount_point: Some(context.node.root_dir.display().to_string()),
-            used_bytes: Some(written.bytes),
-            inodes_used: Some(written.inodes),
-        });
+        let writable_layer = context
+            .runtime
+            .written(container)
+            .await
+            .ok()
+            .map(|written| cri::FilesystemUsage {
+                timestamp: nanoseconds(SystemTime::now()),
+                mount_point: Some(context.node.root_dir.display().to_string()),
+                used_bytes: Some(written.bytes),
+                inodes_used: Some(written.inodes),
+            });
         let (cpu, memory) = usage(context, &id, Runtime::counts).await.unzip();
-        let attributes = Some(cri::ContainerAttributes { id, metadata, labels, annotations });
-        all.push(cri::ContainerStats { attributes, cpu, memory, writable_layer });
+        let attributes = Some(cri::ContainerAttributes {
+            id,
+            metadata,
+            labels,
+            annotations,
+        });
+        all.push(cri::ContainerStats {
+            attributes,
+            cpu,
+            memory,
+            writable_layer,
+        });
     }
     all
 }
 
-pub async fn of_sandboxes(context: &Context, view: &View, sandboxes: Vec<&Sandbox>) -> Vec<cri::SandboxStats> {
+pub async fn of_sandboxes(
+    context: &Context,
+    view: &View,
+    sandboxes: Vec<&Sandbox>,
+) -> Vec<cri::SandboxStats> {
     let mut all = Vec::new();
     for sandbox in sandboxes {
-        let cri::Sandbox { id, metadata, labels, annotations, .. } = view.sandbox(sandbox);
-        let running = view.containers.iter().filter(|one| one.sandbox_id == id && one.is_running()).collect();
+        let cri::Sandbox {
+            id,
+            metadata,
+            labels,
+            annotations,
+            ..
+        } = view.sandbox(sandbox);
+        let running = view
+            .containers
+            .iter()
+            .filter(|one| one.sandbox_id == id && one.is_running())
+            .collect();
         let containers = of_containers(context, view, running).await;
-        let (cpu, memory) = usage(context, &sandbox.cgroup_parent, Runtime::counts_of_cgroup).await.unzip();
+        let (cpu, memory) = usage(context, &sandbox.cgroup_parent, Runtime::counts_of_cgroup)
+            .await
+            .unzip();
         all.push(cri::SandboxStats {
-            attributes: Some(cri::SandboxAttributes { id, metadata, labels, annotations }),
-            linux: Some(cri::LinuxSandboxStats { cpu, memory, containers }),
+            attributes: Some(cri::SandboxAttributes {
+                id,
+                metadata,
+                labels,
+                annotations,
+            }),
+            linux: Some(cri::LinuxSandboxStats {
+                cpu,
+                memory,
+                containers,
+            }),
         });
     }
     all
@@ -59,7 +109,13 @@ async fn usage(
             page_faults: counts.get(Count::PageFaults),
             major_page_faults: counts.get(Count::MajorPageFaults),
         };
-        Some((cri::CpuUsage { timestamp, core_nanoseconds: Some(usage.cpu_nanoseconds) }, memory))
+        Some((
+            cri::CpuUsage {
+                timestamp,
+                core_nanoseconds: Some(usage.cpu_nanoseconds),
+            },
+            memory,
+        ))
     };
     keelson_process::spawn_blocking(read).await.ok()?
 }

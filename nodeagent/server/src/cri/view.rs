@@ -1,4 +1,5 @@
-//! The node's sandboxes, containers and images as CRI describes them, with the labels that the kubelet would have given them.
+//! The node's sandboxes, containers and images as CRI describes them, with the labels that the
+//! kubelet would have given them.
 
 use std::sync::Arc;
 
@@ -22,19 +23,39 @@ pub struct View {
 
 impl View {
     pub fn find_sandbox(&self, id: &str) -> Result<&Sandbox, Status> {
-        only("sandbox", id, self.sandboxes.iter().filter(|sandbox| sandbox.id.starts_with(id)))
+        only(
+            "sandbox",
+            id,
+            self.sandboxes
+                .iter()
+                .filter(|sandbox| sandbox.id.starts_with(id)),
+        )
     }
 
     pub fn find_container(&self, id: &str) -> Result<&Container, Status> {
-        only("container", id, self.containers.iter().filter(|container| container.id.starts_with(id)))
+        only(
+            "container",
+            id,
+            self.containers
+                .iter()
+                .filter(|container| container.id.starts_with(id)),
+        )
     }
 
     /// Finds an image by one of its names, or by a prefix of its ID.
     pub fn find_image(&self, text: &str) -> Option<&Image> {
         let name = full_image_name(text);
-        let named = self.images.iter().find(|image| name.as_ref().is_some_and(|name| image.names.contains(name)));
+        let named = self
+            .images
+            .iter()
+            .find(|image| name.as_ref().is_some_and(|name| image.names.contains(name)));
         let digits = text.trim_start_matches("sha256:");
-        let has_id = |image: &&Image| image.config_digest.trim_start_matches("sha256:").starts_with(digits);
+        let has_id = |image: &&Image| {
+            image
+                .config_digest
+                .trim_start_matches("sha256:")
+                .starts_with(digits)
+        };
         named.or_else(|| only("image", digits, self.images.iter().filter(has_id)).ok())
     }
 
@@ -59,57 +80,119 @@ impl View {
     }
 
     pub fn pod(&self, identity: &PodIdentity) -> Option<&Pod> {
-        self.pods.iter().find(|pod| spec::uid(pod) == identity.uid).map(AsRef::as_ref)
+        self.pods
+            .iter()
+            .find(|pod| spec::uid(pod) == identity.uid)
+            .map(AsRef::as_ref)
     }
 
     pub fn sandbox(&self, sandbox: &Sandbox) -> cri::Sandbox {
         let metadata = self.pod(&sandbox.pod).map(|pod| &pod.metadata);
-        let mut labels = metadata.and_then(|metadata| metadata.labels.clone()).unwrap_or_default();
+        let mut labels = metadata
+            .and_then(|metadata| metadata.labels.clone())
+            .unwrap_or_default();
         // These last, so that a pod cannot pose as another.
         labels.extend(labels_of_pod(&sandbox.pod));
-        let PodIdentity { namespace, name, uid } = sandbox.pod.clone();
+        let PodIdentity {
+            namespace,
+            name,
+            uid,
+        } = sandbox.pod.clone();
         cri::Sandbox {
             id: sandbox.id.clone(),
-            metadata: Some(cri::SandboxMetadata { name, uid, namespace, attempt: sandbox.attempt }),
-            state: if sandbox.ready { cri::SANDBOX_READY } else { cri::SANDBOX_NOTREADY },
+            metadata: Some(cri::SandboxMetadata {
+                name,
+                uid,
+                namespace,
+                attempt: sandbox.attempt,
+            }),
+            state: if sandbox.ready {
+                cri::SANDBOX_READY
+            } else {
+                cri::SANDBOX_NOTREADY
+            },
             created_at: nanoseconds(sandbox.created_at),
             labels,
-            annotations: metadata.and_then(|metadata| metadata.annotations.clone()).unwrap_or_default(),
+            annotations: metadata
+                .and_then(|metadata| metadata.annotations.clone())
+                .unwrap_or_default(),
         }
     }
 
     pub fn sandbox_status(&self, sandbox: &Sandbox) -> cri::SandboxStatus {
-        let cri::Sandbox { id, metadata, state, created_at, labels, annotations } = self.sandbox(sandbox);
+        let cri::Sandbox {
+            id,
+            metadata,
+            state,
+            created_at,
+            labels,
+            annotations,
+        } = self.sandbox(sandbox);
         let mut ips = sandbox.ips.iter().map(ToString::to_string);
         let ip = ips.next().unwrap_or_default();
-        let network = Some(cri::Network { ip, additional_ips: ips.map(|ip| cri::Address { ip }).collect() });
-        let mode = |is_the_nodes, otherwise| if is_the_nodes { cri::NAMESPACE_OF_NODE } else { otherwise };
-        let processes =
-            if sandbox.share_process_namespace { cri::NAMESPACE_OF_POD } else { cri::NAMESPACE_OF_CONTAINER };
+        let network = Some(cri::Network {
+            ip,
+            additional_ips: ips.map(|ip| cri::Address { ip }).collect(),
+        });
+        let mode = |is_the_nodes, otherwise| {
+            if is_the_nodes {
+                cri::NAMESPACE_OF_NODE
+            } else {
+                otherwise
+            }
+        };
+        let processes = if sandbox.share_process_namespace {
+            cri::NAMESPACE_OF_POD
+        } else {
+            cri::NAMESPACE_OF_CONTAINER
+        };
         let options = Some(cri::NamespaceModes {
             network: mode(sandbox.host_network, cri::NAMESPACE_OF_POD),
             pid: mode(sandbox.host_pid, processes),
             ipc: mode(sandbox.host_ipc, cri::NAMESPACE_OF_POD),
         });
-        let linux = Some(cri::LinuxSandboxStatus { namespaces: Some(cri::Namespaces { options }) });
-        cri::SandboxStatus { id, metadata, state, created_at, network, linux, labels, annotations }
+        let linux = Some(cri::LinuxSandboxStatus {
+            namespaces: Some(cri::Namespaces { options }),
+        });
+        cri::SandboxStatus {
+            id,
+            metadata,
+            state,
+            created_at,
+            network,
+            linux,
+            labels,
+            annotations,
+        }
     }
 
     pub fn container(&self, container: &Container) -> cri::Container {
         let image = full_image_name(&container.image).unwrap_or_else(|| container.image.clone());
         let mut annotations = container.annotations.clone();
-        annotations.insert("io.kubernetes.container.restartCount".to_owned(), container.attempt.to_string());
+        annotations.insert(
+            "io.kubernetes.container.restartCount".to_owned(),
+            container.attempt.to_string(),
+        );
         cri::Container {
             id: container.id.clone(),
             sandbox_id: container.sandbox_id.clone(),
-            metadata: Some(cri::ContainerMetadata { name: container.name.clone(), attempt: container.attempt }),
-            image: Some(cri::ImageSpec { image, user_specified_image: container.image.clone() }),
+            metadata: Some(cri::ContainerMetadata {
+                name: container.name.clone(),
+                attempt: container.attempt,
+            }),
+            image: Some(cri::ImageSpec {
+                image,
+                user_specified_image: container.image.clone(),
+            }),
             image_ref: container.image_id.clone(),
             state: state(container),
             created_at: nanoseconds(container.created_at),
             labels: labels(container),
             annotations,
-            image_id: self.find_image(&container.image_id).map(|image| image.config_digest.clone()).unwrap_or_default(),
+            image_id: self
+                .find_image(&container.image_id)
+                .map(|image| image.config_digest.clone())
+                .unwrap_or_default(),
         }
     }
 
@@ -120,7 +203,11 @@ impl View {
             ContainerState::Running { started_at } => Some(*started_at),
             _ => exit.and_then(|exit| exit.started_at),
         };
-        let number = |pointer: &str| oci.pointer(pointer).and_then(Value::as_i64).unwrap_or_default();
+        let number = |pointer: &str| {
+            oci.pointer(pointer)
+                .and_then(Value::as_i64)
+                .unwrap_or_default()
+        };
         let resources = cri::LinuxResources {
             cpu_period: number("/linux/resources/cpu/period"),
             cpu_quota: number("/linux/resources/cpu/quota"),
@@ -128,7 +215,10 @@ impl View {
             memory_limit: number("/linux/resources/memory/limit"),
             oom_score_adj: number("/process/oomScoreAdj"),
         };
-        let user = cri::LinuxUser { uid: number("/process/user/uid"), gid: number("/process/user/gid") };
+        let user = cri::LinuxUser {
+            uid: number("/process/user/uid"),
+            gid: number("/process/user/gid"),
+        };
         cri::ContainerStatus {
             id: listed.id,
             metadata: listed.metadata,
@@ -143,9 +233,16 @@ impl View {
             message: exit.map(|exit| exit.message.clone()).unwrap_or_default(),
             labels: listed.labels,
             annotations: listed.annotations,
-            mounts: oci["mounts"].as_array().into_iter().flatten().filter_map(bind_mount).collect(),
+            mounts: oci["mounts"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(bind_mount)
+                .collect(),
             log_path: container.log_path.display().to_string(),
-            resources: oci.is_object().then_some(cri::Resources { linux: Some(resources) }),
+            resources: oci.is_object().then_some(cri::Resources {
+                linux: Some(resources),
+            }),
             image_id: listed.image_id,
             user: oci.is_object().then_some(cri::User { linux: Some(user) }),
         }
@@ -153,8 +250,18 @@ impl View {
 }
 
 pub fn image(image: &Image) -> cri::Image {
-    let (repo_digests, repo_tags) = image.names.iter().cloned().partition(|name| name.contains('@'));
-    cri::Image { id: image.config_digest.clone(), repo_tags, repo_digests, size: image.size, pinned: image.is_pinned }
+    let (repo_digests, repo_tags) = image
+        .names
+        .iter()
+        .cloned()
+        .partition(|name| name.contains('@'));
+    cri::Image {
+        id: image.config_digest.clone(),
+        repo_tags,
+        repo_digests,
+        size: image.size,
+        pinned: image.is_pinned,
+    }
 }
 
 pub fn state(container: &Container) -> i32 {
@@ -169,30 +276,49 @@ pub fn state(container: &Container) -> i32 {
 fn only<T>(kind: &str, id: &str, mut found: impl Iterator<Item = T>) -> Result<T, Status> {
     match (found.next().filter(|_| !id.is_empty()), found.next()) {
         (Some(one), None) => Ok(one),
-        (Some(_), Some(_)) => Err(Status::invalid_argument(format!("more than one {kind} begins with {id:?}"))),
+        (Some(_), Some(_)) => Err(Status::invalid_argument(format!(
+            "more than one {kind} begins with {id:?}"
+        ))),
         (None, _) => Err(Status::not_found(format!("{kind} {id:?} not found"))),
     }
 }
 
 fn has_all(labels: &Texts, wanted: &Texts) -> bool {
-    wanted.iter().all(|(name, value)| labels.get(name) == Some(value))
+    wanted
+        .iter()
+        .all(|(name, value)| labels.get(name) == Some(value))
 }
 
 fn labels_of_pod(pod: &PodIdentity) -> Texts {
-    let labels = [("name", &pod.name), ("namespace", &pod.namespace), ("uid", &pod.uid)];
-    labels.map(|(name, value)| (format!("io.kubernetes.pod.{name}"), value.clone())).into()
+    let labels = [
+        ("name", &pod.name),
+        ("namespace", &pod.namespace),
+        ("uid", &pod.uid),
+    ];
+    labels
+        .map(|(name, value)| (format!("io.kubernetes.pod.{name}"), value.clone()))
+        .into()
 }
 
 fn labels(container: &Container) -> Texts {
     let mut labels = labels_of_pod(&container.pod);
-    labels.insert("io.kubernetes.container.name".to_owned(), container.name.clone());
+    labels.insert(
+        "io.kubernetes.container.name".to_owned(),
+        container.name.clone(),
+    );
     labels
 }
 
 fn bind_mount(mount: &Value) -> Option<cri::Mount> {
-    let has = |option: &str| mount["options"].as_array().is_some_and(|all| all.iter().any(|one| one == option));
+    let has = |option: &str| {
+        mount["options"]
+            .as_array()
+            .is_some_and(|all| all.iter().any(|one| one == option))
+    };
     // The options are in the order of CRI's mount propagation enum.
-    let propagation = (0..).zip(["rprivate", "rslave", "rshared"]).find(|(_, option)| has(option));
+    let propagation = (0..)
+        .zip(["rprivate", "rslave", "rshared"])
+        .find(|(_, option)| has(option));
     (has("bind") || has("rbind")).then_some(cri::Mount {
         container_path: mount["destination"].as_str()?.to_owned(),
         host_path: mount["source"].as_str()?.to_owned(),
@@ -215,14 +341,22 @@ pub mod tests {
         Container {
             id: id.to_owned(),
             sandbox_id: "5a".to_owned(),
-            pod: PodIdentity { namespace: "shop".to_owned(), name: "web".to_owned(), uid: "1".to_owned() },
+            pod: PodIdentity {
+                namespace: "shop".to_owned(),
+                name: "web".to_owned(),
+                uid: "1".to_owned(),
+            },
             name: format!("named-{id}"),
             attempt: 0,
             image: "nginx".to_owned(),
             image_id: format!("docker.io/library/nginx@sha256:{}", "d".repeat(64)),
             spec_hash: String::new(),
             created_at: now,
-            state: if is_running { ContainerState::Running { started_at: now } } else { ContainerState::Created },
+            state: if is_running {
+                ContainerState::Running { started_at: now }
+            } else {
+                ContainerState::Created
+            },
             pid: 0,
             tty: false,
             stdin: false,
@@ -238,19 +372,36 @@ pub mod tests {
             image_id: String::new(),
             digest: String::new(),
             config_digest: "sha256:c0ffee".to_owned(),
-            names: vec![containers[0].image_id.clone(), "docker.io/library/nginx:latest".to_owned()],
+            names: vec![
+                containers[0].image_id.clone(),
+                "docker.io/library/nginx:latest".to_owned(),
+            ],
             size: 1,
             is_pinned: false,
         };
-        View { containers, images: vec![image], ..View::default() }
+        View {
+            containers,
+            images: vec![image],
+            ..View::default()
+        }
     }
 
     #[test]
     fn an_id_is_found_by_a_beginning_that_only_it_has() {
         let view = view();
-        let found = ["ab1", "ab", "c", ""].map(|id| view.find_container(id).err().map(|status| status.code()));
-        assert_eq!(found, [None, Some(Code::InvalidArgument), Some(Code::NotFound), Some(Code::NotFound)]);
-        let found = ["nginx", "c0f", "sha256:c0ffee", "nginx:1", ""].map(|text| view.find_image(text).is_some());
+        let found = ["ab1", "ab", "c", ""]
+            .map(|id| view.find_container(id).err().map(|status| status.code()));
+        assert_eq!(
+            found,
+            [
+                None,
+                Some(Code::InvalidArgument),
+                Some(Code::NotFound),
+                Some(Code::NotFound)
+            ]
+        );
+        let found = ["nginx", "c0f", "sha256:c0ffee", "nginx:1", ""]
+            .map(|text| view.find_image(text).is_some());
         assert_eq!(found, [true, true, true, false, false]);
     }
 
@@ -258,11 +409,30 @@ pub mod tests {
     fn a_filter_for_the_first_state_is_not_taken_for_none() {
         let count = |encoded: &[u8]| {
             let filter: cri::ContainerFilter = prost::Message::decode(encoded).expect("a filter");
-            view().containers_with(&filter).iter().map(|one| one.id.as_str()).collect::<String>()
+            view()
+                .containers_with(&filter)
+                .iter()
+                .map(|one| one.id.as_str())
+                .collect::<String>()
         };
-        assert_eq!([count(b""), count(b"\x12\0"), count(b"\x12\x02\x08\x01")], ["ab1ab2", "ab2", "ab1"]);
-        let labels = [("io.kubernetes.container.name".to_owned(), "named-ab2".to_owned())].into();
-        assert_eq!(view().containers_with(&cri::ContainerFilter { labels, ..Default::default() }).len(), 1);
+        assert_eq!(
+            [count(b""), count(b"\x12\0"), count(b"\x12\x02\x08\x01")],
+            ["ab1ab2", "ab2", "ab1"]
+        );
+        let labels = [(
+            "io.kubernetes.container.name".to_owned(),
+            "named-ab2".to_owned(),
+        )]
+        .into();
+        assert_eq!(
+            view()
+                .containers_with(&cri::ContainerFilter {
+                    labels,
+                    ..Default::default()
+                })
+                .len(),
+            1
+        );
     }
 
     #[test]
@@ -270,9 +440,19 @@ pub mod tests {
         let data = json!({"destination": "/data", "source": "/disk", "options": ["rbind", "rslave", "ro"]});
         let oci = json!({"mounts": [{"destination": "/proc", "source": "proc"}, data]});
         let status = view().container_status(&container("ab1", true), &oci);
-        let data =
-            cri::Mount { container_path: "/data".into(), host_path: "/disk".into(), readonly: true, propagation: 1 };
-        assert_eq!((status.mounts, status.image_id.as_str()), (vec![data], "sha256:c0ffee"));
-        assert_eq!(status.image.expect("an image").image, "docker.io/library/nginx:latest");
+        let data = cri::Mount {
+            container_path: "/data".into(),
+            host_path: "/disk".into(),
+            readonly: true,
+            propagation: 1,
+        };
+        assert_eq!(
+            (status.mounts, status.image_id.as_str()),
+            (vec![data], "sha256:c0ffee")
+        );
+        assert_eq!(
+            status.image.expect("an image").image,
+            "docker.io/library/nginx:latest"
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! What only a closer look at a running container finds: a tag that has moved on, a SIGTERM that would not arrive, and a
-//! volume at the wrong path.
+//! What only a closer look at a running container finds: a tag that has moved on, a SIGTERM that
+//! would not arrive, and a volume at the wrong path.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,43 +40,80 @@ pub async fn examine(context: &Context, pod: &Pod, container: Container) -> Exam
     }
 }
 
-async fn empty_volume(context: &Context, pod: &Pod, container: &Container) -> Option<(String, Option<PathBuf>, bool)> {
+async fn empty_volume(
+    context: &Context,
+    pod: &Pod,
+    container: &Container,
+) -> Option<(String, Option<PathBuf>, bool)> {
     let (asked, _) = spec::find_container(pod, &container.name)?;
     let directory = state_file::directory(&context.node.root_dir, spec::uid(pod));
     let mounts = asked.volume_mounts.iter().flatten().filter_map(|mount| {
-        let volume = spec::spec(pod).volumes.iter().flatten().find(|it| it.name == mount.name)?;
+        let volume = spec::spec(pod)
+            .volumes
+            .iter()
+            .flatten()
+            .find(|it| it.name == mount.name)?;
         let is_claim = volume.persistent_volume_claim.is_some();
-        let source = volumes::path(&directory, volume).filter(|_| is_claim || volume.empty_dir.is_some())?;
-        Some(Mount { path: mount.mount_path.clone(), source, is_claim })
+        let source =
+            volumes::path(&directory, volume).filter(|_| is_claim || volume.empty_dir.is_some())?;
+        Some(Mount {
+            path: mount.mount_path.clone(),
+            source,
+            is_claim,
+        })
     });
     let mounts = Some(Vec::from_iter(mounts)).filter(|mounts| !mounts.is_empty())?;
     for mount in &mounts {
         if mount.is_claim {
-            untrusted::await_response(&mount.source, TIMEOUT).await.ok()?;
+            untrusted::await_response(&mount.source, TIMEOUT)
+                .await
+                .ok()?;
         }
     }
     let (layers, key) = (
         context.runtime.layers(&container.id).await.ok()?,
         format!("the volumes of {}/{}", spec::uid(pod), container.name),
     );
-    untrusted::blocking_within(&key, TIMEOUT, move || misplaced(mounts, layers)).await.ok()?
+    untrusted::blocking_within(&key, TIMEOUT, move || misplaced(mounts, layers))
+        .await
+        .ok()?
 }
 
 async fn newer_digest(context: &Context, pod: &Pod, container: &Container) -> Option<String> {
     let (asked, _) = spec::find_container(pod, &container.name)?;
-    let reference = Reference::parse(&container.image).ok().filter(|it| it.digest.is_none())?;
+    let reference = Reference::parse(&container.image)
+        .ok()
+        .filter(|it| it.digest.is_none())?;
     // An image that was loaded from a file has no digest of a registry.
     let (_, running) = container.image_id.split_once('@')?;
-    if asked.image_pull_policy.as_deref() == Some("Never") || nodeagent_images::is_pushed_image(&container.image_id) {
+    if asked.image_pull_policy.as_deref() == Some("Never")
+        || nodeagent_images::is_pushed_image(&container.image_id)
+    {
         return None;
     }
     let (references, namespace) = (&context.references, spec::namespace(pod));
-    let names = spec::spec(pod).image_pull_secrets.iter().flatten().map(|it| it.name.clone());
+    let names = spec::spec(pod)
+        .image_pull_secrets
+        .iter()
+        .flatten()
+        .map(|it| it.name.clone());
     let informers = references.informers(&references.secrets, namespace, names.collect());
-    let secrets: Vec<_> = informers.iter().filter_map(|(name, informer)| informer.get(namespace, name)).collect();
+    let secrets: Vec<_> = informers
+        .iter()
+        .filter_map(|(name, informer)| informer.get(namespace, name))
+        .collect();
     let mut credentials = pull_secrets::for_image(&reference, secrets.iter().map(AsRef::as_ref));
-    credentials.extend(context.runtime.own_credentials(&reference.repository()).await);
-    context.runtime.current_digest(&reference.to_string(), &credentials).await.filter(|digest| digest != running)
+    credentials.extend(
+        context
+            .runtime
+            .own_credentials(&reference.repository())
+            .await,
+    );
+    context
+        .runtime
+        .current_digest(&reference.to_string(), &credentials)
+        .await
+        .filter(|digest| digest != running)
 }
 
 struct Process {
@@ -88,7 +125,11 @@ struct Process {
 impl Process {
     /// From `/proc/PID/status`, in which the kernel escapes the name's line breaks.
     fn parse(status: &str) -> Option<Process> {
-        let field = |name: &str| status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
+        let field = |name: &str| {
+            status
+                .lines()
+                .find_map(|line| Some(line.strip_prefix(name)?.trim()))
+        };
         let handled = u64::from_str_radix(field("SigCgt:")?, 16).ok()?;
         Some(Process {
             name: field("Name:")?.to_owned(),
@@ -102,11 +143,15 @@ impl Process {
     }
 }
 
-/// A shell that is the first process gets no signal for which it has no trap. An init such as tini has no handler either, as it
-/// waits for signals.
+/// A shell that is the first process gets no signal for which it has no trap. An init such as tini
+/// has no handler either, as it waits for signals.
 fn swallowed_signal(pid: u32) -> Option<(String, String)> {
     let first = Process::read(pid).filter(|it| !it.handles_sigterm && it.name.ends_with("sh"))?;
-    let pids = std::fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let child = pids.filter_map(Process::read).find(|it| it.parent == pid && it.handles_sigterm)?;
+    let pids = std::fs::read_dir("/proc")
+        .ok()?
+        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let child = pids
+        .filter_map(Process::read)
+        .find(|it| it.parent == pid && it.handles_sigterm)?;
     Some((first.name, child.name))
 }

@@ -16,8 +16,17 @@ pub struct Family<'a> {
 
 impl<'a> Family<'a> {
     /// One whose name ends in `_total` is a counter.
-    pub fn begin(text: &'a mut String, name: &'a str, help: &str, at: Option<Timestamp>) -> Family<'a> {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+    pub fn begin(
+        text: &'a mut String,
+        name: &'a str,
+        help: &str,
+        at: Option<Timestamp>,
+    ) -> Family<'a> {
+        let kind = if name.ends_with("_total") {
+            "counter"
+        } else {
+            "gauge"
+        };
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         Family { text, name, at }
     }
@@ -25,11 +34,21 @@ impl<'a> Family<'a> {
     pub fn line(&mut self, labels: &[(&str, &str)], value: f64) {
         self.text.push_str(self.name);
         for (index, (name, value)) in labels.iter().enumerate() {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.text, "{}{name}=\"{value}\"", if index == 0 { '{' } else { ',' });
+            let value = value
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace('\n', "\\n");
+            let _ = write!(
+                self.text,
+                "{}{name}=\"{value}\"",
+                if index == 0 { '{' } else { ',' }
+            );
         }
         let end = if labels.is_empty() { "" } else { "}" };
-        let at = self.at.map(|at| format!(" {}", at.as_millisecond())).unwrap_or_default();
+        let at = self
+            .at
+            .map(|at| format!(" {}", at.as_millisecond()))
+            .unwrap_or_default();
         let _ = writeln!(self.text, "{end} {value}{at}");
     }
 }
@@ -45,7 +64,12 @@ mod tests {
     #[test]
     fn lines_are_as_prometheus_reads_them() {
         let mut text = String::new();
-        let mut family = Family::begin(&mut text, "a_total", "Help", Timestamp::from_millisecond(5).ok());
+        let mut family = Family::begin(
+            &mut text,
+            "a_total",
+            "Help",
+            Timestamp::from_millisecond(5).ok(),
+        );
         family.line(&[], 1.5);
         family.line(&[("x", "a\"b"), ("y", "")], 2.0);
         assert_eq!(

@@ -27,11 +27,18 @@ pub async fn respond(root: &Path, path: &str) -> Response<Body> {
         None => missing(),
         Some(Found::Directory(names)) => {
             let line = |name: &String| {
-                let shown = name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                let shown = name
+                    .replace('&', "&amp;")
+                    .replace('<', "&lt;")
+                    .replace('>', "&gt;");
                 format!("<a href=\"{}\">{shown}</a>\n", escape(name))
             };
             let lines: String = names.iter().map(line).collect();
-            text(StatusCode::OK, HTML, format!("<!doctype html>\n<pre>\n{lines}</pre>\n"))
+            text(
+                StatusCode::OK,
+                HTML,
+                format!("<!doctype html>\n<pre>\n{lines}</pre>\n"),
+            )
         }
         Some(Found::File(file)) => {
             let content = ReaderStream::new(tokio::fs::File::from_std(file));
@@ -50,7 +57,10 @@ enum Found {
 /// Links count as what they lead to, which has to lie below the root too.
 fn find(root: &Path, wanted: &str) -> Option<Found> {
     let root = root.canonicalize().ok()?;
-    let path = root.join(wanted.trim_start_matches('/')).canonicalize().ok()?;
+    let path = root
+        .join(wanted.trim_start_matches('/'))
+        .canonicalize()
+        .ok()?;
     if !path.starts_with(&root) {
         return None;
     }
@@ -92,7 +102,10 @@ mod tests {
     #[test]
     fn only_what_lies_below_the_root_is_found() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (root, beside) = (directory.path().join("log"), directory.path().join("secret"));
+        let (root, beside) = (
+            directory.path().join("log"),
+            directory.path().join("secret"),
+        );
         std::fs::create_dir_all(root.join("pods")).expect("made");
         std::fs::write(root.join("a b"), "x").expect("written");
         std::fs::write(&beside, "x").expect("written");
@@ -104,7 +117,13 @@ mod tests {
         };
         assert_eq!(names(""), "a b out pods/");
         assert_eq!(names(&decode("a%20b").expect("decoded")), "a file");
-        for wanted in ["out", "../secret", "pods/../../secret", "/../secret", "none"] {
+        for wanted in [
+            "out",
+            "../secret",
+            "pods/../../secret",
+            "/../secret",
+            "none",
+        ] {
             assert_eq!(names(wanted), "nothing", "{wanted}");
         }
         assert_eq!(decode("%2"), None);

@@ -1,5 +1,6 @@
-//! The cgroups that cAdvisor reports on: the root, which is the whole node, those of all pods and of each QoS class, each pod's, and
-//! each container's. Only a container has a `container` and an `image`, and queries tell them apart by that.
+//! The cgroups that cAdvisor reports on: the root, which is the whole node, those of all pods and
+//! of each QoS class, each pod's, and each container's. Only a container has a `container` and an
+//! `image`, and queries tell them apart by that.
 
 use std::io;
 use std::sync::Arc;
@@ -36,7 +37,10 @@ pub struct Labels {
 
 impl Labels {
     pub fn of_cgroup(path: &str) -> Labels {
-        Labels { id: path.to_owned(), ..Labels::default() }
+        Labels {
+            id: path.to_owned(),
+            ..Labels::default()
+        }
     }
 
     pub fn of_sandbox(running: &Running) -> Labels {
@@ -45,7 +49,11 @@ impl Labels {
 
     fn of_pod(running: &Running) -> Labels {
         let (namespace, pod) = (running.pod.namespace.clone(), running.pod.name.clone());
-        Labels { namespace, pod, ..Labels::of_cgroup(&running.sandbox.cgroup_parent) }
+        Labels {
+            namespace,
+            pod,
+            ..Labels::of_cgroup(&running.sandbox.cgroup_parent)
+        }
     }
 
     fn in_pod(running: &Running, id: &str, container: &str, image: &str) -> Labels {
@@ -68,7 +76,11 @@ impl Labels {
             ("namespace", &self.namespace),
             ("pod", &self.pod),
         ];
-        let mut all: Vec<_> = own.into_iter().map(|(name, value)| (name, value.as_str())).chain(further).collect();
+        let mut all: Vec<_> = own
+            .into_iter()
+            .map(|(name, value)| (name, value.as_str()))
+            .chain(further)
+            .collect();
         all.sort_unstable();
         all
     }
@@ -78,20 +90,48 @@ impl Labels {
 pub fn read(context: &Context, sample: &Sample, pods: &[Arc<Pod>]) -> io::Result<Vec<Group>> {
     let runtime = &context.runtime;
     let of_cgroup = |labels: Labels, started_at, given| {
-        let (usage, counts) = (runtime.usage(&labels.id)?, runtime.counts_of_cgroup(&labels.id));
-        Some(Group { labels, started_at, usage, counts, given })
+        let (usage, counts) = (
+            runtime.usage(&labels.id)?,
+            runtime.counts_of_cgroup(&labels.id),
+        );
+        Some(Group {
+            labels,
+            started_at,
+            usage,
+            counts,
+            given,
+        })
     };
     let mut groups = vec![node(sample, runtime.counts_of_cgroup("/"))?];
     for class in ["", "/burstable", "/besteffort"] {
-        let path = format!("{}/kubepods{class}", context.node.cgroup_root.trim_end_matches('/'));
-        groups.extend(of_cgroup(Labels::of_cgroup(&path), None, Resources::default()));
+        let path = format!(
+            "{}/kubepods{class}",
+            context.node.cgroup_root.trim_end_matches('/')
+        );
+        groups.extend(of_cgroup(
+            Labels::of_cgroup(&path),
+            None,
+            Resources::default(),
+        ));
     }
     for running in &sample.pods {
-        let given = pods.iter().find(|pod| spec::uid(pod) == running.pod.uid).map(|pod| cgroups::of_pod(pod));
+        let given = pods
+            .iter()
+            .find(|pod| spec::uid(pod) == running.pod.uid)
+            .map(|pod| cgroups::of_pod(pod));
         let started_at = Timestamp::try_from(running.sandbox.created_at).ok();
-        groups.extend(of_cgroup(Labels::of_pod(running), started_at, given.unwrap_or_default()));
+        groups.extend(of_cgroup(
+            Labels::of_pod(running),
+            started_at,
+            given.unwrap_or_default(),
+        ));
         groups.extend(running.containers.iter().map(|one| Group {
-            labels: Labels::in_pod(running, &one.container.id, &one.container.name, &one.container.image),
+            labels: Labels::in_pod(
+                running,
+                &one.container.id,
+                &one.container.name,
+                &one.container.image,
+            ),
             started_at: Some(one.started_at),
             usage: one.usage,
             counts: one.counts.clone(),
@@ -105,10 +145,23 @@ pub fn read(context: &Context, sample: &Sample, pods: &[Arc<Pod>]) -> io::Result
 fn node(sample: &Sample, counts: Counts) -> io::Result<Group> {
     let usage = Usage {
         cpu_nanoseconds: u64::try_from(sample.node_busy.as_nanos()).unwrap_or(u64::MAX),
-        memory_bytes: sample.machine.memory_bytes.saturating_sub(meminfo("MemFree")?).max(sample.node_memory),
+        memory_bytes: sample
+            .machine
+            .memory_bytes
+            .saturating_sub(meminfo("MemFree")?)
+            .max(sample.node_memory),
         memory_working_set_bytes: sample.node_memory,
         pids: pids()?.0,
     };
-    let given = Resources { memory_limit: i64::try_from(sample.machine.memory_bytes).ok(), ..Resources::default() };
-    Ok(Group { labels: Labels::of_cgroup("/"), started_at: sample.booted, usage, counts, given })
+    let given = Resources {
+        memory_limit: i64::try_from(sample.machine.memory_bytes).ok(),
+        ..Resources::default()
+    };
+    Ok(Group {
+        labels: Labels::of_cgroup("/"),
+        started_at: sample.booted,
+        usage,
+        counts,
+        given,
+    })
 }

@@ -1,7 +1,7 @@
 //! What upstream's agents tell by HTTP: health, pods, metrics, summaries, and the node's log files.
 //!
-//! Metrics servers ask for it directly, people through the API server's `nodes/NAME/proxy`. Containers' streams are not here:
-//! the API server has them by gRPC.
+//! Metrics servers ask for it directly, people through the API server's `nodes/NAME/proxy`.
+//! Containers' streams are not here: the API server has them by gRPC.
 
 mod cadvisor;
 mod disks;
@@ -53,7 +53,12 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub fn new(context: Context, directory: Directory, meter: Arc<Meter>, traces: Option<PathBuf>) -> Pages {
+    pub fn new(
+        context: Context,
+        directory: Directory,
+        meter: Arc<Meter>,
+        traces: Option<PathBuf>,
+    ) -> Pages {
         let logs = context.runtime.log_root();
         Pages {
             authorizer: Authorizer::new(context.clone()),
@@ -69,17 +74,28 @@ impl Pages {
 
     pub async fn respond(&self, peer: Option<&Identity>, request: &Parts) -> Response<Body> {
         let path = request.uri.path();
-        if let Err(rejection) = self.authorizer.permit(peer, &request.method, path, &request.headers).await {
+        if let Err(rejection) = self
+            .authorizer
+            .permit(peer, &request.method, path, &request.headers)
+            .await
+        {
             return rejection;
         }
-        if let Some(id) = path.strip_prefix(outdated::KEEP_PATH).filter(|_| request.method == Method::POST) {
+        if let Some(id) = path
+            .strip_prefix(outdated::KEEP_PATH)
+            .filter(|_| request.method == Method::POST)
+        {
             return match retired::keep(&self.context, id).await {
                 Ok(()) => text(StatusCode::OK, PLAIN, "ok"),
                 Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, PLAIN, error.to_string()),
             };
         }
         if !matches!(request.method, Method::GET | Method::HEAD) {
-            return text(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "405 method not allowed\n");
+            return text(
+                StatusCode::METHOD_NOT_ALLOWED,
+                PLAIN,
+                "405 method not allowed\n",
+            );
         }
         if let Some(rest) = path.strip_prefix("/logs") {
             return files::respond(&self.logs, rest).await;
@@ -95,35 +111,69 @@ impl Pages {
     async fn page(&self, path: &str) -> Result<Option<(&'static str, String)>, BoxError> {
         let context = &self.context;
         let sample = || Sample::take(context, self.directory.all());
-        let disks = || self.gauge.read(disks::measure(context.clone(), self.directory.all()));
+        let disks = || {
+            self.gauge
+                .read(disks::measure(context.clone(), self.directory.all()))
+        };
         Ok(Some(match path {
-            "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => (PLAIN, "ok".to_owned()),
+            "/healthz" | "/healthz/ping" | "/healthz/log" | "/healthz/syncloop" => {
+                (PLAIN, "ok".to_owned())
+            }
             keelson_questions::findings::AGENT_PATH => (JSON, findings::page(context)?),
             "/pods" | "/runningpods" => (JSON, self.pods()?),
-            "/configz" => (JSON, json!({"kubeletconfig": context.node.configuration}).to_string()),
+            "/configz" => (
+                JSON,
+                json!({"kubeletconfig": context.node.configuration}).to_string(),
+            ),
             "/metrics" => {
                 let disks = disks().await;
-                (METRICS, texts::kubelet(&sample().await?, &disks) + context.process.metrics.text().as_str())
+                (
+                    METRICS,
+                    texts::kubelet(&sample().await?, &disks)
+                        + context.process.metrics.text().as_str(),
+                )
             }
             "/metrics/slis" => (METRICS, context.process.health.indicators()),
             "/metrics/probes" => (METRICS, texts::probes(&context.probes)),
             "/metrics/resource" => (METRICS, texts::resource(&sample().await?)),
             "/metrics/cadvisor" => {
-                let (context, sample, pods) = (context.clone(), sample().await?, self.directory.all());
-                let page = move || groups::read(&context, &sample, &pods).map(|groups| cadvisor::of(&sample, &groups));
+                let (context, sample, pods) =
+                    (context.clone(), sample().await?, self.directory.all());
+                let page = move || {
+                    groups::read(&context, &sample, &pods)
+                        .map(|groups| cadvisor::of(&sample, &groups))
+                };
                 (METRICS, keelson_process::spawn_blocking(page).await??)
             }
-            "/stats/volumes" => {
-                (JSON, json!(self.directories.read(disks::measure_directories(context.clone())).await).to_string())
-            }
-            "/stats/retired-copies" => (JSON, serde_json::to_string(&retired::list_with_leftovers(context).await?)?),
-            outdated::AGENT_PATH => (JSON, serde_json::to_string(&retired::list_held(context).await?)?),
+            "/stats/volumes" => (
+                JSON,
+                json!(
+                    self.directories
+                        .read(disks::measure_directories(context.clone()))
+                        .await
+                )
+                .to_string(),
+            ),
+            "/stats/retired-copies" => (
+                JSON,
+                serde_json::to_string(&retired::list_with_leftovers(context).await?)?,
+            ),
+            outdated::AGENT_PATH => (
+                JSON,
+                serde_json::to_string(&retired::list_held(context).await?)?,
+            ),
             "/stats/summary" => {
                 let (disks, rates) = (disks().await, self.meter.measure(context).await?);
-                (JSON, summary::of(&sample().await?, &rates, &disks).to_string())
+                (
+                    JSON,
+                    summary::of(&sample().await?, &rates, &disks).to_string(),
+                )
             }
             _ => match path.strip_prefix("/traces/") {
-                Some(trace) => (JSON, traces::page(self.traces.clone(), trace.to_owned()).await?),
+                Some(trace) => (
+                    JSON,
+                    traces::page(self.traces.clone(), trace.to_owned()).await?,
+                ),
                 None => return Ok(None),
             },
         }))
@@ -132,13 +182,17 @@ impl Pages {
     /// It writes text, because a `Value` would need a second encoder for all that a pod has.
     fn pods(&self) -> serde_json::Result<String> {
         let items = serde_json::to_string(&self.directory.all())?;
-        Ok(format!(r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":{items}}}"#))
+        Ok(format!(
+            r#"{{"kind":"PodList","apiVersion":"v1","metadata":{{}},"items":{items}}}"#
+        ))
     }
 }
 
 fn text(code: StatusCode, kind: &'static str, body: impl Into<bytes::Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::new(Full::new(body.into())));
     *response.status_mut() = code;
-    response.headers_mut().insert(header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, http::HeaderValue::from_static(kind));
     response
 }

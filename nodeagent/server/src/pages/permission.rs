@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, Method, Response, StatusCode, header};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
-use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
+};
 use keelson_process::identity::Identity;
 use nodeagent_pods::context::Context;
 use parking_lot::Mutex;
@@ -31,7 +33,10 @@ type Verdict = Result<(), (StatusCode, String)>;
 
 impl Authorizer {
     pub fn new(context: Context) -> Authorizer {
-        Authorizer { context, verdicts: Mutex::default() }
+        Authorizer {
+            context,
+            verdicts: Mutex::default(),
+        }
     }
 
     /// `Err`: the response for who may not.
@@ -46,11 +51,15 @@ impl Authorizer {
         if tls::only_api_servers(peer).is_ok() {
             return Ok(());
         }
-        let bearer = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        let bearer = headers
+            .get(header::AUTHORIZATION)
+            .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
         let (verb, subresources) = (verb(method), subresources(path));
         let mut key = Sha256::new();
         for part in [
-            peer.map(|peer| format!("{peer:?}")).unwrap_or_default().as_str(),
+            peer.map(|peer| format!("{peer:?}"))
+                .unwrap_or_default()
+                .as_str(),
             bearer.unwrap_or_default(),
             verb,
             subresources[0],
@@ -59,7 +68,12 @@ impl Authorizer {
             key.update(part);
         }
         let key: [u8; 32] = key.finalize().into();
-        let known = self.verdicts.lock().get(&key).filter(|(since, _)| since.elapsed() < HOLDS).cloned();
+        let known = self
+            .verdicts
+            .lock()
+            .get(&key)
+            .filter(|(since, _)| since.elapsed() < HOLDS)
+            .cloned();
         let verdict = match known {
             Some((_, verdict)) => verdict,
             None => {
@@ -75,11 +89,23 @@ impl Authorizer {
         verdict.map_err(|(code, why)| text(code, PLAIN, why))
     }
 
-    async fn ask(&self, peer: Option<&Identity>, bearer: Option<&str>, verb: &str, subresources: &[&str]) -> Verdict {
+    async fn ask(
+        &self,
+        peer: Option<&Identity>,
+        bearer: Option<&str>,
+        verb: &str,
+        subresources: &[&str],
+    ) -> Verdict {
         let user = match (peer, bearer) {
             (Some(peer), _) => Some(UserInfo {
                 username: Some(peer.common_name.clone()),
-                groups: Some([peer.organizations.as_slice(), &["system:authenticated".to_owned()]].concat()),
+                groups: Some(
+                    [
+                        peer.organizations.as_slice(),
+                        &["system:authenticated".to_owned()],
+                    ]
+                    .concat(),
+                ),
                 ..UserInfo::default()
             }),
             (None, Some(token)) => self.user_of(token).await?,
@@ -92,11 +118,18 @@ impl Authorizer {
             }
         }
         let (name, subresources) = (user.username.unwrap_or_default(), subresources.join(" "));
-        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{subresources}])\n");
+        let why = format!(
+            "Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)=[{subresources}])\n"
+        );
         Err((StatusCode::FORBIDDEN, why))
     }
 
-    async fn allows(&self, user: UserInfo, verb: &str, subresource: &str) -> Result<bool, (StatusCode, String)> {
+    async fn allows(
+        &self,
+        user: UserInfo,
+        verb: &str,
+        subresource: &str,
+    ) -> Result<bool, (StatusCode, String)> {
         let spec = SubjectAccessReviewSpec {
             user: user.username,
             groups: user.groups,
@@ -112,21 +145,48 @@ impl Authorizer {
             }),
             ..SubjectAccessReviewSpec::default()
         };
-        let review = SubjectAccessReview { spec, ..SubjectAccessReview::default() };
-        let review = self.context.client.all::<SubjectAccessReview>().create(&review).await.map_err(review_failed)?;
+        let review = SubjectAccessReview {
+            spec,
+            ..SubjectAccessReview::default()
+        };
+        let review = self
+            .context
+            .client
+            .all::<SubjectAccessReview>()
+            .create(&review)
+            .await
+            .map_err(review_failed)?;
         Ok(review.status.is_some_and(|status| status.allowed))
     }
 
     async fn user_of(&self, token: &str) -> Result<Option<UserInfo>, (StatusCode, String)> {
-        let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
-        let review = TokenReview { spec, ..TokenReview::default() };
-        let review = self.context.client.all::<TokenReview>().create(&review).await.map_err(review_failed)?;
-        Ok(review.status.filter(|status| status.authenticated == Some(true)).and_then(|status| status.user))
+        let spec = TokenReviewSpec {
+            token: token.to_owned(),
+            ..TokenReviewSpec::default()
+        };
+        let review = TokenReview {
+            spec,
+            ..TokenReview::default()
+        };
+        let review = self
+            .context
+            .client
+            .all::<TokenReview>()
+            .create(&review)
+            .await
+            .map_err(review_failed)?;
+        Ok(review
+            .status
+            .filter(|status| status.authenticated == Some(true))
+            .and_then(|status| status.user))
     }
 }
 
 fn review_failed(error: keelson_client::Error) -> (StatusCode, String) {
-    (StatusCode::INTERNAL_SERVER_ERROR, format!("Authorization error: {error}\n"))
+    (
+        StatusCode::INTERNAL_SERVER_ERROR,
+        format!("Authorization error: {error}\n"),
+    )
 }
 
 fn verb(method: &Method) -> &'static str {
@@ -150,8 +210,14 @@ fn subresources(path: &str) -> &'static [&'static str] {
         ("/healthz", &["healthz", "proxy"]),
         ("/configz", &["configz", "proxy"]),
     ];
-    let is_below = |part: &str| path.strip_prefix(part).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    PARTS.into_iter().find_map(|(part, names)| is_below(part).then_some(names)).unwrap_or(&["proxy"])
+    let is_below = |part: &str| {
+        path.strip_prefix(part)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    PARTS
+        .into_iter()
+        .find_map(|(part, names)| is_below(part).then_some(names))
+        .unwrap_or(&["proxy"])
 }
 
 #[cfg(test)]

@@ -12,7 +12,9 @@ use nodeagent_host::machine::readings::{Machine, busy};
 use nodeagent_pods::cgroups;
 use nodeagent_pods::context::Context;
 use nodeagent_resources::spec;
-use nodeagent_runtime::{Container, ContainerFilter, ContainerState, Counts, PodIdentity, Resources, Sandbox, Usage};
+use nodeagent_runtime::{
+    Container, ContainerFilter, ContainerState, Counts, PodIdentity, Resources, Sandbox, Usage,
+};
 
 use crate::usage;
 
@@ -72,7 +74,10 @@ impl Running {
 
 impl Sample {
     pub async fn take(context: &Context, pods: Vec<Arc<Pod>>) -> Result<Sample, BoxError> {
-        let containers = context.runtime.containers(&ContainerFilter::default()).await?;
+        let containers = context
+            .runtime
+            .containers(&ContainerFilter::default())
+            .await?;
         let sandboxes = context.runtime.sandboxes().await?;
         let context = context.clone();
         let sample = move || -> std::io::Result<Sample> {
@@ -97,29 +102,48 @@ impl Sample {
     }
 }
 
-fn running(context: &Context, pods: &[Arc<Pod>], sandboxes: &[Sandbox], containers: Vec<Container>) -> Vec<Running> {
+fn running(
+    context: &Context,
+    pods: &[Arc<Pod>],
+    sandboxes: &[Sandbox],
+    containers: Vec<Container>,
+) -> Vec<Running> {
     let mut all = BTreeMap::new();
     for container in containers {
-        let ContainerState::Running { started_at } = container.state else { continue };
-        let sandbox = sandboxes.iter().find(|sandbox| sandbox.id == container.sandbox_id);
-        let Some((sandbox, usage)) = sandbox.zip(context.runtime.usage(&container.id)) else { continue };
-        let PodIdentity { namespace, name, uid } = container.pod.clone();
+        let ContainerState::Running { started_at } = container.state else {
+            continue;
+        };
+        let sandbox = sandboxes
+            .iter()
+            .find(|sandbox| sandbox.id == container.sandbox_id);
+        let Some((sandbox, usage)) = sandbox.zip(context.runtime.usage(&container.id)) else {
+            continue;
+        };
+        let PodIdentity {
+            namespace,
+            name,
+            uid,
+        } = container.pod.clone();
         let pod = pods.iter().find(|pod| spec::uid(pod) == uid);
         let asked = pod.and_then(|pod| spec::find_container(pod, &container.name));
-        let running = all.entry((namespace, name, uid)).or_insert_with(|| Running {
-            pod: container.pod.clone(),
-            sandbox: sandbox.clone(),
-            interfaces: match context.runtime.process_in(sandbox) {
-                Some(pid) if !sandbox.host_network => interfaces_of(&pid.to_string()),
-                _ => Vec::new(),
-            },
-            containers: Vec::new(),
-        });
+        let running = all
+            .entry((namespace, name, uid))
+            .or_insert_with(|| Running {
+                pod: container.pod.clone(),
+                sandbox: sandbox.clone(),
+                interfaces: match context.runtime.process_in(sandbox) {
+                    Some(pid) if !sandbox.host_network => interfaces_of(&pid.to_string()),
+                    _ => Vec::new(),
+                },
+                containers: Vec::new(),
+            });
         running.containers.push(Counted {
             started_at: Timestamp::try_from(started_at).unwrap_or_default(),
             usage,
             counts: context.runtime.counts(&container.id),
-            given: asked.map(|(container, _)| cgroups::of_container(container)).unwrap_or_default(),
+            given: asked
+                .map(|(container, _)| cgroups::of_container(container))
+                .unwrap_or_default(),
             container,
         });
     }
@@ -133,25 +157,49 @@ fn disk_of(path: &std::path::Path) -> std::io::Result<String> {
 
 fn booted() -> Option<Timestamp> {
     let table = std::fs::read_to_string("/proc/stat").ok()?;
-    Timestamp::from_second(table.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?).ok()
+    Timestamp::from_second(
+        table
+            .lines()
+            .find_map(|line| line.strip_prefix("btime "))?
+            .parse()
+            .ok()?,
+    )
+    .ok()
 }
 
 fn interfaces_of(process: &str) -> Vec<Interface> {
     interfaces(&std::fs::read_to_string(format!("/proc/{process}/net/dev")).unwrap_or_default())
 }
 
-/// Without loopback, and without the node's ends of the pods' links: their traffic would count twice.
+/// Without loopback, and without the node's ends of the pods' links: their traffic would count
+/// twice.
 fn interfaces(table: &str) -> Vec<Interface> {
     let read = |line: &str| {
         let (name, numbers) = line.trim().split_once(':')?;
-        let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|number| number.parse().ok()).collect();
+        let numbers: Vec<u64> = numbers
+            .split_whitespace()
+            .filter_map(|number| number.parse().ok())
+            .collect();
         let traffic = |first: usize| match *numbers.get(first..first + 4)? {
-            [bytes, packets, errors, dropped] => Some(Traffic { bytes, packets, errors, dropped }),
+            [bytes, packets, errors, dropped] => Some(Traffic {
+                bytes,
+                packets,
+                errors,
+                dropped,
+            }),
             _ => None,
         };
-        Some(Interface { name: name.to_owned(), received: traffic(0)?, sent: traffic(8)? })
+        Some(Interface {
+            name: name.to_owned(),
+            received: traffic(0)?,
+            sent: traffic(8)?,
+        })
     };
-    table.lines().filter_map(read).filter(|one| one.name != "lo" && !one.name.starts_with("veth")).collect()
+    table
+        .lines()
+        .filter_map(read)
+        .filter(|one| one.name != "lo" && !one.name.starts_with("veth"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -162,8 +210,25 @@ mod tests {
     fn the_kernels_table_of_interfaces_is_read() {
         let table = "Inter-|   Receive |  Transmit\n face |bytes    packets\n    lo: 9 9 0 0 0 0 0 0 9 9 0 0 0 0 0 0\n  \
             eth0:1000 10 1 2 0 0 0 0 2000 20 3 4 0 0 0 0\n";
-        let received = Traffic { bytes: 1000, packets: 10, errors: 1, dropped: 2 };
-        let sent = Traffic { bytes: 2000, packets: 20, errors: 3, dropped: 4 };
-        assert_eq!(interfaces(table), [Interface { name: "eth0".to_owned(), received, sent }]);
+        let received = Traffic {
+            bytes: 1000,
+            packets: 10,
+            errors: 1,
+            dropped: 2,
+        };
+        let sent = Traffic {
+            bytes: 2000,
+            packets: 20,
+            errors: 3,
+            dropped: 4,
+        };
+        assert_eq!(
+            interfaces(table),
+            [Interface {
+                name: "eth0".to_owned(),
+                received,
+                sent
+            }]
+        );
     }
 }

@@ -16,8 +16,16 @@ struct Summary<'a> {
 }
 
 pub fn of(sample: &Sample, rates: &Measurement, disks: &Disks) -> Value {
-    let summary = Summary { at: time(sample.at), rates, disks };
-    let pods: Vec<Value> = sample.pods.iter().map(|running| summary.pod(running)).collect();
+    let summary = Summary {
+        at: time(sample.at),
+        rates,
+        disks,
+    };
+    let pods: Vec<Value> = sample
+        .pods
+        .iter()
+        .map(|running| summary.pod(running))
+        .collect();
     json!({"node": summary.node(sample), "pods": pods})
 }
 
@@ -29,9 +37,21 @@ impl Summary<'_> {
     fn node(&self, sample: &Sample) -> Value {
         let (at, memory, pids) = (&self.at, sample.readings.memory, sample.readings.pids);
         let busy = u64::try_from(sample.node_busy.as_nanos()).unwrap_or(u64::MAX);
-        let images = self.part_of(self.disks.of_images, Space { bytes: self.disks.images, inodes: 0 });
-        let written =
-            self.part_of(self.disks.of_images, self.disks.containers.values().map(|(written, _)| *written).sum());
+        let images = self.part_of(
+            self.disks.of_images,
+            Space {
+                bytes: self.disks.images,
+                inodes: 0,
+            },
+        );
+        let written = self.part_of(
+            self.disks.of_images,
+            self.disks
+                .containers
+                .values()
+                .map(|(written, _)| *written)
+                .sum(),
+        );
         let [swap, free_swap] = ["SwapTotal", "SwapFree"].map(|field| meminfo(field).unwrap_or(0));
         json!({
             "nodeName": sample.node,
@@ -53,11 +73,27 @@ impl Summary<'_> {
 
     fn pod(&self, running: &Running) -> Value {
         let (pod, all) = (&running.pod, &running.containers);
-        let volumes: Vec<&Volume> = self.disks.volumes.iter().filter(|volume| volume.pod_uid == pod.uid).collect();
-        let of_volumes = volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.file_system.used);
-        let of_containers = all.iter().filter_map(|one| self.disks.containers.get(&one.container.id));
-        let ephemeral = of_containers.flat_map(|(written, logs)| [*written, *logs]).chain(of_volumes).sum();
-        let rate = all.iter().filter_map(|one| self.rate(one)).reduce(u64::saturating_add);
+        let volumes: Vec<&Volume> = self
+            .disks
+            .volumes
+            .iter()
+            .filter(|volume| volume.pod_uid == pod.uid)
+            .collect();
+        let of_volumes = volumes
+            .iter()
+            .filter(|volume| volume.is_ephemeral)
+            .map(|volume| volume.file_system.used);
+        let of_containers = all
+            .iter()
+            .filter_map(|one| self.disks.containers.get(&one.container.id));
+        let ephemeral = of_containers
+            .flat_map(|(written, logs)| [*written, *logs])
+            .chain(of_volumes)
+            .sum();
+        let rate = all
+            .iter()
+            .filter_map(|one| self.rate(one))
+            .reduce(u64::saturating_add);
         json!({
             "podRef": {"name": pod.name, "namespace": pod.namespace, "uid": pod.uid},
             "startTime": Timestamp::try_from(running.sandbox.created_at).ok().map(time),
@@ -87,7 +123,9 @@ impl Summary<'_> {
 
     fn rate(&self, one: &Counted) -> Option<u64> {
         let mut rates = self.rates.containers.iter();
-        let rate = rates.find(|rate| rate.pod_uid == one.container.pod.uid && rate.name == one.container.name)?;
+        let rate = rates.find(|rate| {
+            rate.pod_uid == one.container.pod.uid && rate.name == one.container.name
+        })?;
         Some(rate.usage.as_ref()?.cpu_nanocores)
     }
 
@@ -97,9 +135,19 @@ impl Summary<'_> {
 
     /// Something is available only below a limit.
     fn memory(&self, all: &[Counted]) -> Value {
-        let count = |count: Count| all.iter().map(|one| one.counts.get(count)).sum::<Option<u64>>();
-        let working_set: u64 = all.iter().map(|one| one.usage.memory_working_set_bytes).sum();
-        let limit: Option<u64> = all.iter().map(|one| u64::try_from(one.given.memory_limit?).ok()).sum();
+        let count = |count: Count| {
+            all.iter()
+                .map(|one| one.counts.get(count))
+                .sum::<Option<u64>>()
+        };
+        let working_set: u64 = all
+            .iter()
+            .map(|one| one.usage.memory_working_set_bytes)
+            .sum();
+        let limit: Option<u64> = all
+            .iter()
+            .map(|one| u64::try_from(one.given.memory_limit?).ok())
+            .sum();
         json!({
             "time": self.at,
             "availableBytes": limit.map(|limit| limit.saturating_sub(working_set)),
@@ -117,7 +165,11 @@ impl Summary<'_> {
 
     /// `eth0` stands at the top, too.
     fn network(&self, interfaces: &[Interface]) -> Option<Value> {
-        let of = |Interface { name, received, sent }: &Interface| {
+        let of = |Interface {
+                      name,
+                      received,
+                      sent,
+                  }: &Interface| {
             json!({
                 "name": name,
                 "rxBytes": received.bytes,
@@ -126,7 +178,10 @@ impl Summary<'_> {
                 "txErrors": sent.errors,
             })
         };
-        let usual = interfaces.iter().find(|one| one.name == "eth0").or(interfaces.first())?;
+        let usual = interfaces
+            .iter()
+            .find(|one| one.name == "eth0")
+            .or(interfaces.first())?;
         let mut network = of(usual);
         network["time"] = self.at.as_str().into();
         network["interfaces"] = interfaces.iter().map(of).collect();
@@ -146,7 +201,14 @@ impl Summary<'_> {
         self.file_system(&FileSystem { used, ..disk })
     }
 
-    fn file_system(&self, FileSystem { capacity, available, used }: &FileSystem) -> Value {
+    fn file_system(
+        &self,
+        FileSystem {
+            capacity,
+            available,
+            used,
+        }: &FileSystem,
+    ) -> Value {
         json!({
             "time": time(self.disks.at),
             "capacityBytes": capacity.bytes,

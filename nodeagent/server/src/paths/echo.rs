@@ -1,7 +1,9 @@
-//! Measures paths with ICMP echoes. The peer's kernel replies, so the result does not depend on how busy its agent is.
+//! Measures paths with ICMP echoes. The peer's kernel replies, so the result does not depend on how
+//! busy its agent is.
 //!
-//! A healthy path gets one short burst. Any other is probed for a second, to count its loss and to search its MTU. The socket
-//! keeps the kernel's path MTU discovery, so a narrow link that reports itself by ICMP passes, as it does for pods.
+//! A healthy path gets one short burst. Any other is probed for a second, to count its loss and to
+//! search its MTU. The socket keeps the kernel's path MTU discovery, so a narrow link that reports
+//! itself by ICMP passes, as it does for pods.
 
 use std::collections::HashSet;
 use std::io;
@@ -42,7 +44,14 @@ struct Probe {
 
 impl Probe {
     fn new(address: IpAddr, path: Path) -> Probe {
-        Probe { address, path, requests: Vec::new(), replies: HashSet::new(), awaited: 0, shortest: Duration::MAX }
+        Probe {
+            address,
+            path,
+            requests: Vec::new(),
+            replies: HashSet::new(),
+            awaited: 0,
+            shortest: Duration::MAX,
+        }
     }
 
     fn has_first_burst(&self) -> bool {
@@ -53,13 +62,17 @@ impl Probe {
         self.has_first_burst() && self.path.largest >= self.path.mtu && self.shortest < PROMPT
     }
 
-    /// Returns the sizes of the requests that a later one has overtaken. Any others may still be under way.
+    /// Returns the sizes of the requests that a later one has overtaken. Any others may still be
+    /// under way.
     fn lost(&self) -> impl Iterator<Item = u32> {
         let last = self.replies.iter().copied().max().unwrap_or(0);
-        (0..last).filter(|sequence| !self.replies.contains(sequence)).map(|sequence| self.requests[sequence].0)
+        (0..last)
+            .filter(|sequence| !self.replies.contains(sequence))
+            .map(|sequence| self.requests[sequence].0)
     }
 
-    /// Returns the sizes to send in this round. A burst waits for a reply to the one before, or it would congest a thin link.
+    /// Returns the sizes to send in this round. A burst waits for a reply to the one before, or it
+    /// would congest a thin link.
     fn next_burst(&mut self, round: usize) -> Vec<u32> {
         let Path { largest, mtu, .. } = self.path;
         if round == 0 {
@@ -69,22 +82,45 @@ impl Probe {
         if self.replies.iter().all(|sequence| *sequence < self.awaited) {
             return Vec::from_iter(round.is_multiple_of(2).then_some(SMALL));
         }
-        // The steps above the largest size that has passed double, so each burst at least halves the distance to the path's MTU.
-        let steps = (0..14).map(|step| largest + (1 << step)).filter(|size| *size < mtu);
+        // The steps above the largest size that has passed double, so each burst at least halves
+        // the distance to the path's MTU.
+        let steps = (0..14)
+            .map(|step| largest + (1 << step))
+            .filter(|size| *size < mtu);
         let mut sizes = Vec::from_iter((largest < mtu).then_some(mtu).into_iter().chain(steps));
         self.awaited = self.requests.len() + sizes.len();
-        sizes.extend(vec![SMALL; if self.has_first_burst() { 1 } else { LATER_BURST }]);
+        sizes.extend(vec![
+            SMALL;
+            if self.has_first_burst() {
+                1
+            } else {
+                LATER_BURST
+            }
+        ]);
         sizes
     }
 
     fn into_path(self) -> Path {
-        let Path { received, largest, mtu, .. } = self.path;
+        let Path {
+            received,
+            largest,
+            mtu,
+            ..
+        } = self.path;
         if received == 0 {
             return self.path;
         }
         let losses = |size| self.lost().filter(|lost| *lost == size).count();
-        let largest = if losses(mtu) >= LARGE_LOSSES { largest } else { mtu };
-        Path { sent: received + losses(SMALL) as u32, largest, ..self.path }
+        let largest = if losses(mtu) >= LARGE_LOSSES {
+            largest
+        } else {
+            mtu
+        };
+        Path {
+            sent: received + losses(SMALL) as u32,
+            largest,
+            ..self.path
+        }
     }
 
     fn record_reply(&mut self, sequence: usize) {
@@ -109,21 +145,44 @@ struct Pinger {
 impl Pinger {
     fn open(source: IpAddr, probes: Vec<Probe>) -> io::Result<Pinger> {
         let source = SocketAddr::new(source, 0);
-        let protocol = if source.is_ipv4() { Protocol::ICMPV4 } else { Protocol::ICMPV6 };
-        let socket = Socket::new(Domain::for_address(source), Type::RAW.nonblocking(), Some(protocol))?;
-        // A full buffer would look like loss. In a user namespace, only the size that the sysctl allows can be set.
+        let protocol = if source.is_ipv4() {
+            Protocol::ICMPV4
+        } else {
+            Protocol::ICMPV6
+        };
+        let socket = Socket::new(
+            Domain::for_address(source),
+            Type::RAW.nonblocking(),
+            Some(protocol),
+        )?;
+        // A full buffer would look like loss. In a user namespace, only the size that the sysctl
+        // allows can be set.
         setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER)
             .or_else(|_| socket.set_recv_buffer_size(RECEIVE_BUFFER))?;
         socket.bind(&source.into())?;
-        Ok(Pinger { socket: socket.into(), identifier: rand::random(), probes })
+        Ok(Pinger {
+            socket: socket.into(),
+            identifier: rand::random(),
+            probes,
+        })
     }
 
     fn send(&mut self, index: usize, size: u32) {
         let probe = &mut self.probes[index];
-        let packet = request(probe.address.is_ipv4(), self.identifier, probe.requests.len() as u16, size);
+        let packet = request(
+            probe.address.is_ipv4(),
+            self.identifier,
+            probe.requests.len() as u16,
+            size,
+        );
         probe.requests.push((size, Instant::now()));
-        let error = self.socket.send_to(&packet, (probe.address, 0)).err().and_then(|error| error.raw_os_error());
-        // This host's OUTPUT rules and a full socket say nothing about the path of pods. A missing route does.
+        let error = self
+            .socket
+            .send_to(&packet, (probe.address, 0))
+            .err()
+            .and_then(|error| error.raw_os_error());
+        // This host's OUTPUT rules and a full socket say nothing about the path of pods. A missing
+        // route does.
         let is_held_back = matches!(error, Some(libc::EPERM | libc::EAGAIN | libc::ENOBUFS));
         probe.path.sent += u32::from(size == SMALL && !is_held_back);
     }
@@ -132,11 +191,20 @@ impl Pinger {
         let mut packet = [0; 128];
         // The bound keeps a flood of other ICMP from holding the thread.
         for _ in 0..10_000 {
-            let Ok((length, sender)) = self.socket.recv_from(&mut packet) else { return };
-            let (start, echo_reply) = if sender.is_ipv4() { (usize::from(packet[0] & 0xf) * 4, 0) } else { (0, 129) };
+            let Ok((length, sender)) = self.socket.recv_from(&mut packet) else {
+                return;
+            };
+            let (start, echo_reply) = if sender.is_ipv4() {
+                (usize::from(packet[0] & 0xf) * 4, 0)
+            } else {
+                (0, 129)
+            };
             if let Some(&[kind, _, _, _, first, second, high, low, ..]) = packet.get(start..length)
                 && (kind, [first, second]) == (echo_reply, self.identifier)
-                && let Some(probe) = self.probes.iter_mut().find(|probe| probe.address == sender.ip())
+                && let Some(probe) = self
+                    .probes
+                    .iter_mut()
+                    .find(|probe| probe.address == sender.ip())
             {
                 probe.record_reply(u16::from_be_bytes([high, low]).into());
             }
@@ -154,30 +222,53 @@ impl Pinger {
                 return are_done;
             }
             // An interrupted wait is only a shorter one.
-            let _ = poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)], left.as_millis() as u16 + 1);
+            let _ = poll(
+                &mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)],
+                left.as_millis() as u16 + 1,
+            );
         }
     }
 }
 
 /// Returns the addresses on this machine that reply to an echo. It blocks.
 pub fn replying(source: IpAddr, addresses: &[IpAddr]) -> io::Result<Vec<IpAddr>> {
-    let mut pinger = Pinger::open(source, addresses.iter().map(|it| Probe::new(*it, Path::default())).collect())?;
+    let mut pinger = Pinger::open(
+        source,
+        addresses
+            .iter()
+            .map(|it| Probe::new(*it, Path::default()))
+            .collect(),
+    )?;
     (0..addresses.len()).for_each(|index| pinger.send(index, SMALL));
     pinger.wait(ROUND, |probe| probe.path.received > 0);
-    Ok(pinger.probes.iter().filter(|probe| probe.path.received > 0).map(|probe| probe.address).collect())
+    Ok(pinger
+        .probes
+        .iter()
+        .filter(|probe| probe.path.received > 0)
+        .map(|probe| probe.address)
+        .collect())
 }
 
-/// Fills in the results of the paths, which come with the size that should pass. It blocks for up to one and a half seconds.
+/// Fills in the results of the paths, which come with the size that should pass. It blocks for up
+/// to one and a half seconds.
 pub fn measure(source: IpAddr, paths: Vec<(IpAddr, Path)>) -> io::Result<Vec<Path>> {
-    let mut pinger =
-        Pinger::open(source, paths.into_iter().map(|(address, path)| Probe::new(address, path)).collect())?;
+    let mut pinger = Pinger::open(
+        source,
+        paths
+            .into_iter()
+            .map(|(address, path)| Probe::new(address, path))
+            .collect(),
+    )?;
     let mut arrivals = None;
     // The first requests measure the delay before any burst is queued ahead of them.
     (0..pinger.probes.len()).for_each(|index| pinger.send(index, SMALL));
     for round in 0..ROUNDS {
         for index in 0..pinger.probes.len() {
             if !pinger.probes[index].is_healthy() {
-                pinger.probes[index].next_burst(round).into_iter().for_each(|size| pinger.send(index, size));
+                pinger.probes[index]
+                    .next_burst(round)
+                    .into_iter()
+                    .for_each(|size| pinger.send(index, size));
                 pinger.read_replies();
             }
         }
@@ -192,21 +283,39 @@ pub fn measure(source: IpAddr, paths: Vec<(IpAddr, Path)>) -> io::Result<Vec<Pat
     pinger.wait(LAST_WAIT, Probe::is_healthy);
     arrivals.iter_mut().for_each(Arrivals::read);
     let result = |probe: Probe| {
-        let saw_no_probe = arrivals.as_ref().is_some_and(|it| !it.has_seen(probe.address));
-        Path { saw_no_probe, ..probe.into_path() }
+        let saw_no_probe = arrivals
+            .as_ref()
+            .is_some_and(|it| !it.has_seen(probe.address));
+        Path {
+            saw_no_probe,
+            ..probe.into_path()
+        }
     };
     Ok(pinger.probes.into_iter().map(result).collect())
 }
 
-/// Builds an echo request (RFC 792, RFC 4443) for an IP packet of `size` bytes. The kernel adds the checksum only for IPv6.
+/// Builds an echo request (RFC 792, RFC 4443) for an IP packet of `size` bytes. The kernel adds the
+/// checksum only for IPv6.
 fn request(is_ipv4: bool, identifier: [u8; 2], sequence: u16, size: u32) -> Vec<u8> {
     let (kind, ip_header) = if is_ipv4 { (8, 20) } else { (128, 40) };
     let add = |sum: u16, word| {
         let (sum, carry) = sum.overflowing_add(word);
         sum + u16::from(carry)
     };
-    let checksum = if is_ipv4 { ![u16::from_be_bytes(identifier), sequence].into_iter().fold(0x0800, add) } else { 0 };
-    let mut packet = [[kind, 0], checksum.to_be_bytes(), identifier, sequence.to_be_bytes()].concat();
+    let checksum = if is_ipv4 {
+        ![u16::from_be_bytes(identifier), sequence]
+            .into_iter()
+            .fold(0x0800, add)
+    } else {
+        0
+    };
+    let mut packet = [
+        [kind, 0],
+        checksum.to_be_bytes(),
+        identifier,
+        sequence.to_be_bytes(),
+    ]
+    .concat();
     packet.resize(size as usize - ip_header, 0);
     packet
 }
@@ -217,7 +326,13 @@ mod tests {
 
     /// Probes a path on which `passes` decides by sequence number and size.
     fn measured(passes: impl Fn(usize, u32) -> bool) -> Path {
-        let mut probe = Probe::new([192, 0, 2, 1].into(), Path { mtu: 1500, ..Path::default() });
+        let mut probe = Probe::new(
+            [192, 0, 2, 1].into(),
+            Path {
+                mtu: 1500,
+                ..Path::default()
+            },
+        );
         for round in 0..ROUNDS {
             for size in probe.next_burst(round) {
                 let sequence = probe.requests.len();

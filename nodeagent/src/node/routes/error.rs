@@ -5,7 +5,10 @@ pub enum Error {
     #[error("cannot open a netlink socket: {0}")]
     Socket(#[from] std::io::Error),
     #[error("cannot {action}: {source}")]
-    Netlink { action: String, source: rtnetlink::Error },
+    Netlink {
+        action: String,
+        source: rtnetlink::Error,
+    },
     #[error("the link {0} went away as soon as it was made")]
     Vanished(&'static str),
 }

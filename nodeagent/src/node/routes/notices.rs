@@ -32,12 +32,18 @@ impl Notices {
         Ok(Notices { messages })
     }
 
-    /// Returns when the ways to other nodes may no longer be as they were made; false when nothing more will be heard. It can be
-    /// given up and called again. The removal of a route to a subnet that `is_routed` denies is the agent's own doing.
-    pub async fn disturbed(&mut self, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
+    /// Returns when the ways to other nodes may no longer be as they were made; false when nothing
+    /// more will be heard. It can be given up and called again. The removal of a route to a subnet
+    /// that `is_routed` denies is the agent's own doing.
+    pub async fn disturbed(
+        &mut self,
+        uplinks: &[Uplink],
+        is_routed: impl Fn(&IpNet) -> bool,
+    ) -> bool {
         while let Some(notice) = self.messages.next().await {
             match notice.map(|(message, _)| message.payload) {
-                Ok(NetlinkPayload::InnerMessage(change)) if !matters(&change, uplinks, &is_routed) => {}
+                Ok(NetlinkPayload::InnerMessage(change))
+                    if !matters(&change, uplinks, &is_routed) => {}
                 // Also where some were lost: who knows what they said.
                 _ => return true,
             }
@@ -46,14 +52,25 @@ impl Notices {
     }
 }
 
-fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink], is_routed: impl Fn(&IpNet) -> bool) -> bool {
-    let is_uplink = |index: u32| uplinks.is_empty() || uplinks.iter().any(|uplink| uplink.index == index);
+fn matters(
+    change: &RouteNetlinkMessage,
+    uplinks: &[Uplink],
+    is_routed: impl Fn(&IpNet) -> bool,
+) -> bool {
+    let is_uplink =
+        |index: u32| uplinks.is_empty() || uplinks.iter().any(|uplink| uplink.index == index);
     match change {
         RouteNetlinkMessage::DelRoute(route) => {
-            route.header.protocol == PROTOCOL && ours(route).is_none_or(|(subnet, _)| is_routed(&subnet))
+            route.header.protocol == PROTOCOL
+                && ours(route).is_none_or(|(subnet, _)| is_routed(&subnet))
         }
         // A virtual IP, whose holder renews it all the time.
-        RouteNetlinkMessage::NewAddress(address) if address.header.flags.contains(AddressHeaderFlags::Deprecated) => {
+        RouteNetlinkMessage::NewAddress(address)
+            if address
+                .header
+                .flags
+                .contains(AddressHeaderFlags::Deprecated) =>
+        {
             false
         }
         RouteNetlinkMessage::NewAddress(address) | RouteNetlinkMessage::DelAddress(address) => {
@@ -67,7 +84,9 @@ fn matters(change: &RouteNetlinkMessage, uplinks: &[Uplink], is_routed: impl Fn(
 }
 
 fn is_tunnel(link: &LinkMessage) -> bool {
-    link.attributes.iter().any(|attribute| matches!(attribute, LinkAttribute::IfName(name) if name == tunnel::NAME))
+    link.attributes
+        .iter()
+        .any(|attribute| matches!(attribute, LinkAttribute::IfName(name) if name == tunnel::NAME))
 }
 
 #[cfg(test)]
@@ -78,7 +97,11 @@ mod tests {
     #[test]
     fn a_route_that_the_agent_has_removed_itself_has_no_route_read_again() {
         let subnet = IpNet::new_assert([10, 244, 1, 0].into(), 24);
-        let removal = RouteNetlinkMessage::DelRoute(kernel::message(subnet, Way::Link([192, 0, 2, 2].into()), None));
+        let removal = RouteNetlinkMessage::DelRoute(kernel::message(
+            subnet,
+            Way::Link([192, 0, 2, 2].into()),
+            None,
+        ));
         assert!(matters(&removal, &[], |routed| *routed == subnet));
         assert!(!matters(&removal, &[], |_| false));
     }

@@ -1,4 +1,5 @@
-//! A node of the test's own: its own containerd, CNI configuration, network namespace and directories.
+//! A node of the test's own: its own containerd, CNI configuration, network namespace and
+//! directories.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use nodeagent_runtime::{
-    Container, ContainerSpec, DnsConfig, Options, PodDetails, PodIdentity, Runtime, Sandbox, SandboxSpec,
+    Container, ContainerSpec, DnsConfig, Options, PodDetails, PodIdentity, Runtime, Sandbox,
+    SandboxSpec,
 };
 use serde_json::json;
 use sha2::Digest;
@@ -28,11 +30,24 @@ pub struct Node {
 impl Node {
     /// Needs root, containerd, runc and busybox-static.
     pub fn start() -> Self {
-        let directory = tempfile::Builder::new().prefix("keelson-runtime-").tempdir().expect("directory");
-        let name = directory.path().file_name().expect("name").to_string_lossy().into_owned();
+        let directory = tempfile::Builder::new()
+            .prefix("keelson-runtime-")
+            .tempdir()
+            .expect("directory");
+        let name = directory
+            .path()
+            .file_name()
+            .expect("name")
+            .to_string_lossy()
+            .into_owned();
         static NODES: AtomicU32 = AtomicU32::new(0);
         let number = std::process::id() * 16 + NODES.fetch_add(1, Ordering::Relaxed);
-        let mut node = Node { directory, cgroup_root: format!("/{name}"), number, containerd: None };
+        let mut node = Node {
+            directory,
+            cgroup_root: format!("/{name}"),
+            number,
+            containerd: None,
+        };
         node.write_containerd_config();
         node.write_network();
         node.start_containerd();
@@ -63,7 +78,8 @@ impl Node {
         fs::write(self.path("containerd.toml"), config).expect("write");
     }
 
-    /// The project's own plugin where it is built, Debian's otherwise; a bridge that no other test has.
+    /// The project's own plugin where it is built, Debian's otherwise; a bridge that no other test
+    /// has.
     fn write_network(&self) {
         fs::create_dir(self.path("net.d")).expect("directory");
         let number = self.number % (40 * 250);
@@ -84,9 +100,17 @@ impl Node {
     }
 
     pub fn start_containerd(&mut self) {
-        let log = fs::File::options().create(true).append(true).open(self.path("containerd.log")).expect("log");
+        let log = fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.path("containerd.log"))
+            .expect("log");
         // A test may put its own shim or runc first.
-        let path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("PATH"));
+        let path = format!(
+            "{}:{}",
+            self.path("bin").display(),
+            std::env::var("PATH").expect("PATH")
+        );
         let child = Command::new("containerd")
             .env("PATH", path)
             .arg("--config")
@@ -125,9 +149,14 @@ impl Node {
     fn import_image(&self) {
         let archive = self.path("image.tar");
         fs::write(&archive, busybox().archive(IMAGE)).expect("write");
-        self.ctr(&["images", "import", "--no-unpack", &archive.display().to_string()])
-            .or_else(|_| self.ctr(&["images", "import", &archive.display().to_string()]))
-            .expect("import the image");
+        self.ctr(&[
+            "images",
+            "import",
+            "--no-unpack",
+            &archive.display().to_string(),
+        ])
+        .or_else(|_| self.ctr(&["images", "import", &archive.display().to_string()]))
+        .expect("import the image");
     }
 
     pub fn options(&self) -> Options {
@@ -151,12 +180,18 @@ impl Node {
     }
 
     pub async fn connect(&self) -> Runtime {
-        Runtime::connect(self.options(), std::net::Ipv4Addr::LOCALHOST.into()).await.expect("connect to containerd")
+        Runtime::connect(self.options(), std::net::Ipv4Addr::LOCALHOST.into())
+            .await
+            .expect("connect to containerd")
     }
 
     pub fn sandbox_spec(&self, name: &str) -> SandboxSpec {
         SandboxSpec {
-            pod: PodIdentity { namespace: "default".into(), name: name.into(), uid: format!("uid-{name}") },
+            pod: PodIdentity {
+                namespace: "default".into(),
+                name: name.into(),
+                uid: format!("uid-{name}"),
+            },
             cgroup_parent: format!("{}/burstable/poduid-{name}", self.cgroup_root),
             hostname: name.into(),
             dns: DnsConfig {
@@ -175,8 +210,12 @@ impl Drop for Node {
         // A test that failed half way leaves shims: those of this containerd alone are ended.
         let address = self.socket().display().to_string();
         for shim in shims(&address) {
-            let children = fs::read_to_string(format!("/proc/{shim}/task/{shim}/children")).unwrap_or_default();
-            for child in children.split_whitespace().filter_map(|child| child.parse().ok()) {
+            let children = fs::read_to_string(format!("/proc/{shim}/task/{shim}/children"))
+                .unwrap_or_default();
+            for child in children
+                .split_whitespace()
+                .filter_map(|child| child.parse().ok())
+            {
                 kill(child);
             }
             kill(shim);
@@ -187,13 +226,24 @@ impl Drop for Node {
         }
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         let prefix = self.directory.path().display().to_string();
-        for mount in mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)) {
+        for mount in mounts
+            .lines()
+            .rev()
+            .filter_map(|line| line.split(' ').nth(1))
+        {
             if mount.starts_with(&prefix) {
                 let _ = nix::mount::umount2(mount, nix::mount::MntFlags::MNT_DETACH);
             }
         }
-        let _ = Command::new("ip").args(["link", "delete", &self.bridge()]).stderr(Stdio::null()).status();
-        for root in fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten() {
+        let _ = Command::new("ip")
+            .args(["link", "delete", &self.bridge()])
+            .stderr(Stdio::null())
+            .status();
+        for root in fs::read_dir("/sys/fs/cgroup")
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             remove_groups(&root.path().join(self.cgroup_root.trim_start_matches('/')));
         }
         remove_groups(&Path::new("/sys/fs/cgroup").join(self.cgroup_root.trim_start_matches('/')));
@@ -210,15 +260,26 @@ fn remove_groups(path: &Path) {
 }
 
 fn kill(pid: i32) {
-    let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGKILL);
+    let _ = nix::sys::signal::kill(
+        nix::unistd::Pid::from_raw(pid),
+        nix::sys::signal::Signal::SIGKILL,
+    );
 }
 
 /// Processes of shims that serve the containerd at `address`.
 pub fn shims(address: &str) -> Vec<i32> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        let Ok(command) = fs::read(entry.path().join("cmdline")) else { continue };
+        let Some(pid) = entry
+            .file_name()
+            .to_str()
+            .and_then(|name| name.parse().ok())
+        else {
+            continue;
+        };
+        let Ok(command) = fs::read(entry.path().join("cmdline")) else {
+            continue;
+        };
         let command = String::from_utf8_lossy(&command);
         if command.contains("containerd-shim-runc-v2") && command.contains(address) {
             found.push(pid);
@@ -235,8 +296,14 @@ pub enum Holder {
 }
 
 pub async fn create_sandbox(runtime: &Runtime, spec: &SandboxSpec, holder: Holder) -> Sandbox {
-    let details = PodDetails { may_omit_pause: holder == Holder::Mounts, ..PodDetails::default() };
-    runtime.create_sandbox(spec, details).await.expect("sandbox")
+    let details = PodDetails {
+        may_omit_pause: holder == Holder::Mounts,
+        ..PodDetails::default()
+    };
+    runtime
+        .create_sandbox(spec, details)
+        .await
+        .expect("sandbox")
 }
 
 pub fn container_spec(name: &str, script: &str) -> ContainerSpec {
@@ -251,15 +318,25 @@ pub fn container_spec(name: &str, script: &str) -> ContainerSpec {
 }
 
 pub async fn run(runtime: &Runtime, sandbox: &Sandbox, spec: &ContainerSpec) -> Container {
-    let container = runtime.create_container(sandbox, spec, Default::default()).await.expect("create container");
-    runtime.start_container(&container.id, Default::default(), Box::new(|| Ok(()))).await.expect("start container")
+    let container = runtime
+        .create_container(sandbox, spec, Default::default())
+        .await
+        .expect("create container");
+    runtime
+        .start_container(&container.id, Default::default(), Box::new(|| Ok(())))
+        .await
+        .expect("start container")
 }
 
 pub async fn exited(runtime: &Runtime, id: &str) -> Container {
     let mut events = runtime.events();
     tokio::time::timeout(TIMEOUT, async {
         loop {
-            let container = runtime.container(id).await.expect("state").expect("the container is known");
+            let container = runtime
+                .container(id)
+                .await
+                .expect("state")
+                .expect("the container is known");
             if container.exit().is_some() {
                 return container;
             }
@@ -273,7 +350,10 @@ pub async fn exited(runtime: &Runtime, id: &str) -> Container {
 /// The text of a log, without times and tags.
 pub fn log_text(container: &Container) -> String {
     let text = fs::read_to_string(&container.log_path).unwrap_or_default();
-    text.lines().filter_map(|line| line.splitn(4, ' ').nth(3)).map(|line| format!("{line}\n")).collect()
+    text.lines()
+        .filter_map(|line| line.splitn(4, ' ').nth(3))
+        .map(|line| format!("{line}\n"))
+        .collect()
 }
 
 /// An image: one layer with busybox, a config and a manifest.
@@ -291,7 +371,9 @@ fn append(archive: &mut tar::Builder<Vec<u8>>, path: &str, data: &[u8], mode: u3
     let mut header = tar::Header::new_gnu();
     header.set_size(data.len() as u64);
     header.set_mode(mode);
-    archive.append_data(&mut header, path, data).expect("append");
+    archive
+        .append_data(&mut header, path, data)
+        .expect("append");
 }
 
 pub fn busybox() -> TestImage {
@@ -299,21 +381,32 @@ pub fn busybox() -> TestImage {
     let mut archive = tar::Builder::new(Vec::new());
     let mut add = |path: &str, data: &[u8], mode: u32| append(&mut archive, path, data, mode);
     add("bin/busybox", &binary, 0o755);
-    add("etc/passwd", b"root:x:0:0:root:/root:/bin/sh\nweb:x:101:102:web:/:/bin/sh\n", 0o644);
+    add(
+        "etc/passwd",
+        b"root:x:0:0:root:/root:/bin/sh\nweb:x:101:102:web:/:/bin/sh\n",
+        0o644,
+    );
     add("etc/group", b"root:x:0:\nweb:x:102:\n", 0o644);
     let applets = [
-        "sh", "sleep", "cat", "echo", "id", "ls", "env", "kill", "seq", "dd", "hostname", "wget", "nc", "ps", "head",
-        "tail", "mkdir", "ip", "stty", "trap", "true", "false", "touch", "grep",
+        "sh", "sleep", "cat", "echo", "id", "ls", "env", "kill", "seq", "dd", "hostname", "wget",
+        "nc", "ps", "head", "tail", "mkdir", "ip", "stty", "trap", "true", "false", "touch",
+        "grep",
     ];
     for applet in applets {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Symlink);
         header.set_size(0);
         header.set_mode(0o777);
-        archive.append_link(&mut header, format!("bin/{applet}"), "busybox").expect("append");
+        archive
+            .append_link(&mut header, format!("bin/{applet}"), "busybox")
+            .expect("append");
     }
     let layer = archive.into_inner().expect("layer");
-    let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let architecture = if cfg!(target_arch = "aarch64") {
+        "arm64"
+    } else {
+        "amd64"
+    };
     let config = json!({
         "architecture": architecture, "os": "linux",
         "config": {
@@ -339,7 +432,11 @@ impl TestImage {
         })
         .to_string()
         .into_bytes();
-        TestImage { layer, config, manifest }
+        TestImage {
+            layer,
+            config,
+            manifest,
+        }
     }
 
     /// As an OCI layout in a tar.
@@ -364,7 +461,8 @@ impl TestImage {
     }
 }
 
-/// Debian's docker-registry on a port of loopback; with `htpasswd` it wants user `test`, password `secret`.
+/// Debian's docker-registry on a port of loopback; with `htpasswd` it wants user `test`, password
+/// `secret`.
 pub struct Registry {
     child: Child,
     pub host: String,
@@ -374,7 +472,11 @@ pub struct Registry {
 impl Registry {
     pub fn start(htpasswd: bool) -> Self {
         let directory = tempfile::tempdir().expect("directory");
-        let port = std::net::TcpListener::bind("127.0.0.1:0").expect("port").local_addr().expect("port").port();
+        let port = std::net::TcpListener::bind("127.0.0.1:0")
+            .expect("port")
+            .local_addr()
+            .expect("port")
+            .port();
         let host = format!("127.0.0.1:{port}");
         let mut config = format!(
             "version: 0.1\nlog:\n  level: error\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: {host}\n",
@@ -384,7 +486,10 @@ impl Registry {
             let path = directory.path().join("htpasswd");
             let mut file = fs::File::create(&path).expect("htpasswd");
             writeln!(file, "test:{PASSWORD_HASH}").expect("write");
-            config += &format!("auth:\n  htpasswd:\n    realm: test\n    path: {}\n", path.display());
+            config += &format!(
+                "auth:\n  htpasswd:\n    realm: test\n    path: {}\n",
+                path.display()
+            );
         }
         let path = directory.path().join("config.yml");
         fs::write(&path, config).expect("write");
@@ -396,36 +501,71 @@ impl Registry {
             .stderr(Stdio::null())
             .spawn()
             .expect("start docker-registry");
-        keelson_wait::blocking("the registry listens", || std::net::TcpStream::connect(&host).is_ok());
-        Registry { child, host, directory }
+        keelson_wait::blocking("the registry listens", || {
+            std::net::TcpStream::connect(&host).is_ok()
+        });
+        Registry {
+            child,
+            host,
+            directory,
+        }
     }
 
     /// From now on the registry sends other bytes for this blob.
     pub fn spoil(&self, blob: &[u8]) {
         let hex = digest(blob).replace("sha256:", "");
-        fs::write(self.stored(&format!("blobs/sha256/{}/{hex}/data", &hex[..2])), vec![0; blob.len()]).expect("write");
+        fs::write(
+            self.stored(&format!("blobs/sha256/{}/{hex}/data", &hex[..2])),
+            vec![0; blob.len()],
+        )
+        .expect("write");
     }
 
     /// Takes a blob out of one repository.
     pub fn unlink(&self, repository: &str, blob: &[u8]) {
-        let link = format!("repositories/{repository}/_layers/{}", digest(blob).replace(':', "/"));
+        let link = format!(
+            "repositories/{repository}/_layers/{}",
+            digest(blob).replace(':', "/")
+        );
         fs::remove_dir_all(self.stored(&link)).expect("remove");
     }
 
     fn stored(&self, path: &str) -> PathBuf {
-        self.directory.path().join("data/docker/registry/v2").join(path)
+        self.directory
+            .path()
+            .join("data/docker/registry/v2")
+            .join(path)
     }
 
-    pub async fn push(&self, name: &str, image: &TestImage, auth: &oci_client::secrets::RegistryAuth) {
+    pub async fn push(
+        &self,
+        name: &str,
+        image: &TestImage,
+        auth: &oci_client::secrets::RegistryAuth,
+    ) {
         use oci_client::client::{ClientConfig, ClientProtocol, Config, ImageLayer};
-        let client =
-            oci_client::Client::new(ClientConfig { protocol: ClientProtocol::Http, ..ClientConfig::default() });
-        let reference: oci_client::Reference = format!("{}/{name}", self.host).parse().expect("reference");
-        let layer = ImageLayer::new(image.layer.clone(), "application/vnd.oci.image.layer.v1.tar".into(), None);
-        let config = Config::new(image.config.clone(), "application/vnd.oci.image.config.v1+json".into(), None);
+        let client = oci_client::Client::new(ClientConfig {
+            protocol: ClientProtocol::Http,
+            ..ClientConfig::default()
+        });
+        let reference: oci_client::Reference =
+            format!("{}/{name}", self.host).parse().expect("reference");
+        let layer = ImageLayer::new(
+            image.layer.clone(),
+            "application/vnd.oci.image.layer.v1.tar".into(),
+            None,
+        );
+        let config = Config::new(
+            image.config.clone(),
+            "application/vnd.oci.image.config.v1+json".into(),
+            None,
+        );
         let manifest: oci_client::manifest::OciImageManifest =
             serde_json::from_slice(&image.manifest).expect("manifest");
-        client.push(&reference, &[layer], config, auth, Some(manifest)).await.expect("push");
+        client
+            .push(&reference, &[layer], config, auth, Some(manifest))
+            .await
+            .expect("push");
     }
 }
 

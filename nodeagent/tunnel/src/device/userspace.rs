@@ -18,9 +18,10 @@ use super::{KEEPALIVE_SECONDS, PeerChange, PeerState};
 use crate::keys::KeyPair;
 use crate::probe::enlarge_buffers;
 
-/// A socket factory that gives gotatun the same socket each time. gotatun asks for a socket at each change of the key, when the
-/// earlier one may not be closed yet. It also switches UDP GRO on for its own sockets, and the kernel would then merge probes into
-/// WireGuard's packets before the filter can tell them apart.
+/// A socket factory that gives gotatun the same socket each time. gotatun asks for a socket at each
+/// change of the key, when the earlier one may not be closed yet. It also switches UDP GRO on for
+/// its own sockets, and the kernel would then merge probes into WireGuard's packets before the
+/// filter can tell them apart.
 struct OneSocket(UdpSocket);
 
 impl UdpTransportFactory for OneSocket {
@@ -36,16 +37,28 @@ pub struct Device(gotatun::device::Device<(OneSocket, TunDevice, TunDevice)>);
 
 impl Device {
     pub async fn open() -> Result<Device, BoxError> {
-        let mut link = tun::create_as_async(tun::Configuration::default().tun_name(DEVICE).mtu(MAX_MTU as u16))
-            .map_err(|error| format!("the kernel has no WireGuard, and /dev/net/tun cannot be used: {error}"))?;
-        // A persistent device outlives the process, and so do its routes and the connections that are masqueraded to its address.
+        let mut link = tun::create_as_async(
+            tun::Configuration::default()
+                .tun_name(DEVICE)
+                .mtu(MAX_MTU as u16),
+        )
+        .map_err(|error| {
+            format!("the kernel has no WireGuard, and /dev/net/tun cannot be used: {error}")
+        })?;
+        // A persistent device outlives the process, and so do its routes and the connections that
+        // are masqueraded to its address.
         link.persist()?;
-        let dual_stack = SockOpt { only_v6: Some(false), ..SockOpt::default() };
+        let dual_stack = SockOpt {
+            only_v6: Some(false),
+            ..SockOpt::default()
+        };
         let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT).into(), dual_stack)
             .or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT).into(), SockOpt::default()))
             .map_err(|error| format!("cannot listen on UDP port {PORT}: {error}"))?;
         enlarge_buffers(&socket);
-        let builder = gotatun::device::build().with_udp(OneSocket(socket)).with_ip(TunDevice::from_tun_device(link)?);
+        let builder = gotatun::device::build()
+            .with_udp(OneSocket(socket))
+            .with_ip(TunDevice::from_tun_device(link)?);
         Ok(Device(builder.build().await?))
     }
 
@@ -85,7 +98,10 @@ impl Device {
         let read = |PeerStats { peer, stats, .. }| {
             (
                 PublicKey(peer.public_key.to_bytes()),
-                PeerState { endpoint: peer.endpoint, since_handshake: stats.last_handshake },
+                PeerState {
+                    endpoint: peer.endpoint,
+                    since_handshake: stats.last_handshake,
+                },
             )
         };
         Ok(self.0.peers().await.into_iter().map(read).collect())

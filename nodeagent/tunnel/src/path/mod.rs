@@ -1,7 +1,9 @@
-//! Chooses the path to one peer from the replies to probes. It does no I/O, and counts time in rounds.
+//! Chooses the path to one peer from the replies to probes. It does no I/O, and counts time in
+//! rounds.
 //!
-//! A direct path that works is kept. Relays are probed only while there is none, and one is taken only after the peer has replied
-//! through it: the kernel's WireGuard goes on while the peer's tunnel process is down, and would be lost on a relay.
+//! A direct path that works is kept. Relays are probed only while there is none, and one is taken
+//! only after the peer has replied through it: the kernel's WireGuard goes on while the peer's
+//! tunnel process is down, and would be lost on a relay.
 
 mod mtu;
 #[cfg(test)]
@@ -43,7 +45,8 @@ pub struct Request {
 #[derive(Default)]
 pub struct Path {
     candidates: BTreeMap<Via, Candidate>,
-    /// The last direct endpoint that WireGuard had for the peer. It is the only source of the public port of a peer behind NAT.
+    /// The last direct endpoint that WireGuard had for the peer. It is the only source of the
+    /// public port of a peer behind NAT.
     pub learned: Option<SocketAddr>,
     chosen: Option<Via>,
     /// The addresses at which the peer has replied.
@@ -58,32 +61,56 @@ impl Path {
     }
 
     pub fn mtu(&self) -> u32 {
-        if matches!(self.chosen, Some(Via::Direct(_))) { self.mtu.size } else { MAX_MTU }
+        if matches!(self.chosen, Some(Via::Direct(_))) {
+            self.mtu.size
+        } else {
+            MAX_MTU
+        }
     }
 
-    /// Returns true if WireGuard has to leave this endpoint, because it is silent and another path works. A newly learned endpoint
-    /// gets time to reply.
+    /// Returns true if WireGuard has to leave this endpoint, because it is silent and another path
+    /// works. A newly learned endpoint gets time to reply.
     pub fn should_leave(&self, endpoint: SocketAddr) -> bool {
         let candidate = self.candidates.get(&Via::Direct(endpoint));
-        self.chosen.is_some() && candidate.is_some_and(|candidate| candidate.silent > MAX_SILENT_ROUNDS)
+        self.chosen.is_some()
+            && candidate.is_some_and(|candidate| candidate.silent > MAX_SILENT_ROUNDS)
     }
 
-    /// Returns the probes to send. The peer has announced `endpoints`, and this node is connected to `relays`.
-    pub fn next_round(&mut self, endpoints: &[IpAddr], relays: impl Iterator<Item = String>) -> Vec<Request> {
-        let in_use = self.chosen.as_ref().and_then(|via| self.candidates.get(via));
+    /// Returns the probes to send. The peer has announced `endpoints`, and this node is connected
+    /// to `relays`.
+    pub fn next_round(
+        &mut self,
+        endpoints: &[IpAddr],
+        relays: impl Iterator<Item = String>,
+    ) -> Vec<Request> {
+        let in_use = self
+            .chosen
+            .as_ref()
+            .and_then(|via| self.candidates.get(via));
         let is_in_doubt = in_use.is_none_or(|candidate| candidate.silent > 1);
         let needs_relay = is_in_doubt || matches!(self.chosen, Some(Via::Relay(_)));
-        let direct = endpoints.iter().map(|ip| SocketAddr::new(*ip, PORT)).chain(self.learned).map(Via::Direct);
-        let wanted = BTreeSet::from_iter(direct.chain(relays.take_while(|_| needs_relay).map(Via::Relay)));
+        let direct = endpoints
+            .iter()
+            .map(|ip| SocketAddr::new(*ip, PORT))
+            .chain(self.learned)
+            .map(Via::Direct);
+        let wanted =
+            BTreeSet::from_iter(direct.chain(relays.take_while(|_| needs_relay).map(Via::Relay)));
         self.candidates.retain(|via, _| wanted.contains(via));
         self.proven.retain(|address| endpoints.contains(address));
         self.round += 1;
 
         let mut requests = Vec::new();
         for via in wanted {
-            let new = || Candidate { token: rand::random(), silent: 0, has_replied: false };
-            let (is_chosen, candidate) =
-                (self.chosen.as_ref() == Some(&via), self.candidates.entry(via.clone()).or_insert_with(new));
+            let new = || Candidate {
+                token: rand::random(),
+                silent: 0,
+                has_replied: false,
+            };
+            let (is_chosen, candidate) = (
+                self.chosen.as_ref() == Some(&via),
+                self.candidates.entry(via.clone()).or_insert_with(new),
+            );
             let count = match candidate.silent {
                 1..=MAX_SILENT_ROUNDS => RETRIES,
                 0 if !candidate.has_replied => 1,
@@ -95,7 +122,11 @@ impl Path {
             if is_chosen && matches!(via, Via::Direct(_)) {
                 sizes.extend(self.mtu.next_round());
             }
-            requests.extend(sizes.into_iter().map(|size| Request { via: via.clone(), token: candidate.token, size }));
+            requests.extend(sizes.into_iter().map(|size| Request {
+                via: via.clone(),
+                token: candidate.token,
+                size,
+            }));
         }
         self.choose();
         requests
@@ -103,7 +134,10 @@ impl Path {
 
     /// Records the reply to a probe. Returns true if it came by a path that did not work before.
     pub fn has_replied(&mut self, token: u64, size: u32) -> bool {
-        let Some((via, candidate)) = self.candidates.iter_mut().find(|(_, it)| it.token == token) else { return false };
+        let Some((via, candidate)) = self.candidates.iter_mut().find(|(_, it)| it.token == token)
+        else {
+            return false;
+        };
         let is_new = !candidate.works();
         (candidate.silent, candidate.has_replied) = (0, true);
         if let Via::Direct(endpoint) = via {
@@ -116,14 +150,24 @@ impl Path {
         is_new
     }
 
-    /// Chooses among the paths that work: the endpoint that WireGuard uses, then any direct path, and among equals the present
-    /// path.
+    /// Chooses among the paths that work: the endpoint that WireGuard uses, then any direct path,
+    /// and among equals the present path.
     fn choose(&mut self) {
         let learned = self.learned.map(Via::Direct);
         let rank = |via: &&Via| {
-            (learned.as_ref() == Some(via), matches!(via, Via::Direct(_)), self.chosen.as_ref() == Some(via))
+            (
+                learned.as_ref() == Some(via),
+                matches!(via, Via::Direct(_)),
+                self.chosen.as_ref() == Some(via),
+            )
         };
-        let best = self.candidates.iter().filter(|(_, it)| it.works()).map(|(via, _)| via).max_by_key(rank).cloned();
+        let best = self
+            .candidates
+            .iter()
+            .filter(|(_, it)| it.works())
+            .map(|(via, _)| via)
+            .max_by_key(rank)
+            .cloned();
         if best != self.chosen {
             self.chosen = best;
             self.mtu.search_again();

@@ -1,8 +1,10 @@
-//! Finds the largest packet that a path carries. It relies on probes alone, since many networks drop ICMP.
+//! Finds the largest packet that a path carries. It relies on probes alone, since many networks
+//! drop ICMP.
 
 use keelson_mesh::MAX_MTU;
 
-/// The number of rounds after which the search is repeated, because a path may change under the same endpoint.
+/// The number of rounds after which the search is repeated, because a path may change under the
+/// same endpoint.
 const SEARCH_EVERY_ROUNDS: u32 = 20;
 /// A size counts as too large after this many lost probes.
 const ATTEMPTS: u32 = 4;
@@ -14,15 +16,22 @@ pub struct Mtu {
     passed: u32,
 }
 
-/// Returns the sizes that a search tries. WireGuard pads each packet to a multiple of 16 bytes or to the device's MTU, so finer
-/// steps would gain nothing.
+/// Returns the sizes that a search tries. WireGuard pads each packet to a multiple of 16 bytes or
+/// to the device's MTU, so finer steps would gain nothing.
 fn sizes() -> impl Iterator<Item = u32> {
-    (512..1152).step_by(64).chain((1152..MAX_MTU).step_by(16)).chain([MAX_MTU])
+    (512..1152)
+        .step_by(64)
+        .chain((1152..MAX_MTU).step_by(16))
+        .chain([MAX_MTU])
 }
 
 impl Default for Mtu {
     fn default() -> Mtu {
-        Mtu { size: MAX_MTU, round: 0, passed: 0 }
+        Mtu {
+            size: MAX_MTU,
+            round: 0,
+            passed: 0,
+        }
     }
 }
 
@@ -39,7 +48,11 @@ impl Mtu {
             1..ATTEMPTS => sizes().filter(|size| *size > self.passed).collect(),
             _ => {
                 // If no size has passed, the path is down, which says nothing of its MTU.
-                self.size = if self.passed > 0 { self.passed } else { self.size };
+                self.size = if self.passed > 0 {
+                    self.passed
+                } else {
+                    self.size
+                };
                 Vec::new()
             }
         }

@@ -3,7 +3,8 @@
 use bytes::{Buf as _, Bytes};
 use tokio_util::codec::LengthDelimitedCodec;
 
-/// The maximum size of a frame. It has space for a WireGuard message together with the longest name of a node.
+/// The maximum size of a frame. It has space for a WireGuard message together with the longest name
+/// of a node.
 pub const MAX_BYTES: usize = 2048;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,12 +21,15 @@ pub enum Frame {
 }
 
 pub fn codec() -> LengthDelimitedCodec {
-    LengthDelimitedCodec::builder().length_field_type::<u16>().max_frame_length(MAX_BYTES).new_codec()
+    LengthDelimitedCodec::builder()
+        .length_field_type::<u16>()
+        .max_frame_length(MAX_BYTES)
+        .new_codec()
 }
 
 impl Frame {
-    /// Encodes the frame, or returns `None` if it is too large. A relay must not lose one connection because of a payload that came
-    /// by another.
+    /// Encodes the frame, or returns `None` if it is too large. A relay must not lose one
+    /// connection because of a payload that came by another.
     pub fn encode(&self) -> Option<Bytes> {
         let (kind, node, payload) = match self {
             Frame::Heartbeat => return Some(Bytes::from_static(&[0, 0])),
@@ -34,13 +38,22 @@ impl Frame {
             Frame::Query(node) => (3, node, &Bytes::new()),
             Frame::Addresses(node, payload) => (4, node, payload),
         };
-        let bytes = [&[kind, u8::try_from(node.len()).ok()?], node.as_bytes(), payload].concat();
+        let bytes = [
+            &[kind, u8::try_from(node.len()).ok()?],
+            node.as_bytes(),
+            payload,
+        ]
+        .concat();
         (bytes.len() <= MAX_BYTES).then(|| bytes.into())
     }
 
-    /// Decodes a frame. Returns `None` if it is malformed, or of a kind that a later release has added.
+    /// Decodes a frame. Returns `None` if it is malformed, or of a kind that a later release has
+    /// added.
     pub fn decode(mut bytes: Bytes) -> Option<Frame> {
-        let (kind, length) = (bytes.try_get_u8().ok()?, usize::from(bytes.try_get_u8().ok()?));
+        let (kind, length) = (
+            bytes.try_get_u8().ok()?,
+            usize::from(bytes.try_get_u8().ok()?),
+        );
         let node = str::from_utf8(bytes.get(..length)?).ok()?.to_owned();
         bytes.advance(length);
         match kind {

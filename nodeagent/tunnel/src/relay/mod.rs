@@ -1,4 +1,5 @@
-//! Relays carry WireGuard's messages where UDP does not get through. A relay cannot decrypt the messages.
+//! Relays carry WireGuard's messages where UDP does not get through. A relay cannot decrypt the
+//! messages.
 //!
 //! Every server is a relay, and every node keeps a TCP connection to each, with mutual TLS.
 
@@ -26,11 +27,12 @@ pub use frame::MAX_BYTES;
 pub use switch::{Arrival, Switch};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum number of TLS handshakes at once. A new one displaces the oldest, so strangers that connect and stay silent keep no
-/// node out.
+/// The maximum number of TLS handshakes at once. A new one displaces the oldest, so strangers that
+/// connect and stay silent keep no node out.
 const MAX_HANDSHAKES: usize = 256;
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-/// The value of TCP_NOTSENT_LOWAT. Packets should wait in the switch's bounded queue, and not for seconds in the kernel's.
+/// The value of TCP_NOTSENT_LOWAT. Packets should wait in the switch's bounded queue, and not for
+/// seconds in the kernel's.
 const MAX_UNSENT_BYTES: u32 = 64 << 10;
 
 type Task = AbortOnDropHandle<()>;
@@ -52,31 +54,65 @@ struct Endpoint {
 
 impl<'a> Relays<'a> {
     pub fn new(options: &'a Options, switch: Arc<Switch>) -> Self {
-        let identity = TlsFiles::new(&options.client_ca_file, &options.tls_cert_file, &options.tls_private_key_file);
-        Relays { options, endpoint: Endpoint { identity, switch }, listener: None, dialers: HashMap::new() }
+        let identity = TlsFiles::new(
+            &options.client_ca_file,
+            &options.tls_cert_file,
+            &options.tls_private_key_file,
+        );
+        Relays {
+            options,
+            endpoint: Endpoint { identity, switch },
+            listener: None,
+            dialers: HashMap::new(),
+        }
     }
 
     pub fn follow(&mut self, view: &View) {
-        let peers = view.others.iter().filter(|(_, member)| member.key.is_some());
-        self.endpoint.switch.set_peers(peers.clone().map(|(name, member)| (name.clone(), member.is_server)).collect());
+        let peers = view
+            .others
+            .iter()
+            .filter(|(_, member)| member.key.is_some());
+        self.endpoint.switch.set_peers(
+            peers
+                .clone()
+                .map(|(name, member)| (name.clone(), member.is_server))
+                .collect(),
+        );
 
         let (endpoint, address) = (self.endpoint.clone(), any_address(self.options.node_ip[0]));
         let listen = || {
-            Task::new(keelson_process::spawn(
-                async move { supervised!("relay-listener", endpoint.listen(address)).await },
-            ))
+            Task::new(keelson_process::spawn(async move {
+                supervised!("relay-listener", endpoint.listen(address)).await
+            }))
         };
-        self.listener = view.own.is_server.then(|| self.listener.take().unwrap_or_else(listen));
+        self.listener = view
+            .own
+            .is_server
+            .then(|| self.listener.take().unwrap_or_else(listen));
 
         // Two servers need only one connection.
-        let dials =
-            |name: &String| view.own.key.is_some() && !(view.own.is_server && *name > self.options.hostname_override);
+        let dials = |name: &String| {
+            view.own.key.is_some()
+                && !(view.own.is_server && *name > self.options.hostname_override)
+        };
         let mut earlier = std::mem::take(&mut self.dialers);
         for (name, member) in peers.filter(|(name, member)| member.is_server && dials(name)) {
-            let (endpoint, name, addresses) = (self.endpoint.clone(), name.clone(), member.endpoints.clone());
+            let (endpoint, name, addresses) = (
+                self.endpoint.clone(),
+                name.clone(),
+                member.endpoints.clone(),
+            );
             let key = (name.clone(), addresses.clone());
-            let dial = async move { supervised!("relay-connection", endpoint.stay_connected(&name, &addresses)).await };
-            let dialer = earlier.remove(&key).unwrap_or_else(|| Task::new(keelson_process::spawn(dial)));
+            let dial = async move {
+                supervised!(
+                    "relay-connection",
+                    endpoint.stay_connected(&name, &addresses)
+                )
+                .await
+            };
+            let dialer = earlier
+                .remove(&key)
+                .unwrap_or_else(|| Task::new(keelson_process::spawn(dial)));
             self.dialers.insert(key, dialer);
         }
     }
@@ -100,10 +136,18 @@ impl Endpoint {
     }
 
     async fn connect(&self, server: &str, address: IpAddr) -> Result<(), BoxError> {
-        let (connector, name) =
-            (TlsConnector::from(Arc::new(self.identity.client_config()?)), server.to_owned().try_into()?);
-        let handshake =
-            async { connector.connect(name, tuned(TcpStream::connect((address, RELAY_PORT)).await?)?).await };
+        let (connector, name) = (
+            TlsConnector::from(Arc::new(self.identity.client_config()?)),
+            server.to_owned().try_into()?,
+        );
+        let handshake = async {
+            connector
+                .connect(
+                    name,
+                    tuned(TcpStream::connect((address, RELAY_PORT)).await?)?,
+                )
+                .await
+        };
         let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await??;
         Ok(self.switch.serve(server, stream).await?)
     }
@@ -117,7 +161,10 @@ impl Endpoint {
     }
 
     async fn accept_all(&self, address: IpAddr) -> std::io::Result<!> {
-        let (listener, mut handshakes) = (TcpListener::bind((address, RELAY_PORT)).await?, VecDeque::<Task>::new());
+        let (listener, mut handshakes) = (
+            TcpListener::bind((address, RELAY_PORT)).await?,
+            VecDeque::<Task>::new(),
+        );
         loop {
             let ((stream, peer), endpoint) = (listener.accept().await?, self.clone());
             handshakes.retain(|handshake| !handshake.is_finished());
@@ -131,11 +178,21 @@ impl Endpoint {
     }
 
     async fn accept(self, stream: TcpStream) -> Result<(), BoxError> {
-        let acceptor = TlsAcceptor::from(Arc::new(self.identity.server_config(ClientAuth::Required)?));
+        let acceptor =
+            TlsAcceptor::from(Arc::new(self.identity.server_config(ClientAuth::Required)?));
         let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tuned(stream)?)).await??;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let caller = certificate.and_then(|der| Identity::of_certificate(der)).unwrap_or_default();
-        let node = caller.common_name.strip_prefix("system:node:").filter(|_| caller.organizations == ["system:nodes"]);
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
+        let caller = certificate
+            .and_then(|der| Identity::of_certificate(der))
+            .unwrap_or_default();
+        let node = caller
+            .common_name
+            .strip_prefix("system:node:")
+            .filter(|_| caller.organizations == ["system:nodes"]);
         let node = node.ok_or("the caller is not a node")?.to_owned();
         keelson_process::spawn(async move {
             let ended = self.switch.serve(&node, stream).await;

@@ -1,4 +1,5 @@
-//! The agent's part in backups and restores of volumes: it starts the copier, and handles the copier's requests about pods.
+//! The agent's part in backups and restores of volumes: it starts the copier, and handles the
+//! copier's requests about pods.
 
 mod hooks;
 mod interruption;
@@ -16,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::copiers::{Copier, retry_mounts};
 
-/// Starts a copier with this first argument, which lives until `over` is cancelled. Returns the socket on which it expects its job.
+/// Starts a copier with this first argument, which lives until `over` is cancelled. Returns the
+/// socket on which it expects its job.
 pub fn start_copier(
     argument: &str,
     context: Context,
@@ -24,11 +26,18 @@ pub fn start_copier(
     over: CancellationToken,
 ) -> io::Result<UnixStream> {
     let folder = context.directories().folder();
-    let Copier { process: mut copier, peer: keelson, control: mut requests } = Copier::start(argument, &context)?;
+    let Copier {
+        process: mut copier,
+        peer: keelson,
+        control: mut requests,
+    } = Copier::start(argument, &context)?;
     let mut interruption = Interruption::new(context.clone(), pods.clone(), folder);
     keelson_process::spawn(async move {
         // A hook that has begun is waited for, since its post hook must come after it.
-        while let Some(Ok((request, _))) = over.run_until_cancelled(frame::receive(&mut requests)).await {
+        while let Some(Ok((request, _))) = over
+            .run_until_cancelled(frame::receive(&mut requests))
+            .await
+        {
             let reply = match request {
                 Request::Begin(volumes) => json!(interruption.begin(&volumes, &over).await),
                 Request::Hold(volumes) => json!(interruption.hold(&volumes, &over).await),

@@ -1,4 +1,5 @@
-//! The connection on which a volume leaves: mutual TLS to the target's agent, at a rate that all moves of this node share.
+//! The connection on which a volume leaves: mutual TLS to the target's agent, at a rate that all
+//! moves of this node share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,10 +37,15 @@ pub struct Uplink {
 impl Uplink {
     /// Creates an uplink with this rate limit. A rate of 0 means no limit.
     pub fn new(identity: TlsFiles, bytes_per_second: u64) -> Arc<Uplink> {
-        Arc::new(Uplink { identity, bytes_per_second, busy_until: Mutex::new(Instant::now()) })
+        Arc::new(Uplink {
+            identity,
+            bytes_per_second,
+            busy_until: Mutex::new(Instant::now()),
+        })
     }
 
-    /// Joins a sender's socket to a receiver on `target`, and returns only when the connection has ended.
+    /// Joins a sender's socket to a receiver on `target`, and returns only when the connection has
+    /// ended.
     pub async fn relay(
         self: &Arc<Self>,
         sender: UnixStream,
@@ -58,7 +64,11 @@ impl Uplink {
         for (key, value) in METADATA.into_iter().zip(metadata) {
             request.metadata_mut().insert(key, value.parse()?);
         }
-        let mut replies = client.receive(request).await.map_err(|status| status.message().to_owned())?.into_inner();
+        let mut replies = client
+            .receive(request)
+            .await
+            .map_err(|status| status.message().to_owned())?
+            .into_inner();
         while let Ok(Some(piece)) = replies.message().await {
             input.write_all(&piece.data).await?;
         }
@@ -66,26 +76,44 @@ impl Uplink {
     }
 
     async fn connect(&self, target: &Node) -> Result<Channel, BoxError> {
-        let (address, own) = (agent_address(target).ok_or("the target has no address")?, self.identity.load()?);
+        let (address, own) = (
+            agent_address(target).ok_or("the target has no address")?,
+            self.identity.load()?,
+        );
         // Another node may have the address by now, so the certificate must have the target's name.
         let name = target.metadata.name.clone().unwrap_or_default();
-        let tls = ClientTlsConfig::new().identity(Identity::from_pem(&own.certificate, &own.key)).domain_name(name);
+        let tls = ClientTlsConfig::new()
+            .identity(Identity::from_pem(&own.certificate, &own.key))
+            .domain_name(name);
         let endpoint = Channel::from_shared(format!("https://{address}"))?
             .tls_config_with_verifier(tls, server_verifier(&own)?)?;
-        let why = match timeout(CONNECT_TIMEOUT, endpoint.http2_keep_alive_interval(KEEP_ALIVE).connect()).await {
+        let why = match timeout(
+            CONNECT_TIMEOUT,
+            endpoint.http2_keep_alive_interval(KEEP_ALIVE).connect(),
+        )
+        .await
+        {
             Ok(Ok(channel)) => return Ok(channel),
             Ok(Err(error)) => {
-                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+                let causes =
+                    std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
+                        error.source()
+                    });
                 causes.last().map(ToString::to_string).unwrap_or_default()
             }
-            Err(_) => "it does not respond; a firewall must allow this port between nodes".to_owned(),
+            Err(_) => {
+                "it does not respond; a firewall must allow this port between nodes".to_owned()
+            }
         };
         Err(format!("cannot reach {address}: {why}").into())
     }
 
     /// Waits until this many more bytes can be sent within the rate limit.
     async fn wait_for_turn(&self, bytes: usize) {
-        let Some(nanoseconds) = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_second) else { return };
+        let Some(nanoseconds) = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_second)
+        else {
+            return;
+        };
         let now = Instant::now();
         let passed = {
             let mut busy_until = self.busy_until.lock();

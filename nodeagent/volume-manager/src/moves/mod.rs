@@ -1,4 +1,5 @@
-//! The agent's part in moves of local volumes. [`keelson_volumes::moves`] describes the whole protocol.
+//! The agent's part in moves of local volumes. [`keelson_volumes::moves`] describes the whole
+//! protocol.
 
 mod incoming;
 mod link;
@@ -25,10 +26,14 @@ use crate::copiers::retry_mounts;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Sends the volumes that are to leave, settles those that have left or arrived, and retires old copies. Runs until the shutdown.
+/// Sends the volumes that are to leave, settles those that have left or arrived, and retires old
+/// copies. Runs until the shutdown.
 pub async fn run(mover: Arc<Mover>) {
     if mover.volumes.synced().await {
-        tokio::join!(supervised!("volume-moves", follow(&mover)), supervised!("old-volume-copies", sweep(&mover)));
+        tokio::join!(
+            supervised!("volume-moves", follow(&mover)),
+            supervised!("old-volume-copies", sweep(&mover))
+        );
     }
 }
 
@@ -54,7 +59,10 @@ async fn follow(mover: &Arc<Mover>) {
                         mover.clone().send(volume.clone(), current.clone()).boxed(),
                     ))
                 };
-                senders.insert(current.id.clone(), ended.remove(&current.id).unwrap_or_else(start));
+                senders.insert(
+                    current.id.clone(),
+                    ended.remove(&current.id).unwrap_or_else(start),
+                );
             }
         }
         for sender in ended.into_values() {
@@ -71,12 +79,22 @@ async fn follow(mover: &Arc<Mover>) {
     }
 }
 
-/// Activates a copy that has arrived, and updates the volume's report to say whether the volume has left. Returns true if it has
-/// left.
-async fn settle(mover: &Mover, volume: &Arc<PersistentVolume>, state: &State) -> Result<bool, BoxError> {
+/// Activates a copy that has arrived, and updates the volume's report to say whether the volume has
+/// left. Returns true if it has left.
+async fn settle(
+    mover: &Mover,
+    volume: &Arc<PersistentVolume>,
+    state: &State,
+) -> Result<bool, BoxError> {
     let (directories, own) = (mover.directories.clone(), volume.clone());
-    let what = format!("the copies of {}", volume.metadata.name.as_deref().unwrap_or_default());
-    let departure = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || directories.settle_move(&own)).await??;
+    let what = format!(
+        "the copies of {}",
+        volume.metadata.name.as_deref().unwrap_or_default()
+    );
+    let departure = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || {
+        directories.settle_move(&own)
+    })
+    .await??;
     let report = departure.map(|Departure { to, generation }| Report::Left { to, generation });
     if report != state.report && (report.is_some() || state.left_for().is_some()) {
         match annotate(&mover.context.client, volume, json!({REPORT: report})).await {
@@ -88,13 +106,20 @@ async fn settle(mover: &Mover, volume: &Arc<PersistentVolume>, state: &State) ->
     Ok(report.is_some())
 }
 
-/// Retires old copies and removes unfinished ones at the start, and after each change of a volume that moves or has moved.
+/// Retires old copies and removes unfinished ones at the start, and after each change of a volume
+/// that moves or has moved.
 async fn sweep(mover: &Mover) {
-    let mut changes = mover.volumes.subscribe_to(|volume| state_of(volume).moves != State::default());
+    let mut changes = mover
+        .volumes
+        .subscribe_to(|volume| state_of(volume).moves != State::default());
     loop {
         let (pool, volumes) = (mover.context.images().pool, mover.volumes.clone());
         let generation_of = move |name: &str| Some(state_of(&*volumes.get("", name)?).generation());
-        let sweep = move || Transit::all(&pool)?.iter().try_for_each(|transit| transit.sweep(&generation_of));
+        let sweep = move || {
+            Transit::all(&pool)?
+                .iter()
+                .try_for_each(|transit| transit.sweep(&generation_of))
+        };
         if let Err(error) = blocking(sweep).await.flatten() {
             tracing::warn!(%error, "cannot retire an old copy of a volume");
         }

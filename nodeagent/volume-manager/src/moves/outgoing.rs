@@ -31,9 +31,11 @@ use crate::users::fence_if_unused;
 
 const MAX_ATTEMPTS: u32 = 4;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
-/// The pods are stopped after this many passes, or sooner if a pass is no longer much shorter than the one before.
+/// The pods are stopped after this many passes, or sooner if a pass is no longer much shorter than
+/// the one before.
 const MAX_LIVE_PASSES: u32 = 6;
-/// While the pods go on running, a further pass follows after this time, or after ten times the length of the last.
+/// While the pods go on running, a further pass follows after this time, or after ten times the
+/// length of the last.
 const MIN_PASS_INTERVAL: Duration = Duration::from_secs(15);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A move to the standby is given up when its updates have failed for this long.
@@ -76,11 +78,13 @@ struct Transfer {
 }
 
 impl Transfer {
-    /// Returns the volume and its state from the cache, unless this move has ended or been committed.
+    /// Returns the volume and its state from the cache, unless this move has ended or been
+    /// committed.
     fn latest(&self) -> Option<(Arc<PersistentVolume>, State)> {
         let volume = self.mover.volumes.get("", &self.name)?;
         let state = state_of(&volume).moves;
-        (state.current.as_ref()?.id == self.current.id && state.left_for().is_none()).then_some((volume, state))
+        (state.current.as_ref()?.id == self.current.id && state.left_for().is_none())
+            .then_some((volume, state))
     }
 
     fn is_stopping(&self) -> bool {
@@ -95,7 +99,10 @@ impl Transfer {
                 let _ = timeout(REPORT_INTERVAL, stages.changed()).await;
                 continue;
             }
-            let report = Report::Progress { id: self.current.id.clone(), stage };
+            let report = Report::Progress {
+                id: self.current.id.clone(),
+                stage,
+            };
             match annotate(&self.mover.context.client, &volume, json!({REPORT: report})).await {
                 Err(error) if !error.is_conflict() => {
                     tracing::warn!(volume = self.name, %error, "cannot report on a move, trying again");
@@ -106,32 +113,45 @@ impl Transfer {
         }
     }
 
-    /// Reports the stage of the standby's updates, and then of its check, for as long as the updates carry out this move. Fails if they keep failing.
+    /// Reports the stage of the standby's updates, and then of its check, for as long as the
+    /// updates carry out this move. Fails if they keep failing.
     async fn follow_standby(&self) -> Result<(), String> {
-        let (context, mut failing_since, mut next_report) = (&self.mover.context, None, Instant::now());
+        let (context, mut failing_since, mut next_report) =
+            (&self.mover.context, None, Instant::now());
         loop {
             let group = group_of(&self.mover.volumes, &self.name);
             // The members leave together, and are reported and switched one by one.
             let is_handing_over = self.is_stopping() && *self.stage.borrow() == Stage::Ready;
-            let stage = match (duty(&group, &context.node.name), group.first().and_then(|it| it.pair.as_ref())) {
+            let stage = match (
+                duty(&group, &context.node.name),
+                group.first().and_then(|it| it.pair.as_ref()),
+            ) {
                 (Some(Duty::PrepareHandover | Duty::HandOver), Some(pair)) => {
                     let standbys = &context.provision.standbys;
                     let updates = standbys.outgoing.lock().get(&pair.id).cloned();
-                    if updates == Some(Stage::Ready) { standbys.checks.lock().get(&pair.id).cloned() } else { updates }
+                    if updates == Some(Stage::Ready) {
+                        standbys.checks.lock().get(&pair.id).cloned()
+                    } else {
+                        updates
+                    }
                 }
-                _ if is_handing_over => Some(Stage::Retrying("its pod's other volumes do not move with it".to_owned())),
+                _ if is_handing_over => Some(Stage::Retrying(
+                    "its pod's other volumes do not move with it".to_owned(),
+                )),
                 _ => return Ok(()),
             };
             match &stage {
                 Some(Stage::Retrying(why))
-                    if failing_since.get_or_insert(Instant::now()).elapsed() > MAX_STANDBY_OUTAGE =>
+                    if failing_since.get_or_insert(Instant::now()).elapsed()
+                        > MAX_STANDBY_OUTAGE =>
                 {
                     return Err(why.clone());
                 }
                 Some(Stage::Ready) => (failing_since, next_report) = (None, Instant::now()),
                 _ => {}
             }
-            if let Some(stage) = stage.filter(|_| !is_handing_over && next_report <= Instant::now()) {
+            if let Some(stage) = stage.filter(|_| !is_handing_over && next_report <= Instant::now())
+            {
                 next_report = Instant::now() + REPORT_INTERVAL;
                 self.stage.send_replace(stage);
             }
@@ -144,7 +164,9 @@ impl Transfer {
             return drop(self.stage.send_replace(Stage::Failed(why)));
         }
         for attempt in 1.. {
-            let outcome = caught("volume-move", self.attempt()).await.unwrap_or_else(|panic| Err(panic.into()));
+            let outcome = caught("volume-move", self.attempt())
+                .await
+                .unwrap_or_else(|panic| Err(panic.into()));
             let Err(error) = outcome else { return };
             tracing::warn!(volume = self.name, to = self.current.to, %error, attempt, "cannot copy a volume");
             let why = format!("{:.600}", error.to_string());
@@ -159,7 +181,13 @@ impl Transfer {
 
     /// Copies the volume from the start, and commits the move.
     async fn attempt(&self) -> Result<(), BoxError> {
-        let Mover { context, directories, nodes, uplink, .. } = &*self.mover;
+        let Mover {
+            context,
+            directories,
+            nodes,
+            uplink,
+            ..
+        } = &*self.mover;
         if self.is_stopping() {
             return Err("the source's agent was restarted".into());
         }
@@ -167,22 +195,39 @@ impl Transfer {
             return Err("the volume is not in its node's folder of volumes".into());
         }
         let (volume, _) = self.latest().ok_or("the move has ended")?;
-        context.provision.ensure(&context.client, directories, &volume).await?;
+        context
+            .provision
+            .ensure(&context.client, directories, &volume)
+            .await?;
         nodes.synced().await;
-        let target = nodes.get("", &self.current.to).ok_or("the target is not in the cluster")?;
-        let Copier { process: _process, peer, mut control } = Copier::start(ARGUMENT, context)?;
-        // Each attempt has its own generation, so the copy of an earlier one is never taken for this one's.
+        let target = nodes
+            .get("", &self.current.to)
+            .ok_or("the target is not in the cluster")?;
+        let Copier {
+            process: _process,
+            peer,
+            mut control,
+        } = Copier::start(ARGUMENT, context)?;
+        // Each attempt has its own generation, so the copy of an earlier one is never taken for
+        // this one's.
         let now = jiff::Timestamp::now().as_microsecond().unsigned_abs();
-        let generation =
-            state_of(&volume).moves.generation().saturating_add(1 + u64::from(rand::random::<u16>())).max(now);
+        let generation = state_of(&volume)
+            .moves
+            .generation()
+            .saturating_add(1 + u64::from(rand::random::<u16>()))
+            .max(now);
         let guards = tokio::select! {
             biased;
             copied = self.copy(&mut control, generation) => copied?,
             Err(error) = uplink.relay(peer, &target, [&self.name, &self.current.id]) => return Err(error),
         };
         let (directories, provision) = (directories.clone(), context.provision.clone());
-        let departure = Departure { generation, to: self.current.to.clone() };
-        // The thread outlives a cancellation, so it holds the guards and announces the outcome itself.
+        let departure = Departure {
+            generation,
+            to: self.current.to.clone(),
+        };
+        // The thread outlives a cancellation, so it holds the guards and announces the outcome
+        // itself.
         let commit = move || {
             let left = directories.leave(&volume, &departure);
             drop(guards);
@@ -192,11 +237,23 @@ impl Transfer {
         Ok(blocking(commit).await??)
     }
 
-    /// Copies the volume until the target has all of it. Returns the guards that keep the volume and its version from changing
-    /// here.
-    async fn copy(&self, control: &mut UnixStream, generation: u64) -> Result<(Fence, Option<File>), BoxError> {
+    /// Copies the volume until the target has all of it. Returns the guards that keep the volume
+    /// and its version from changing here.
+    async fn copy(
+        &self,
+        control: &mut UnixStream,
+        generation: u64,
+    ) -> Result<(Fence, Option<File>), BoxError> {
         let is_image = image_mode(&self.volume).is_some();
-        frame::send(&mut *control, &Role::Send { name: self.name.clone(), is_image }, &[]).await?;
+        frame::send(
+            &mut *control,
+            &Role::Send {
+                name: self.name.clone(),
+                is_image,
+            },
+            &[],
+        )
+        .await?;
         let mut last = Duration::MAX;
         for _ in 0..MAX_LIVE_PASSES {
             let before = std::mem::replace(&mut last, self.command(control, Command::Pass).await?);
@@ -217,17 +274,31 @@ impl Transfer {
             images.detach(&name)?;
             pin_version(&images, &name)
         };
-        let pin = if is_image { Some(blocking(close).await??) } else { None };
+        let pin = if is_image {
+            Some(blocking(close).await??)
+        } else {
+            None
+        };
         let took = self.command(control, Command::Finish(generation)).await?;
-        tracing::info!(volume = self.name, to = self.current.to, last_pass_ms = took.as_millis(), "copied a volume");
+        tracing::info!(
+            volume = self.name,
+            to = self.current.to,
+            last_pass_ms = took.as_millis(),
+            "copied a volume"
+        );
         Ok((fence, pin))
     }
 
     /// Has the sender carry out a command, and returns how long that took.
-    async fn command(&self, control: &mut UnixStream, command: Command) -> Result<Duration, BoxError> {
+    async fn command(
+        &self,
+        control: &mut UnixStream,
+        command: Command,
+    ) -> Result<Duration, BoxError> {
         let begun = Instant::now();
         let mut next_report = begun;
-        // An error is ignored: a sender that has ended has sent its reason first, which is read below.
+        // An error is ignored: a sender that has ended has sent its reason first, which is read
+        // below.
         let _ = frame::send(&mut *control, &command, &[]).await;
         let report = |sent, total| {
             if Instant::now() >= next_report && *self.stage.borrow() != Stage::Ready {
@@ -238,12 +309,13 @@ impl Transfer {
         await_done(control, report).await.map(|()| begun.elapsed())
     }
 
-    /// Waits until the move holds pods back and the volume's pods have ended. Returns the fence that keeps new pods from the
-    /// volume.
+    /// Waits until the move holds pods back and the volume's pods have ended. Returns the fence
+    /// that keeps new pods from the volume.
     async fn fence_when_unused(&self) -> std::io::Result<Fence> {
         loop {
             if let Some((volume, _)) = self.latest().filter(|(_, state)| state.holds_pods())
-                && let Some(fence) = fence_if_unused(&self.mover.context, &self.mover.pods, &volume).await?
+                && let Some(fence) =
+                    fence_if_unused(&self.mover.context, &self.mover.pods, &volume).await?
             {
                 return Ok(fence);
             }

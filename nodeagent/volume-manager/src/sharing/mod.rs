@@ -1,4 +1,5 @@
-//! Serves the node's [shared volumes](keelson_volumes::sharing), and watches over its mounts of them. README.md has the reasons.
+//! Serves the node's [shared volumes](keelson_volumes::sharing), and watches over its mounts of
+//! them. README.md has the reasons.
 
 mod link;
 mod mounts;

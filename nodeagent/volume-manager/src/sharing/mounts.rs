@@ -1,8 +1,9 @@
-//! Watches over the node's mounts of shared volumes, so that none holds up a pod for a server that is gone.
+//! Watches over the node's mounts of shared volumes, so that none holds up a pod for a server that
+//! is gone.
 //!
-//! While a server responds, the API server is not asked. If a server is silent and its volume names another server, the mount is
-//! aborted and its pods are restarted. If the volume still names the silent server, the pods wait, except for pods that should have
-//! ended.
+//! While a server responds, the API server is not asked. If a server is silent and its volume names
+//! another server, the mount is aborted and its pods are restarted. If the volume still names the
+//! silent server, the pods wait, except for pods that should have ended.
 
 use std::io;
 use std::time::Duration;
@@ -19,8 +20,8 @@ use nodeagent_resources::volumes::shared::Mount;
 
 const PERIOD: Duration = Duration::from_secs(5);
 const API_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a mount's requests are failed, up to [`MAX_FAILURES`] times in a row. A process that ends sends several
-/// requests, one after the other.
+/// The interval at which a mount's requests are failed, up to [`MAX_FAILURES`] times in a row. A
+/// process that ends sends several requests, one after the other.
 const FAILURE_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_FAILURES: usize = 50;
 
@@ -68,11 +69,19 @@ async fn check(context: &Context, pods: &Directory, mount: &Mount) -> io::Result
     }
     let is_waited_for = async || {
         let users = users().await?;
-        Ok::<_, io::Error>(users.iter().any(|uid| mount.is_aborted() || is_overdue(pods, uid)))
+        Ok::<_, io::Error>(
+            users
+                .iter()
+                .any(|uid| mount.is_aborted() || is_overdue(pods, uid)),
+        )
     };
-    // Failing the requests gives the node's other pods errors too, so a server that is only slow gets more time.
+    // Failing the requests gives the node's other pods errors too, so a server that is only slow
+    // gets more time.
     if !is_waited_for().await?
-        || (!mount.is_aborted() && await_response(&mount.path(), FILE_SYSTEM_TIMEOUT).await.is_ok())
+        || (!mount.is_aborted()
+            && await_response(&mount.path(), FILE_SYSTEM_TIMEOUT)
+                .await
+                .is_ok())
     {
         return Ok(());
     }
@@ -89,12 +98,22 @@ async fn check(context: &Context, pods: &Directory, mount: &Mount) -> io::Result
 /// Returns true if the volume is known to have another server now, or none.
 async fn is_superseded(context: &Context, mount: &Mount) -> bool {
     let api = context.client.all::<PersistentVolume>();
-    let Ok(Ok(volume)) = tokio::time::timeout(API_TIMEOUT, api.get(&mount.volume)).await else { return false };
-    context.servers().of(&state_of(&volume), &context.node.name).is_none_or(|server| server.address != mount.server)
+    let Ok(Ok(volume)) = tokio::time::timeout(API_TIMEOUT, api.get(&mount.volume)).await else {
+        return false;
+    };
+    context
+        .servers()
+        .of(&state_of(&volume), &context.node.name)
+        .is_none_or(|server| server.address != mount.server)
 }
 
 /// Returns true if the pod's grace period is over, or if it has left the API.
 fn is_overdue(pods: &Directory, uid: &str) -> bool {
     let pod = pods.all().into_iter().find(|pod| spec::uid(pod) == uid);
-    pod.is_none_or(|pod| pod.metadata.deletion_timestamp.as_ref().is_some_and(|end| end.0 < Timestamp::now()))
+    pod.is_none_or(|pod| {
+        pod.metadata
+            .deletion_timestamp
+            .as_ref()
+            .is_some_and(|end| end.0 < Timestamp::now())
+    })
 }

@@ -1,4 +1,5 @@
-//! Runs an NFS server for each of the node's shared volumes that has clients, and reports it on the volume.
+//! Runs an NFS server for each of the node's shared volumes that has clients, and reports it on the
+//! volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,19 +28,26 @@ use crate::directories::subject;
 
 /// Running servers are checked at this interval, and what has failed is tried again.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The range of the servers' ports. Each start takes a random one, so that a mount of an earlier server finds no server even if the
-/// address is reused.
+/// The range of the servers' ports. Each start takes a random one, so that a mount of an earlier
+/// server finds no server even if the address is reused.
 const PORTS: Range<u16> = 2049..32768;
 
-/// Keeps the servers in line with the volumes, until the future is dropped. The servers are the kernel's, and go on after that.
-pub async fn serve(context: &Context, volumes: &Informer<PersistentVolume>, nodes: &Informer<Node>) {
+/// Keeps the servers in line with the volumes, until the future is dropped. The servers are the
+/// kernel's, and go on after that.
+pub async fn serve(
+    context: &Context,
+    volumes: &Informer<PersistentVolume>,
+    nodes: &Informer<Node>,
+) {
     let mut changes = volumes.subscribe_to(is_shared);
     let mut is_open = volumes.synced().await && nodes.synced().await;
     while is_open {
-        let is_idle = sync_all(context, volumes, nodes).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot check the NFS servers, trying again");
-            false
-        });
+        let is_idle = sync_all(context, volumes, nodes)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot check the NFS servers, trying again");
+                false
+            });
         is_open = tokio::select! {
             batch = changes.batch() => batch.is_some(),
             () = tokio::time::sleep(PERIOD), if !is_idle => true,
@@ -55,15 +63,38 @@ async fn sync_all(
 ) -> Result<bool, BoxError> {
     let servers = context.servers();
     let mut all = BTreeMap::from_iter(servers.names()?.into_iter().map(|name| (name, None)));
-    let shared = Vec::from_iter(volumes.store().values().filter(|volume| is_shared(volume)).cloned());
-    all.extend(shared.into_iter().map(|volume| (volume.metadata.name.clone().unwrap_or_default(), Some(volume))));
-    let syncs = all.iter().map(|(name, volume)| Task { context, nodes, name }.sync(volume.as_deref()));
+    let shared = Vec::from_iter(
+        volumes
+            .store()
+            .values()
+            .filter(|volume| is_shared(volume))
+            .cloned(),
+    );
+    all.extend(shared.into_iter().map(|volume| {
+        (
+            volume.metadata.name.clone().unwrap_or_default(),
+            Some(volume),
+        )
+    }));
+    let syncs = all.iter().map(|(name, volume)| {
+        Task {
+            context,
+            nodes,
+            name,
+        }
+        .sync(volume.as_deref())
+    });
     let outcomes = futures::future::join_all(syncs).await;
     if outcomes.contains(&Outcome::Unreported) {
         return Ok(false);
     }
-    // The address of a server that has ended is freed only now that no volume reports it, because a pod may get it next.
-    let running = BTreeSet::from_iter(all.keys().filter_map(|name| servers.record(name)).map(|record| record.network));
+    // The address of a server that has ended is freed only now that no volume reports it, because a
+    // pod may get it next.
+    let running = BTreeSet::from_iter(
+        all.keys()
+            .filter_map(|name| servers.record(name))
+            .map(|record| record.network),
+    );
     for id in context.runtime.service_networks()?.difference(&running) {
         context.runtime.remove_service_network(id).await?;
     }
@@ -86,42 +117,78 @@ struct Task<'a> {
 }
 
 impl Task<'_> {
-    /// Starts, updates or stops the server, and reports it on the volume. `volume` is `None` if it is not a shared volume of this
-    /// node.
+    /// Starts, updates or stops the server, and reports it on the volume. `volume` is `None` if it
+    /// is not a shared volume of this node.
     async fn sync(self, volume: Option<&PersistentVolume>) -> Outcome {
-        let sharing = volume.and_then(|volume| state_of(volume).sharing).unwrap_or_default();
-        let outcome = self.run(volume.filter(|_| !sharing.clients.is_empty()), &sharing.clients).await;
+        let sharing = volume
+            .and_then(|volume| state_of(volume).sharing)
+            .unwrap_or_default();
+        let outcome = self
+            .run(
+                volume.filter(|_| !sharing.clients.is_empty()),
+                &sharing.clients,
+            )
+            .await;
         if let Err(error) = &outcome {
             tracing::warn!(volume = self.name, %error, "cannot serve a shared volume, trying again");
             let is_expected = matches!(error.downcast_ref(), Some(provision::Error::Busy(_)));
             if let Some(volume) = volume.filter(|_| !is_expected) {
-                let message = format!("The node {} cannot serve the volume: {error}", self.context.node.name);
-                self.context.recorder.warning(&subject(volume), "VolumeUnavailable", message);
+                let message = format!(
+                    "The node {} cannot serve the volume: {error}",
+                    self.context.node.name
+                );
+                self.context
+                    .recorder
+                    .warning(&subject(volume), "VolumeUnavailable", message);
             }
         }
-        let server = self.context.servers().record(self.name).map(|record| record.server);
+        let server = self
+            .context
+            .servers()
+            .record(self.name)
+            .map(|record| record.server);
         if let Some(volume) = volume.filter(|_| server != sharing.server)
-            && let Err(error) = annotate(&self.context.client, volume, json!({SERVER: server})).await
+            && let Err(error) =
+                annotate(&self.context.client, volume, json!({SERVER: server})).await
         {
             tracing::info!(volume = self.name, %error, "cannot report an NFS server, trying again");
             return Outcome::Unreported;
         }
-        if outcome.is_ok() { Outcome::Done } else { Outcome::Failed }
+        if outcome.is_ok() {
+            Outcome::Done
+        } else {
+            Outcome::Failed
+        }
     }
 
-    /// Makes sure that a server for `wanted` runs and admits `clients`. Without `wanted`, stops the server.
-    async fn run(&self, wanted: Option<&PersistentVolume>, clients: &BTreeSet<String>) -> Result<(), BoxError> {
-        let Some(volume) = wanted else { return Ok(self.stop().await?) };
-        let (path, record) =
-            (claimed::path_on_node(volume).unwrap_or_default(), self.context.servers().record(self.name));
+    /// Makes sure that a server for `wanted` runs and admits `clients`. Without `wanted`, stops the
+    /// server.
+    async fn run(
+        &self,
+        wanted: Option<&PersistentVolume>,
+        clients: &BTreeSet<String>,
+    ) -> Result<(), BoxError> {
+        let Some(volume) = wanted else {
+            return Ok(self.stop().await?);
+        };
+        let (path, record) = (
+            claimed::path_on_node(volume).unwrap_or_default(),
+            self.context.servers().record(self.name),
+        );
         // The node may have got another pod CIDR.
         let subnets = self.context.runtime.pod_subnets();
-        let is_routed = |record: &Record| subnets.iter().any(|subnet| subnet.contains(&record.server.address.ip()));
+        let is_routed = |record: &Record| {
+            subnets
+                .iter()
+                .any(|subnet| subnet.contains(&record.server.address.ip()))
+        };
         let record = record.filter(|record| subnets.is_empty() || is_routed(record));
         // A restore may have replaced the directory, and its file system may have shut down.
         let exported = path.clone();
         let is_sound = move |nfsd: Nfsd, _: &Path| {
-            Ok(record.filter(|record| nfsd.is_running() && identity(&exported).ok() == Some(record.exported)))
+            Ok(record.filter(|record| {
+                nfsd.is_running() && identity(&exported).ok() == Some(record.exported)
+            }))
         };
         let record = match self.on_server(is_sound).await? {
             Some(record) => record,
@@ -140,51 +207,85 @@ impl Task<'_> {
         &self,
         work: impl FnOnce(Nfsd, &Path) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let (key, directory) =
-            (format!("the NFS server of {}", self.name), self.context.servers().directory(self.name));
-        blocking_within(&key, FILE_SYSTEM_TIMEOUT, move || work(Nfsd::new(&directory), &directory)).await?
+        let (key, directory) = (
+            format!("the NFS server of {}", self.name),
+            self.context.servers().directory(self.name),
+        );
+        blocking_within(&key, FILE_SYSTEM_TIMEOUT, move || {
+            work(Nfsd::new(&directory), &directory)
+        })
+        .await?
     }
 
     async fn stop(&self) -> io::Result<()> {
         if !self.context.servers().directory(self.name).exists() {
             return Ok(());
         }
-        self.on_server(|nfsd, directory| nfsd.stop().and_then(|()| Volatile.remove(directory))).await
+        self.on_server(|nfsd, directory| nfsd.stop().and_then(|()| Volatile.remove(directory)))
+            .await
     }
 
     async fn start(&self, volume: &PersistentVolume, path: PathBuf) -> Result<Record, BoxError> {
         let Context { provision, .. } = self.context;
         // Create the directory first, so that a move either sees the server or makes `ensure` fail.
         Volatile.create_directory(&self.context.servers().directory(self.name), 0o700)?;
-        provision.ensure_for_use(&self.context.client, &self.context.directories(), volume).await?;
+        provision
+            .ensure_for_use(&self.context.client, &self.context.directories(), volume)
+            .await?;
         let runtime = &self.context.runtime;
         let (network, ip) = runtime.add_service_network().await?;
         let address = SocketAddr::new(ip, rand::random_range(PORTS));
         let (namespace, name) = (runtime.service_namespace(&network), network.clone());
         let has_own_file_system = image_mode(volume).is_some();
         let start = move |nfsd: Nfsd, _: &Path| {
-            nfsd.start(&namespace, &name, address.port(), &Export { path: &path, has_own_file_system })?;
+            nfsd.start(
+                &namespace,
+                &name,
+                address.port(),
+                &Export {
+                    path: &path,
+                    has_own_file_system,
+                },
+            )?;
             identity(&path)
         };
         let started = async {
-            let gateway = client_address(&runtime.pod_subnets(), ip.is_ipv6()).ok_or("the node has no pod CIDR")?;
+            let gateway = client_address(&runtime.pod_subnets(), ip.is_ipv6())
+                .ok_or("the node has no pod CIDR")?;
             link::separate(ip, gateway).await?;
             Ok::<_, BoxError>(self.on_server(start).await?)
         };
         match started.await {
-            Ok(exported) => Ok(Record { server: Server { address, nodes: BTreeSet::new() }, network, exported }),
+            Ok(exported) => Ok(Record {
+                server: Server {
+                    address,
+                    nodes: BTreeSet::new(),
+                },
+                network,
+                exported,
+            }),
             // No client has heard of this address.
-            Err(error) => runtime.remove_service_network(&network).await.map_err(BoxError::from).and(Err(error)),
+            Err(error) => runtime
+                .remove_service_network(&network)
+                .await
+                .map_err(BoxError::from)
+                .and(Err(error)),
         }
     }
 
     async fn admit(&self, mut record: Record, clients: &BTreeSet<String>) -> Result<(), BoxError> {
         let is_ipv6 = record.server.address.is_ipv6();
-        let address =
-            |name: &String| Some((name.clone(), client_address(&pod_subnets(&*self.nodes.get("", name)?), is_ipv6)?));
-        let (nodes, addresses): (BTreeSet<_>, BTreeSet<_>) = clients.iter().filter_map(address).unzip();
+        let address = |name: &String| {
+            Some((
+                name.clone(),
+                client_address(&pod_subnets(&*self.nodes.get("", name)?), is_ipv6)?,
+            ))
+        };
+        let (nodes, addresses): (BTreeSet<_>, BTreeSet<_>) =
+            clients.iter().filter_map(address).unzip();
         let namespace = self.context.runtime.service_namespace(&record.network);
-        self.on_server(move |_, _| nfsd::admit(&namespace, &addresses)).await?;
+        self.on_server(move |_, _| nfsd::admit(&namespace, &addresses))
+            .await?;
         record.server.nodes = nodes;
         let servers = self.context.servers();
         if servers.record(self.name).as_ref() != Some(&record) {

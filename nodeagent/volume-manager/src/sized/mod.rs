@@ -1,6 +1,8 @@
-//! The agent's part in volumes of the class `sized` and their snapshots. [`keelson_volumes::storage::sized`] describes the protocol.
+//! The agent's part in volumes of the class `sized` and their snapshots.
+//! [`keelson_volumes::storage::sized`] describes the protocol.
 //!
-//! Empty images are created, mounted and removed [like directories](nodeagent_resources::volumes::provision). All other work is a [`Job`].
+//! Empty images are created, mounted and removed [like
+//! directories](nodeagent_resources::volumes::provision). All other work is a [`Job`].
 
 mod plan;
 mod room;
@@ -26,48 +28,69 @@ use plan::{Findings, Job};
 pub use shared::Shared;
 use tokio::time::{Instant, sleep};
 
-/// How often the disk is checked for a file system that has shut down, and failed jobs for the end of their back-off.
+/// How often the disk is checked for a file system that has shut down, and failed jobs for the end
+/// of their back-off.
 const POLL: Duration = Duration::from_secs(5);
-/// The back-off of a failed job. A failing snapshot may pause pods each time, so attempts must become rare.
+/// The back-off of a failed job. A failing snapshot may pause pods each time, so attempts must
+/// become rare.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(300));
-/// The wait after a job, so that its writes reach the caches. Running the job again would do no harm.
+/// The wait after a job, so that its writes reach the caches. Running the job again would do no
+/// harm.
 const CACHE_LAG: Duration = Duration::from_millis(200);
 
 /// Maintains the node's sized volumes and reports its space, until the shutdown.
 pub async fn run(shared: Arc<Shared>) {
     if shared.volumes.synced().await {
-        tokio::join!(supervised!("sized-volumes", run_jobs(&shared)), supervised!("sized-room", room::watch(&shared)));
+        tokio::join!(
+            supervised!("sized-volumes", run_jobs(&shared)),
+            supervised!("sized-room", room::watch(&shared))
+        );
     }
 }
 
-/// Runs the jobs that the objects and the disk call for, one at a time for each volume and snapshot.
+/// Runs the jobs that the objects and the disk call for, one at a time for each volume and
+/// snapshot.
 async fn run_jobs(shared: &Shared) {
     let (mut volume_changes, mut content_changes) = (shared.volumes.subscribe(), None);
     let (mut running, mut busy) = (FuturesUnordered::new(), HashSet::new());
-    // For each job that has failed, this has the number of its failures and the time of its next attempt.
+    // For each job that has failed, this has the number of its failures and the time of its next
+    // attempt.
     let mut failed: HashMap<Job, (u32, Instant)> = HashMap::new();
     let mut expects_pool = has_snapshots(shared).await;
     loop {
-        expects_pool |= shared.own_volumes().iter().any(|volume| image_mode(volume).is_some());
+        expects_pool |= shared
+            .own_volumes()
+            .iter()
+            .any(|volume| image_mode(volume).is_some());
         let findings = inspect(shared, expects_pool).await;
         if findings.is_some() && content_changes.is_none() {
-            let (context, own) =
-                (&shared.context, InformerOptions::default().labels(format!("{NODE}={}", shared.context.node.name)));
+            let (context, own) = (
+                &shared.context,
+                InformerOptions::default().labels(format!("{NODE}={}", shared.context.node.name)),
+            );
             content_changes = Some(
                 shared
                     .contents
-                    .get_or_init(|| Informer::start(&context.client, own, &context.process.shutdown))
+                    .get_or_init(|| {
+                        Informer::start(&context.client, own, &context.process.shutdown)
+                    })
                     .subscribe(),
             );
         }
         expects_pool = findings.is_some();
         let findings = findings.unwrap_or_default();
         let (baselines, snapshots) = (findings.baselines.clone(), findings.snapshots.clone());
-        let at_rest = Findings { baselines, snapshots, ..Findings::default() };
+        let at_rest = Findings {
+            baselines,
+            snapshots,
+            ..Findings::default()
+        };
         let jobs = plan::jobs(&shared.own_volumes(), &shared.own_contents(), findings);
         failed.retain(|job, _| jobs.contains(job));
         for job in jobs {
-            let is_due = failed.get(&job).is_none_or(|(_, next)| *next <= Instant::now());
+            let is_due = failed
+                .get(&job)
+                .is_none_or(|(_, next)| *next <= Instant::now());
             if is_due && !job.subjects().iter().any(|subject| busy.contains(subject)) {
                 busy.extend(job.subjects());
                 running.push(async move {
@@ -94,10 +117,19 @@ async fn run_jobs(shared: &Shared) {
     }
 }
 
-/// Returns true if the cluster has snapshots on this node, whose disk may have been replaced. The kind need not exist.
+/// Returns true if the cluster has snapshots on this node, whose disk may have been replaced. The
+/// kind need not exist.
 async fn has_snapshots(shared: &Shared) -> bool {
     let own = ListOptions::labels(format!("{NODE}={}", shared.context.node.name));
-    let listed = tokio::time::timeout(POLL, shared.context.client.all::<VolumeSnapshotContent>().list(&own)).await;
+    let listed = tokio::time::timeout(
+        POLL,
+        shared
+            .context
+            .client
+            .all::<VolumeSnapshotContent>()
+            .list(&own),
+    )
+    .await;
     listed.is_ok_and(|listed| listed.is_ok_and(|list| !list.items.is_empty()))
 }
 
@@ -108,16 +140,26 @@ async fn until_finding(shared: &Shared, at_rest: &Findings) {
     }
 }
 
-/// Refreshes the images' mtimes, and finds the work on the disk. Returns `None` on a node that has no pool, and is not expected to have one.
+/// Refreshes the images' mtimes, and finds the work on the disk. Returns `None` on a node that has
+/// no pool, and is not expected to have one.
 async fn inspect(shared: &Shared, expects_pool: bool) -> Option<Findings> {
     let (images, mtimes) = (shared.context.images(), shared.mtimes.clone());
     let inspect = move || {
         mtimes.lock().refresh(&images);
         // What cannot be read here is reported when a volume is mounted.
-        let [shut_down, converted, baselines, snapshots] =
-            [images.shut_down(), images.converted(), images.baselines(), images.snapshots()]
-                .map(Result::unwrap_or_default);
-        let findings = Findings { shut_down, converted, baselines, snapshots: Some(snapshots.into_iter().collect()) };
+        let [shut_down, converted, baselines, snapshots] = [
+            images.shut_down(),
+            images.converted(),
+            images.baselines(),
+            images.snapshots(),
+        ]
+        .map(Result::unwrap_or_default);
+        let findings = Findings {
+            shut_down,
+            converted,
+            baselines,
+            snapshots: Some(snapshots.into_iter().collect()),
+        };
         (expects_pool || !matches!(images.pool.root(), Ok(None))).then_some(findings)
     };
     blocking_within("the sized volumes", FILE_SYSTEM_TIMEOUT, inspect)
@@ -128,15 +170,25 @@ async fn inspect(shared: &Shared, expects_pool: bool) -> Option<Findings> {
 async fn execute(shared: &Shared, job: &Job) -> Result<(), BoxError> {
     match job.clone() {
         Job::Recover(name) => volumes::recover(shared, &name).await,
-        Job::Populate(name) => {
-            shared.warn_on_failure(&name, "ProvisioningFailed", volumes::populate(shared, &name).await)
-        }
-        Job::Grow(name, capacity) => {
-            shared.warn_on_failure(&name, "VolumeResizeFailed", volumes::grow(shared, &name, capacity).await)
-        }
+        Job::Populate(name) => shared.warn_on_failure(
+            &name,
+            "ProvisioningFailed",
+            volumes::populate(shared, &name).await,
+        ),
+        Job::Grow(name, capacity) => shared.warn_on_failure(
+            &name,
+            "VolumeResizeFailed",
+            volumes::grow(shared, &name, capacity).await,
+        ),
         Job::Operate(name) => volumes::operate(shared, &name).await,
         Job::DropConversion(name) => volumes::drop_conversion(shared, &name).await,
-        Job::DropBaseline(name) => shared.on_disk(&name, |images, name| images.discard(Scratch::Baseline(name))).await,
+        Job::DropBaseline(name) => {
+            shared
+                .on_disk(&name, |images, name| {
+                    images.discard(Scratch::Baseline(name))
+                })
+                .await
+        }
         Job::Snapshot(names) => snapshots::provide(shared, &names).await,
         Job::CheckSnapshot(name) => snapshots::check(shared, &name).await,
         Job::DeleteSnapshot(name) => snapshots::delete(shared, &name).await,

@@ -14,7 +14,8 @@ use nodeagent_resources::volumes::provision;
 
 use crate::directories::is_wanted;
 
-/// A job on the node's disk, with the name of its volume or the names of its VolumeSnapshotContents.
+/// A job on the node's disk, with the name of its volume or the names of its
+/// VolumeSnapshotContents.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Job {
     /// Mounts a volume again whose file system has shut down.
@@ -67,12 +68,26 @@ pub fn jobs(
 ) -> Vec<Job> {
     let mut jobs = Vec::from_iter(findings.shut_down.into_iter().map(Job::Recover));
     let has_standby = |name: &String| {
-        volumes.iter().any(|volume| volume.metadata.name.as_ref() == Some(name) && state_of(volume).pair.is_some())
+        volumes.iter().any(|volume| {
+            volume.metadata.name.as_ref() == Some(name) && state_of(volume).pair.is_some()
+        })
     };
-    jobs.extend(findings.baselines.into_iter().filter(|name| !has_standby(name)).map(Job::DropBaseline));
-    jobs.extend(volumes.iter().filter_map(|volume| of_volume(volume, &findings.converted)));
     jobs.extend(
-        contents.iter().filter_map(|content| of_content(content, contents, volumes, findings.snapshots.as_ref())),
+        findings
+            .baselines
+            .into_iter()
+            .filter(|name| !has_standby(name))
+            .map(Job::DropBaseline),
+    );
+    jobs.extend(
+        volumes
+            .iter()
+            .filter_map(|volume| of_volume(volume, &findings.converted)),
+    );
+    jobs.extend(
+        contents.iter().filter_map(|content| {
+            of_content(content, contents, volumes, findings.snapshots.as_ref())
+        }),
     );
     jobs
 }
@@ -83,7 +98,9 @@ pub fn of_volume(volume: &PersistentVolume, converted: &[String]) -> Option<Job>
         return state.outcome().is_none().then_some(Job::Operate(name));
     }
     if image_mode(volume).is_none() {
-        return converted.contains(&name).then_some(Job::DropConversion(name));
+        return converted
+            .contains(&name)
+            .then_some(Job::DropConversion(name));
     }
     if !is_wanted(volume) {
         return None;
@@ -92,32 +109,57 @@ pub fn of_volume(volume: &PersistentVolume, converted: &[String]) -> Option<Job>
         return state.source.map(|_| Job::Populate(name));
     }
     state_of(volume).may_begin(Activity::Grow).ok()?;
-    state.grow_to.filter(|wanted| state.report.grown < Some(*wanted)).map(|wanted| Job::Grow(name, wanted))
+    state
+        .grow_to
+        .filter(|wanted| state.report.grown < Some(*wanted))
+        .map(|wanted| Job::Grow(name, wanted))
 }
 
-/// Returns true while a clone, or a snapshot that somebody has asked for, is yet to be made of this volume. A rollback waits for that.
-pub fn is_to_be_copied(name: &str, volumes: &[Arc<PersistentVolume>], contents: &[Arc<VolumeSnapshotContent>]) -> bool {
+/// Returns true while a clone, or a snapshot that somebody has asked for, is yet to be made of this
+/// volume. A rollback waits for that.
+pub fn is_to_be_copied(
+    name: &str,
+    volumes: &[Arc<PersistentVolume>],
+    contents: &[Arc<VolumeSnapshotContent>],
+) -> bool {
     let is_clone = |it: &Arc<PersistentVolume>| {
         is_wanted(it) && state_of(it).image.source == Some(Source::Volume(name.to_owned()))
     };
     let is_pending = |it: &Arc<VolumeSnapshotContent>| {
-        let is_scheduled = it.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(SCHEDULED));
+        let is_scheduled = it
+            .metadata
+            .labels
+            .as_ref()
+            .is_some_and(|labels| labels.contains_key(SCHEDULED));
         it.spec.source.volume_handle.as_deref() == Some(name) && !was_taken(it) && !is_scheduled
     };
     volumes.iter().any(is_clone) || contents.iter().any(is_pending)
 }
 
-/// Returns the ID of the data that goes with a deleted content. An administrator may have given several contents one handle.
-pub fn data_to_retire<'a>(deleted: &'a VolumeSnapshotContent, all: &[Arc<VolumeSnapshotContent>]) -> Option<&'a str> {
-    let is_shared = all.iter().any(|other| other.id() == deleted.id() && other.metadata.deletion_timestamp.is_none());
-    deleted.id().filter(|_| deleted.spec.deletion_policy == "Delete" && !is_shared)
+/// Returns the ID of the data that goes with a deleted content. An administrator may have given
+/// several contents one handle.
+pub fn data_to_retire<'a>(
+    deleted: &'a VolumeSnapshotContent,
+    all: &[Arc<VolumeSnapshotContent>],
+) -> Option<&'a str> {
+    let is_shared = all
+        .iter()
+        .any(|other| other.id() == deleted.id() && other.metadata.deletion_timestamp.is_none());
+    deleted
+        .id()
+        .filter(|_| deleted.spec.deletion_policy == "Delete" && !is_shared)
 }
 
 /// Returns the snapshot from which a volume is yet to be created, or to which it is rolled back.
 fn needed_snapshot(volume: &PersistentVolume) -> Option<String> {
     let state = state_of(volume).image;
-    match (state.source, state.operation.map(|operation| operation.action)) {
-        (Some(Source::Snapshot(snapshot)), _) | (_, Some(Action::RollBack { snapshot })) if is_wanted(volume) => {
+    match (
+        state.source,
+        state.operation.map(|operation| operation.action),
+    ) {
+        (Some(Source::Snapshot(snapshot)), _) | (_, Some(Action::RollBack { snapshot }))
+            if is_wanted(volume) =>
+        {
             Some(snapshot)
         }
         _ => None,
@@ -137,20 +179,37 @@ fn of_content(
 ) -> Option<Job> {
     let (metadata, name) = (&content.metadata, content.metadata.name.clone()?);
     if metadata.deletion_timestamp.is_some() {
-        let is_needed = volumes.iter().filter_map(|volume| needed_snapshot(volume)).any(|id| content.id() == Some(&id));
-        return (!is_needed && metadata.finalizers.iter().flatten().any(|it| it == FINALIZER))
-            .then_some(Job::DeleteSnapshot(name));
+        let is_needed = volumes
+            .iter()
+            .filter_map(|volume| needed_snapshot(volume))
+            .any(|id| content.id() == Some(&id));
+        return (!is_needed
+            && metadata
+                .finalizers
+                .iter()
+                .flatten()
+                .any(|it| it == FINALIZER))
+        .then_some(Job::DeleteSnapshot(name));
     }
     if was_taken(content) {
         return (content.status.ready_to_use != Some(on_disk?.contains(content.id()?)))
             .then_some(Job::CheckSnapshot(name));
     }
-    let others = annotation(metadata, TOGETHER).into_iter().flat_map(|list| list.split(','));
-    let mut names = Vec::from_iter(others.take(MAX_TOGETHER).map(|other| other.trim().to_owned()).chain([name]));
+    let others = annotation(metadata, TOGETHER)
+        .into_iter()
+        .flat_map(|list| list.split(','));
+    let mut names = Vec::from_iter(
+        others
+            .take(MAX_TOGETHER)
+            .map(|other| other.trim().to_owned())
+            .chain([name]),
+    );
     names.sort();
     names.dedup();
     let exists = |name: &String| {
-        all.iter().any(|it| it.metadata.name.as_ref() == Some(name) && it.metadata.deletion_timestamp.is_none())
+        all.iter().any(|it| {
+            it.metadata.name.as_ref() == Some(name) && it.metadata.deletion_timestamp.is_none()
+        })
     };
     names.iter().all(exists).then_some(Job::Snapshot(names))
 }
@@ -169,21 +228,42 @@ mod tests {
 
     #[test]
     fn a_volume_gets_the_job_that_its_annotations_ask_for() {
-        let (name, rollback) = (|| "v".to_owned(), json!({"id": "1", "action": {"rollBack": {"snapshot": "s"}}}));
+        let (name, rollback) = (
+            || "v".to_owned(),
+            json!({"id": "1", "action": {"rollBack": {"snapshot": "s"}}}),
+        );
         for (mut annotations, expected) in [
             (json!({GROW_TO: "9"}), Some(Job::Grow(name(), 9))),
             (json!({GROW_TO: "9", REPORT: {"grown": 9}}), None),
-            (json!({GROW_TO: "9", moves::MOVE: {"id": "1", "to": "b"}}), None),
-            (json!({CREATE: "true", SOURCE: {"snapshot": "s"}}), Some(Job::Populate(name()))),
+            (
+                json!({GROW_TO: "9", moves::MOVE: {"id": "1", "to": "b"}}),
+                None,
+            ),
+            (
+                json!({CREATE: "true", SOURCE: {"snapshot": "s"}}),
+                Some(Job::Populate(name())),
+            ),
             (json!({CREATE: "false", SOURCE: {"snapshot": "s"}}), None),
-            (json!({OPERATION: rollback, REPORT: {"outcome": {"id": "0"}}}), Some(Job::Operate(name()))),
-            (json!({OPERATION: rollback, REPORT: {"outcome": {"id": "1"}}}), None),
+            (
+                json!({OPERATION: rollback, REPORT: {"outcome": {"id": "0"}}}),
+                Some(Job::Operate(name())),
+            ),
+            (
+                json!({OPERATION: rollback, REPORT: {"outcome": {"id": "1"}}}),
+                None,
+            ),
         ] {
             annotations[PROVISIONED_BY] = PROVISIONER.into();
             let mut volume = annotation_patch(None, annotations);
-            (volume["metadata"]["name"], volume["spec"]) =
-                ("v".into(), json!({"local": {"path": "/v", "fsType": "xfs"}}));
-            assert_eq!(of_volume(&from_value(volume.clone()).unwrap(), &[name()]), expected, "{volume}");
+            (volume["metadata"]["name"], volume["spec"]) = (
+                "v".into(),
+                json!({"local": {"path": "/v", "fsType": "xfs"}}),
+            );
+            assert_eq!(
+                of_volume(&from_value(volume.clone()).unwrap(), &[name()]),
+                expected,
+                "{volume}"
+            );
         }
     }
 
@@ -194,37 +274,67 @@ mod tests {
             volume["metadata"]["name"] = name.into();
             from_value(volume).unwrap()
         };
-        let pair = Pair { id: "p".into(), node: "b".into(), members: vec!["paired".into()] };
-        let volumes = [volume("paired", json!({PAIR: pair})), volume("alone", json!({}))];
-        let findings =
-            Findings { baselines: ["paired", "alone", "gone"].map(String::from).into(), ..Findings::default() };
-        assert_eq!(jobs(&volumes, &[], findings), ["alone", "gone"].map(|name| Job::DropBaseline(name.into())));
+        let pair = Pair {
+            id: "p".into(),
+            node: "b".into(),
+            members: vec!["paired".into()],
+        };
+        let volumes = [
+            volume("paired", json!({PAIR: pair})),
+            volume("alone", json!({})),
+        ];
+        let findings = Findings {
+            baselines: ["paired", "alone", "gone"].map(String::from).into(),
+            ..Findings::default()
+        };
+        assert_eq!(
+            jobs(&volumes, &[], findings),
+            ["alone", "gone"].map(|name| Job::DropBaseline(name.into()))
+        );
     }
 
     #[test]
     fn data_stays_while_another_content_names_it() {
-        let deleted = from_value(json!({"metadata": {"name": "a"}, "spec": {"deletionPolicy": "Delete"}})).unwrap();
+        let deleted =
+            from_value(json!({"metadata": {"name": "a"}, "spec": {"deletionPolicy": "Delete"}}))
+                .unwrap();
         let other = from_value(json!({"spec": {"source": {"snapshotHandle": "node/a"}}})).unwrap();
-        assert_eq!([data_to_retire(&deleted, &[]), data_to_retire(&deleted, &[other])], [Some("a"), None]);
+        assert_eq!(
+            [
+                data_to_retire(&deleted, &[]),
+                data_to_retire(&deleted, &[other])
+            ],
+            [Some("a"), None]
+        );
     }
 
     #[test]
     fn a_snapshot_is_ready_while_its_data_is_there_and_is_never_taken_again() {
         for (is_ready, is_there) in [(true, true), (true, false), (false, true), (false, false)] {
-            let content =
-                json!({"metadata": {"name": "a"}, "status": {"snapshotHandle": "node/a", "readyToUse": is_ready}});
-            let findings =
-                Findings { snapshots: Some(HashSet::from_iter(is_there.then(|| "a".into()))), ..Findings::default() };
-            let expected = Vec::from_iter((is_ready != is_there).then(|| Job::CheckSnapshot("a".into())));
-            assert_eq!(jobs(&[], &[from_value(content).unwrap()], findings), expected);
+            let content = json!({"metadata": {"name": "a"}, "status": {"snapshotHandle": "node/a", "readyToUse": is_ready}});
+            let findings = Findings {
+                snapshots: Some(HashSet::from_iter(is_there.then(|| "a".into()))),
+                ..Findings::default()
+            };
+            let expected =
+                Vec::from_iter((is_ready != is_there).then(|| Job::CheckSnapshot("a".into())));
+            assert_eq!(
+                jobs(&[], &[from_value(content).unwrap()], findings),
+                expected
+            );
         }
     }
 
     #[test]
     fn a_group_is_taken_only_when_all_of_it_exists() {
-        let both = ["b", "a"]
-            .map(|name| from_value(json!({"metadata": {"name": name, "annotations": {TOGETHER: "b,a"}}})).unwrap());
+        let both = ["b", "a"].map(|name| {
+            from_value(json!({"metadata": {"name": name, "annotations": {TOGETHER: "b,a"}}}))
+                .unwrap()
+        });
         assert_eq!(jobs(&[], &both[..1], Findings::default()), []);
-        assert_eq!(jobs(&[], &both, Findings::default())[0], Job::Snapshot(vec!["a".into(), "b".into()]));
+        assert_eq!(
+            jobs(&[], &both, Findings::default())[0],
+            Job::Snapshot(vec!["a".into(), "b".into()])
+        );
     }
 }

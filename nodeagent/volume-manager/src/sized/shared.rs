@@ -22,7 +22,8 @@ pub struct Shared {
     pub nodes: Informer<Node>,
     /// The volumes of this node.
     pub volumes: Informer<PersistentVolume>,
-    /// The snapshots of this node. They are watched from the time that it has a pool, or is found to have lost one.
+    /// The snapshots of this node. They are watched from the time that it has a pool, or is found
+    /// to have lost one.
     pub contents: OnceLock<Informer<VolumeSnapshotContent>>,
     pub thresholds: Thresholds,
     pub mtimes: Arc<Mutex<Mtimes>>,
@@ -31,26 +32,51 @@ pub struct Shared {
 impl Shared {
     pub fn own_volumes(&self) -> Vec<Arc<PersistentVolume>> {
         let directories = self.context.directories();
-        self.volumes.store().values().filter(|volume| directories.keeps(volume)).cloned().collect()
+        self.volumes
+            .store()
+            .values()
+            .filter(|volume| directories.keeps(volume))
+            .cloned()
+            .collect()
     }
 
     pub fn own_contents(&self) -> Vec<Arc<VolumeSnapshotContent>> {
-        let Some(contents) = self.contents.get() else { return Vec::new() };
-        contents.store().values().filter(|content| content.spec.driver == PROVISIONER).cloned().collect()
+        let Some(contents) = self.contents.get() else {
+            return Vec::new();
+        };
+        contents
+            .store()
+            .values()
+            .filter(|content| content.spec.driver == PROVISIONER)
+            .cloned()
+            .collect()
     }
 
-    /// Reads a volume of this node from the API server, because the cache may still show a request that has been carried out.
+    /// Reads a volume of this node from the API server, because the cache may still show a request
+    /// that has been carried out.
     pub async fn fetch(&self, name: &str) -> Result<PersistentVolume, BoxError> {
         let elsewhere = || format!("the volume {name} is not on this node");
         self.volumes.get("", name).ok_or_else(elsewhere)?;
-        let volume = self.context.client.all::<PersistentVolume>().get(name).await?;
-        if self.context.directories().keeps(&volume) { Ok(volume) } else { Err(elsewhere().into()) }
+        let volume = self
+            .context
+            .client
+            .all::<PersistentVolume>()
+            .get(name)
+            .await?;
+        if self.context.directories().keeps(&volume) {
+            Ok(volume)
+        } else {
+            Err(elsewhere().into())
+        }
     }
 
     /// Reads a volume, and makes sure that it is mounted.
     pub async fn provide(&self, name: &str) -> Result<PersistentVolume, BoxError> {
         let (context, volume) = (&self.context, self.fetch(name).await?);
-        context.provision.ensure(&context.client, &context.directories(), &volume).await?;
+        context
+            .provision
+            .ensure(&context.client, &context.directories(), &volume)
+            .await?;
         Ok(volume)
     }
 
@@ -72,7 +98,9 @@ impl Shared {
         outcome: Result<(), BoxError>,
     ) -> Result<(), BoxError> {
         if let (Err(error), Some(volume)) = (&outcome, self.volumes.get("", name)) {
-            self.context.recorder.warning(&subject(&volume), reason, error.to_string());
+            self.context
+                .recorder
+                .warning(&subject(&volume), reason, error.to_string());
         }
         outcome
     }

@@ -1,5 +1,6 @@
-//! Reports at once when this node has lost its copy of a volume that has a standby, so that the standby can take over. The
-//! report also names the container images that the standby needs for that.
+//! Reports at once when this node has lost its copy of a volume that has a standby, so that the
+//! standby can take over. The report also names the container images that the standby needs for
+//! that.
 
 use std::io;
 use std::sync::Arc;
@@ -28,7 +29,14 @@ fn is_watched(volume: &PersistentVolume) -> bool {
 pub async fn run(mover: &Mover) {
     let mut changes = mover.volumes.subscribe_to(is_watched);
     loop {
-        let watched = Vec::from_iter(mover.volumes.store().values().filter(|it| is_watched(it)).cloned());
+        let watched = Vec::from_iter(
+            mover
+                .volumes
+                .store()
+                .values()
+                .filter(|it| is_watched(it))
+                .cloned(),
+        );
         for volume in &watched {
             if let Err(error) = report(mover, volume).await {
                 tracing::debug!(volume = volume.metadata.name, %error, "cannot report on a volume, trying again");
@@ -43,12 +51,30 @@ pub async fn run(mover: &Mover) {
 
 async fn report(mover: &Mover, object: &Arc<PersistentVolume>) -> Result<(), BoxError> {
     let (volume, images) = (state_of(object), mover.context.images());
-    let (what, directories, own) = (format!("the image of {}", volume.name), mover.directories.clone(), object.clone());
-    let found = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || find_fault(&images, &directories, &own)).await??;
-    let is_damaged = mover.context.provision.standbys.damaged.lock().contains(&volume.name);
+    let (what, directories, own) = (
+        format!("the image of {}", volume.name),
+        mover.directories.clone(),
+        object.clone(),
+    );
+    let found = blocking_within(&what, FILE_SYSTEM_TIMEOUT, move || {
+        find_fault(&images, &directories, &own)
+    })
+    .await??;
+    let is_damaged = mover
+        .context
+        .provision
+        .standbys
+        .damaged
+        .lock()
+        .contains(&volume.name);
     let found = found.or(is_damaged.then_some(Fault::DiskFailed));
-    let fault = found.filter(|_| volume.pair.is_some()).map(|fault| (fault, volume.generation()));
-    let mut report = Report { fault, ..volume.image.report.clone() };
+    let fault = found
+        .filter(|_| volume.pair.is_some())
+        .map(|fault| (fault, volume.generation()));
+    let mut report = Report {
+        fault,
+        ..volume.image.report.clone()
+    };
     // The images stay while the volume has no pod.
     let images = container_images::of_pods(&mover.pods, object);
     if !images.is_empty() {
@@ -61,8 +87,13 @@ async fn report(mover: &Mover, object: &Arc<PersistentVolume>) -> Result<(), Box
     Ok(())
 }
 
-/// Returns the fault of this node's copy, if it has one. A disk that hangs is no fault, since it may only be slow.
-fn find_fault(images: &Images, directories: &Directories, volume: &PersistentVolume) -> io::Result<Option<Fault>> {
+/// Returns the fault of this node's copy, if it has one. A disk that hangs is no fault, since it
+/// may only be slow.
+fn find_fault(
+    images: &Images,
+    directories: &Directories,
+    volume: &PersistentVolume,
+) -> io::Result<Option<Fault>> {
     if images.pool.has_failed() {
         return Ok(Some(Fault::DiskFailed));
     }

@@ -1,5 +1,5 @@
-//! Decides on failovers beside the loop of the reports. A verdict reads the copies first, and the time that another group waited for
-//! that would count towards its loss.
+//! Decides on failovers beside the loop of the reports. A verdict reads the copies first, and the
+//! time that another group waited for that would count towards its loss.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -16,26 +16,36 @@ use nodeagent_volumes::standby::Copies;
 
 type Outcome = OnceLock<Result<Verdict, String>>;
 
-/// The decision on each group's last failover, by the name of the leader and with the failover's generation.
+/// The decision on each group's last failover, by the name of the leader and with the failover's
+/// generation.
 #[derive(Default)]
 pub struct Verdicts(HashMap<String, (u64, Arc<Outcome>)>);
 
 impl Verdicts {
-    /// Returns the verdict that the volume awaits, once that is ready. The first call begins the work, and so does the one after an
-    /// error.
+    /// Returns the verdict that the volume awaits, once that is ready. The first call begins the
+    /// work, and so does the one after an error.
     pub fn poll(
         &mut self,
         context: &Context,
         volumes: &Informer<PersistentVolume>,
         volume: &Volume,
     ) -> Result<Option<Verdict>, String> {
-        let Some(failover) = replica::awaited(volume).cloned() else { return Ok(None) };
+        let Some(failover) = replica::awaited(volume).cloned() else {
+            return Ok(None);
+        };
         let (group, mut proofs) = (group_of(volumes, &volume.name), Vec::new());
-        for incoming in group.iter().map(|member| context.provision.standbys.session(&member.name)) {
+        for incoming in group
+            .iter()
+            .map(|member| context.provision.standbys.session(&member.name))
+        {
             incoming.over.cancel();
             proofs.push(incoming.proof);
         }
-        if let Some((_, outcome)) = self.0.get(&volume.name).filter(|(begun, _)| *begun == failover.generation) {
+        if let Some((_, outcome)) = self
+            .0
+            .get(&volume.name)
+            .filter(|(begun, _)| *begun == failover.generation)
+        {
             let outcome = outcome.get().cloned().transpose();
             if outcome.is_err() {
                 self.0.remove(&volume.name);
@@ -43,11 +53,17 @@ impl Verdicts {
             return outcome;
         }
         let outcome = Arc::<Outcome>::default();
-        self.0.insert(volume.name.clone(), (failover.generation, outcome.clone()));
+        self.0
+            .insert(volume.name.clone(), (failover.generation, outcome.clone()));
         let (images, provision, now) = (context.images(), context.provision.clone(), boot_time());
         keelson_process::spawn(async move {
-            let decided = blocking(move || Copies(&images).decide(&failover, &group, &proofs, now)).await.flatten();
-            if outcome.get_or_init(|| decided.map_err(|error| error.to_string())).is_ok() {
+            let decided = blocking(move || Copies(&images).decide(&failover, &group, &proofs, now))
+                .await
+                .flatten();
+            if outcome
+                .get_or_init(|| decided.map_err(|error| error.to_string()))
+                .is_ok()
+            {
                 provision.standbys.changed.notify_one();
             }
         });

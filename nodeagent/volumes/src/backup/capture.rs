@@ -1,7 +1,8 @@
-//! Sets aside what has changed in a volume while its pods are paused, so that they do not wait for hashing or for the network.
+//! Sets aside what has changed in a volume while its pods are paused, so that they do not wait for
+//! hashing or for the network.
 //!
-//! The list of all entries and the changed files go into two files without a name, of which a crash leaves nothing. On XFS and btrfs
-//! the kernel shares their blocks instead of copying them.
+//! The list of all entries and the changed files go into two files without a name, of which a crash
+//! leaves nothing. On XFS and btrfs the kernel shares their blocks instead of copying them.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
@@ -21,7 +22,8 @@ use crate::walk::{Found, Walk, unreadable};
 
 /// The deadline and the free space are checked after this many bytes.
 const PIECE_BYTES: u64 = 8 << 20;
-/// The alignment of files in the data, because the kernel shares blocks only at offsets that are multiples of the block size.
+/// The alignment of files in the data, because the kernel shares blocks only at offsets that are
+/// multiples of the block size.
 const ALIGNMENT: u64 = 4096;
 
 #[derive(prost::Message)]
@@ -48,18 +50,20 @@ pub struct Capture {
     has_met_lease: bool,
 }
 
-/// Returns the bytes that a capture leaves free: 16 % of the disk, because by default kept volumes are erased below 15 % and pods
-/// are evicted below 10 %. On a disk that is fuller already, a capture may still take a little.
+/// Returns the bytes that a capture leaves free: 16 % of the disk, because by default kept volumes
+/// are erased below 15 % and pods are evicted below 10 %. On a disk that is fuller already, a
+/// capture may still take a little.
 fn reserve(Disk { size, free }: Disk) -> u64 {
     (size / 100 * 16).min(free - (free / 20).min(256 << 20))
 }
 
 impl Capture {
-    /// Lists all entries, and copies the files that have changed since the pass `earlier`. The pods have been paused since
-    /// `paused`.
+    /// Lists all entries, and copies the files that have changed since the pass `earlier`. The pods
+    /// have been paused since `paused`.
     ///
-    /// Fails with `WouldBlock` if a changed file has a lease, such as an NFS delegation. The holders have then been asked to give
-    /// up their leases, which they can do only after the pause.
+    /// Fails with `WouldBlock` if a changed file has a lease, such as an NFS delegation. The
+    /// holders have then been asked to give up their leases, which they can do only after the
+    /// pause.
     pub fn take(
         folder: &Path,
         walk: Walk,
@@ -67,7 +71,10 @@ impl Capture {
         paused: Timestamp,
         deadline: Instant,
     ) -> io::Result<Capture> {
-        let (list, data) = (BufWriter::new(tempfile::tempfile_in(folder)?), tempfile::tempfile_in(folder)?);
+        let (list, data) = (
+            BufWriter::new(tempfile::tempfile_in(folder)?),
+            tempfile::tempfile_in(folder)?,
+        );
         let reserve = reserve(Disk::of(&data)?);
         let mut capture = Capture {
             list,
@@ -82,9 +89,15 @@ impl Capture {
         };
         for found in walk {
             let line = match found {
-                Ok(found) if earlier.has(&found.entry) => Line { entry: found.entry, ..Line::default() },
+                Ok(found) if earlier.has(&found.entry) => Line {
+                    entry: found.entry,
+                    ..Line::default()
+                },
                 Ok(found) => capture.set_aside(found, paused)?,
-                Err(flaw) => Line { flaw: Some(flaw), ..Line::default() },
+                Err(flaw) => Line {
+                    flaw: Some(flaw),
+                    ..Line::default()
+                },
             };
             let encoded = line.encode_to_vec();
             capture.list.write_all(&encoded.len().to_ne_bytes())?;
@@ -93,27 +106,43 @@ impl Capture {
             capture.spend(encoded.len() as u64)?;
         }
         match capture.has_met_lease {
-            true => Err(io::Error::new(io::ErrorKind::WouldBlock, "its pods keep taking leases on new files")),
+            true => Err(io::Error::new(
+                io::ErrorKind::WouldBlock,
+                "its pods keep taking leases on new files",
+            )),
             false => Ok(capture),
         }
     }
 
-    fn set_aside(&mut self, Found { entry, handle, .. }: Found, paused: Timestamp) -> io::Result<Line> {
+    fn set_aside(
+        &mut self,
+        Found { entry, handle, .. }: Found,
+        paused: Timestamp,
+    ) -> io::Result<Line> {
         let offset = self.end;
         if handle.metadata().is_file() {
             match charge(&mut self.unallocated_bytes, &handle).and_then(|()| handle.reader()) {
                 Ok(file) => self.append(&file, entry.size)?,
                 Err(error) => {
                     self.has_met_lease |= error.kind() == io::ErrorKind::WouldBlock;
-                    return Ok(Line { flaw: Some(unreadable(entry.path(), &error)), ..Line::default() });
+                    return Ok(Line {
+                        flaw: Some(unreadable(entry.path(), &error)),
+                        ..Line::default()
+                    });
                 }
             }
         }
         let changed = Entry::read(&Handle::open(&handle.path())?, entry.path())?.changed();
         if changed != entry.changed() || (paused..Timestamp::now()).contains(&changed) {
-            return Err(io::Error::other("something other than its paused pods writes to it"));
+            return Err(io::Error::other(
+                "something other than its paused pods writes to it",
+            ));
         }
-        Ok(Line { entry, offset: Some(offset), flaw: None })
+        Ok(Line {
+            entry,
+            offset: Some(offset),
+            flaw: None,
+        })
     }
 
     fn append(&mut self, mut file: &File, size: u64) -> io::Result<()> {
@@ -123,7 +152,10 @@ impl Capture {
             file.seek(SeekFrom::Start(extent.start))?;
             self.data.seek(SeekFrom::Start(self.end + extent.start))?;
             for start in (extent.start..position).step_by(PIECE_BYTES as usize) {
-                let copied = io::copy(&mut file.take(PIECE_BYTES.min(position - start)), &mut self.data)?;
+                let copied = io::copy(
+                    &mut file.take(PIECE_BYTES.min(position - start)),
+                    &mut self.data,
+                )?;
                 self.spend(copied.max(ALIGNMENT))?;
             }
         }
@@ -136,7 +168,9 @@ impl Capture {
         if self.unchecked_bytes >= PIECE_BYTES {
             self.unchecked_bytes = 0;
             if Disk::of(&self.data)?.free < self.reserve {
-                return Err(io::Error::other("its node has no room for a second copy of the files that change"));
+                return Err(io::Error::other(
+                    "its node has no room for a second copy of the files that change",
+                ));
             }
         }
         require_before(self.deadline)
@@ -152,16 +186,29 @@ impl Capture {
             let mut length = [0; size_of::<usize>()];
             list.read_exact(&mut length)?;
             let mut encoded = Vec::new();
-            list.by_ref().take(usize::from_ne_bytes(length) as u64).read_to_end(&mut encoded)?;
+            list.by_ref()
+                .take(usize::from_ne_bytes(length) as u64)
+                .read_to_end(&mut encoded)?;
             Ok(Line::decode(&encoded[..])?)
         };
         Ok((0..self.lines).map(move |_| {
-            let Line { entry, offset, flaw } =
-                next_line().map_err(|error| format!("cannot read what was set aside: {error}"))?;
-            let content =
-                offset.map_or(Content::Unchanged, |start| Content::Range(data.clone(), start..start + entry.size));
+            let Line {
+                entry,
+                offset,
+                flaw,
+            } = next_line().map_err(|error| format!("cannot read what was set aside: {error}"))?;
+            let content = offset.map_or(Content::Unchanged, |start| {
+                Content::Range(data.clone(), start..start + entry.size)
+            });
             // A changed file may have dirty pages, through which it changes again unnoticed.
-            flaw.map_or(Ok(Item { entry, is_settled: offset.is_none(), content }), Err)
+            flaw.map_or(
+                Ok(Item {
+                    entry,
+                    is_settled: offset.is_none(),
+                    content,
+                }),
+                Err,
+            )
         }))
     }
 }
@@ -172,7 +219,13 @@ mod tests {
 
     #[test]
     fn a_capture_leaves_room_for_the_pods() {
-        let lent = |free: u64| (free << 30) - reserve(Disk { size: 100 << 30, free: free << 30 });
+        let lent = |free: u64| {
+            (free << 30)
+                - reserve(Disk {
+                    size: 100 << 30,
+                    free: free << 30,
+                })
+        };
         assert_eq!([60, 17, 12, 0].map(lent), [44 << 30, 1 << 30, 256 << 20, 0]);
     }
 }

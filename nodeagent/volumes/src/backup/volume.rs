@@ -39,7 +39,8 @@ impl log::Log for DamagedParent {
     }
 
     fn log(&self, record: &log::Record<'_>) {
-        self.0.fetch_or(self.enabled(record.metadata()), Ordering::Relaxed);
+        self.0
+            .fetch_or(self.enabled(record.metadata()), Ordering::Relaxed);
     }
 
     fn flush(&self) {}
@@ -49,7 +50,8 @@ impl log::Log for DamagedParent {
 enum Origin {
     /// Keelson has provisioned the volume, and this directory has the copy's record.
     Provisioned(PathBuf),
-    /// The directory is the user's, and gets no record. It is read through this handle, whatever becomes of its path.
+    /// The directory is the user's, and gets no record. It is read through this handle, whatever
+    /// becomes of its path.
     HandMade(Handle),
 }
 
@@ -62,7 +64,8 @@ pub struct Volume<'a> {
     origin: Origin,
     provenance: Provenance,
     backend: Arc<Backend>,
-    /// The snapshot of the last pass. Before the first pass, it is that of the last backup since this boot.
+    /// The snapshot of the last pass. Before the first pass, it is that of the last backup since
+    /// this boot.
     newest: Option<SnapshotFile>,
     /// True if the last pass has found no difference from its parent snapshot.
     is_as_before: bool,
@@ -73,30 +76,57 @@ pub struct Volume<'a> {
 /// Returns the snapshots of a repository, the newest last.
 fn readable_snapshots(backend: &Arc<Backend>, source: &Source) -> io::Result<Vec<SnapshotFile>> {
     let repository = backend.open(&source.key)?;
-    let read = |id| Some(SnapshotFile { id, ..repository.get_file(&id).ok()? });
-    let mut snapshots = Vec::from_iter(repository.list::<SnapshotId>().map_err(failure)?.filter_map(read));
+    let read = |id| {
+        Some(SnapshotFile {
+            id,
+            ..repository.get_file(&id).ok()?
+        })
+    };
+    let mut snapshots = Vec::from_iter(
+        repository
+            .list::<SnapshotId>()
+            .map_err(failure)?
+            .filter_map(read),
+    );
     snapshots.sort_by_key(|snapshot| snapshot.time.timestamp());
     Ok(snapshots)
 }
 
 /// Returns the directory of a hand-made volume, with its lineage.
 fn open_hand_made(images: &Images, path: &str) -> io::Result<(Handle, Lineage)> {
-    // A pause sets the changed files aside in the folder, which a node without provisioned volumes lacks.
+    // A pause sets the changed files aside in the folder, which a node without provisioned volumes
+    // lacks.
     Durable.create_directory(&images.pool.folder, 0o700)?;
     let location = Location::find(path, &images.pool.folder)?;
     let lineage = location.lineage();
-    location.directory.zip(lineage).ok_or_else(|| io::Error::other(format!("the path {path:.300} does not exist")))
+    location
+        .directory
+        .zip(lineage)
+        .ok_or_else(|| io::Error::other(format!("the path {path:.300} does not exist")))
 }
 
-/// Advances the record of a provisioned copy, and returns the lineage of its next backup. The record comes first, so that no backup
-/// is ahead of its source.
-fn record_next_backup(images: &Images, copy: &Path, earlier: &[SnapshotFile]) -> io::Result<Lineage> {
-    let lineages = Vec::from_iter(earlier.iter().map(|snapshot| Provenance::of(snapshot).lineage));
+/// Advances the record of a provisioned copy, and returns the lineage of its next backup. The
+/// record comes first, so that no backup is ahead of its source.
+fn record_next_backup(
+    images: &Images,
+    copy: &Path,
+    earlier: &[SnapshotFile],
+) -> io::Result<Lineage> {
+    let lineages = Vec::from_iter(
+        earlier
+            .iter()
+            .map(|snapshot| Provenance::of(snapshot).lineage),
+    );
     let is_image = copy.parent() != Some(&images.pool.folder);
-    let next = |found: Option<&Lineage>| Lineage::of_next_backup(found, &lineages, is_image, rand::random());
-    let lineage = images.change_record(&File::open(copy)?, |found| Some(next(found)))?.unwrap_or_else(|| next(None));
+    let next = |found: Option<&Lineage>| {
+        Lineage::of_next_backup(found, &lineages, is_image, rand::random())
+    };
+    let lineage = images
+        .change_record(&File::open(copy)?, |found| Some(next(found)))?
+        .unwrap_or_else(|| next(None));
     if !is_image {
-        // The record has changed the directory's ctime. Unless that has settled, idle pods would be paused.
+        // The record has changed the directory's ctime. Unless that has settled, idle pods would be
+        // paused.
         std::thread::sleep(entry::TICK.unsigned_abs());
     }
     Ok(lineage)
@@ -112,24 +142,34 @@ impl<'a> Volume<'a> {
         if log::set_logger(&DAMAGED_PARENT).is_ok() {
             log::set_max_level(log::LevelFilter::Warn);
         }
-        let hand_made = source.path.as_ref().map(|path| open_hand_made(images, path)).transpose()?;
+        let hand_made = source
+            .path
+            .as_ref()
+            .map(|path| open_hand_made(images, path))
+            .transpose()?;
         let directory = match &hand_made {
             Some((handle, _)) => handle.path(),
             None => images.content(&source.name)?,
         };
-        let boot = boot_of(&directory).map_err(|error| io::Error::other(unreadable(&directory, &error)))?;
+        let boot = boot_of(&directory)
+            .map_err(|error| io::Error::other(unreadable(&directory, &error)))?;
         let backend = Backend::new(link, repository);
         let earlier = yielding(|| readable_snapshots(&backend, source))?;
         let (origin, lineage) = match hand_made {
             Some((handle, lineage)) => (Origin::HandMade(handle), lineage),
             None => {
-                let copy = images.copy_directory(&source.name)?.ok_or(io::ErrorKind::NotFound)?;
+                let copy = images
+                    .copy_directory(&source.name)?
+                    .ok_or(io::ErrorKind::NotFound)?;
                 let lineage = record_next_backup(images, &copy, &earlier)?;
                 (Origin::Provisioned(copy), lineage)
             }
         };
-        // A snapshot of another boot is no parent. All files are then read, but data that the repository has is not sent again.
-        let newest = earlier.into_iter().rfind(|snapshot| Provenance::of(snapshot).boot == boot);
+        // A snapshot of another boot is no parent. All files are then read, but data that the
+        // repository has is not sent again.
+        let newest = earlier
+            .into_iter()
+            .rfind(|snapshot| Provenance::of(snapshot).boot == boot);
         Ok(Volume {
             link,
             images,
@@ -149,9 +189,11 @@ impl<'a> Volume<'a> {
         Walk::new(&self.directory)
     }
 
-    /// Returns the volume's name if it is an image, and `None` if it is a plain directory in `folder` or a hand-made one.
+    /// Returns the volume's name if it is an image, and `None` if it is a plain directory in
+    /// `folder` or a hand-made one.
     pub fn name_of_image(&self, folder: &Path) -> Option<&str> {
-        (self.source.path.is_none() && self.directory.parent() != Some(folder)).then_some(&self.source.name)
+        (self.source.path.is_none() && self.directory.parent() != Some(folder))
+            .then_some(&self.source.name)
     }
 
     /// Copies the volume while it may change.
@@ -161,28 +203,51 @@ impl<'a> Volume<'a> {
 
     /// Copies a mirror that has equalled the volume at this time.
     pub fn copy_mirror(&mut self, time: Timestamp, mirror: Mirror) -> io::Result<()> {
-        let mount = (mirror.mode == Mode::Filesystem).then(|| mirror.mount()).transpose()?;
+        let mount = (mirror.mode == Mode::Filesystem)
+            .then(|| mirror.mount())
+            .transpose()?;
         if let Some(mount) = &mount {
             self.directory = mount.path().join(TOP);
         }
-        let (length, blocks) = (mirror.copy.metadata()?.len(), mount.is_none().then(|| Arc::new(mirror.copy)));
-        self.copy_tree(time, move |Found { mut entry, handle, .. }| {
-            let is_settled = entry.changed() < time && entry.is_settled(time);
-            let Some(blocks) = blocks.clone().filter(|_| handle.metadata().is_file()) else {
-                return Item { entry, is_settled, content: Content::Live(handle) };
-            };
-            entry.size = length;
-            Item { entry, is_settled, content: Content::Range(blocks, 0..length) }
-        })
+        let (length, blocks) = (
+            mirror.copy.metadata()?.len(),
+            mount.is_none().then(|| Arc::new(mirror.copy)),
+        );
+        self.copy_tree(
+            time,
+            move |Found {
+                      mut entry, handle, ..
+                  }| {
+                let is_settled = entry.changed() < time && entry.is_settled(time);
+                let Some(blocks) = blocks.clone().filter(|_| handle.metadata().is_file()) else {
+                    return Item {
+                        entry,
+                        is_settled,
+                        content: Content::Live(handle),
+                    };
+                };
+                entry.size = length;
+                Item {
+                    entry,
+                    is_settled,
+                    content: Content::Range(blocks, 0..length),
+                }
+            },
+        )
     }
 
-    fn copy_tree(&mut self, time: Timestamp, item: impl Fn(Found) -> Item + Clone + Send + 'static) -> io::Result<()> {
+    fn copy_tree(
+        &mut self,
+        time: Timestamp,
+        item: impl Fn(Found) -> Item + Clone + Send + 'static,
+    ) -> io::Result<()> {
         let items = |walk: Walk| {
             let item = item.clone();
             walk.map(move |found| found.map(&item))
         };
         self.copy(time, items(self.walk()?))?;
-        // `rustic_core` does not store a directory that equals the parent's, even if the repository has lost the parent's copy.
+        // `rustic_core` does not store a directory that equals the parent's, even if the repository
+        // has lost the parent's copy.
         if DAMAGED_PARENT.0.swap(false, Ordering::Relaxed) {
             self.newest = None;
             self.copy(time, items(self.walk()?))?;
@@ -195,20 +260,28 @@ impl<'a> Volume<'a> {
         time: Timestamp,
         items: impl Iterator<Item = Result<Item, String>> + Send + 'static,
     ) -> io::Result<()> {
-        let mut snapshot =
-            SnapshotFile { time: time.to_zoned(TimeZone::UTC), hostname: "keelson".into(), ..Default::default() };
+        let mut snapshot = SnapshotFile {
+            time: time.to_zoned(TimeZone::UTC),
+            hostname: "keelson".into(),
+            ..Default::default()
+        };
         snapshot.description = Some(serde_json::to_string(&self.provenance)?);
         snapshot.tags.add(self.source.tag.clone());
         let (repository, parent) = (self.backend.open(&self.source.key)?, self.newest.take());
-        (snapshot, self.account) = yielding(|| pass::run(self.link, repository, parent.as_ref(), snapshot, items))?;
-        self.is_as_before = parent.is_some_and(|parent| parent.tree == snapshot.tree) && self.account.flaws.is_empty();
-        self.added_bytes += snapshot.summary.as_ref().map_or(0, |summary| summary.data_added_packed);
+        (snapshot, self.account) =
+            yielding(|| pass::run(self.link, repository, parent.as_ref(), snapshot, items))?;
+        self.is_as_before = parent.is_some_and(|parent| parent.tree == snapshot.tree)
+            && self.account.flaws.is_empty();
+        self.added_bytes += snapshot
+            .summary
+            .as_ref()
+            .map_or(0, |summary| summary.data_added_packed);
         self.newest = Some(snapshot);
         Ok(())
     }
 
-    /// Returns true if no volume has changed since its last pass. The snapshots are then of one point in time, between the two
-    /// walks.
+    /// Returns true if no volume has changed since its last pass. The snapshots are then of one
+    /// point in time, between the two walks.
     pub fn are_unchanged(volumes: &[Volume<'_>]) -> io::Result<bool> {
         if volumes.iter().all(|volume| volume.is_as_before) {
             return Ok(true);
@@ -229,17 +302,24 @@ impl<'a> Volume<'a> {
         let copy = match &self.origin {
             Origin::Provisioned(copy) => copy,
             Origin::HandMade(handle) if handle.path().metadata()?.nlink() == 0 => {
-                return Err(io::Error::other("its directory was deleted during the copy"));
+                return Err(io::Error::other(
+                    "its directory was deleted during the copy",
+                ));
             }
             Origin::HandMade(_) => return Ok(Some(self.provenance.lineage.clone())),
         };
-        // A move empties the copy that it has given up, and the walk takes that for deletions by a pod.
+        // A move empties the copy that it has given up, and the walk takes that for deletions by a
+        // pod.
         if !copy.try_exists()? {
             return Err(io::Error::other("it has left its node during the copy"));
         }
-        // A standby that was updated during the copy may lack writes of this backup, and must not pass for its continuation.
+        // A standby that was updated during the copy may lack writes of this backup, and must not
+        // pass for its continuation.
         let directory = File::open(copy)?;
-        let step = || self.images.change_record(&directory, |found| found.map(Lineage::next_step));
+        let step = || {
+            self.images
+                .change_record(&directory, |found| found.map(Lineage::next_step))
+        };
         let recorded = step()?;
         // Nor must the backup pass for the copy, which pods go on writing to.
         step()?;

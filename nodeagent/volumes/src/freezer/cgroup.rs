@@ -16,6 +16,12 @@ pub fn set(directory: &Path, is_frozen: bool) -> io::Result<()> {
 /// Returns true once no process of the cgroup can run.
 pub fn is_still(directory: &Path) -> io::Result<bool> {
     let is_version_one = directory.join(VERSION_ONE).exists();
-    let (file, line) = if is_version_one { (VERSION_ONE, "FROZEN") } else { ("cgroup.events", "frozen 1") };
-    Ok(std::fs::read_to_string(directory.join(file))?.lines().any(|it| it == line))
+    let (file, line) = if is_version_one {
+        (VERSION_ONE, "FROZEN")
+    } else {
+        ("cgroup.events", "frozen 1")
+    };
+    Ok(std::fs::read_to_string(directory.join(file))?
+        .lines()
+        .any(|it| it == line))
 }

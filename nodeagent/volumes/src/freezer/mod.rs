@@ -1,4 +1,5 @@
-//! Pauses what writes to volumes: pods, which cannot notice or prevent it, and the NFS servers of shared volumes.
+//! Pauses what writes to volumes: pods, which cannot notice or prevent it, and the NFS servers of
+//! shared volumes.
 
 mod cgroup;
 mod nfs;
@@ -25,7 +26,9 @@ impl Freezer {
     fn set(&self, is_frozen: bool) -> io::Result<()> {
         let (outcome, path) = match self {
             Freezer::Cgroup(directory) => (cgroup::set(directory, is_frozen), directory),
-            Freezer::Server { namespace, is_ipv6 } => (nfs::set(namespace, *is_ipv6, is_frozen), namespace),
+            Freezer::Server { namespace, is_ipv6 } => {
+                (nfs::set(namespace, *is_ipv6, is_frozen), namespace)
+            }
         };
         // A pod or a server may end at any time.
         outcome.or_else(|error| if path.exists() { Err(error) } else { Ok(()) })
@@ -38,7 +41,9 @@ impl Freezer {
     /// Returns true once the pod or the server can begin no further write.
     fn is_still(&self) -> bool {
         match self {
-            Freezer::Cgroup(directory) => cgroup::is_still(directory).unwrap_or_else(|_| !directory.exists()),
+            Freezer::Cgroup(directory) => {
+                cgroup::is_still(directory).unwrap_or_else(|_| !directory.exists())
+            }
             Freezer::Server { namespace, is_ipv6 } => {
                 nfs::is_still(namespace, *is_ipv6).unwrap_or_else(|_| !namespace.exists())
             }
@@ -47,11 +52,15 @@ impl Freezer {
 }
 
 pub(crate) fn require_before(deadline: Instant) -> io::Result<()> {
-    if Instant::now() < deadline { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
+    if Instant::now() < deadline {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::TimedOut.into())
+    }
 }
 
-/// Runs `work` with all `freezers` frozen from its beginning to its end. They thaw at the deadline, even if the work hangs on a
-/// disk.
+/// Runs `work` with all `freezers` frozen from its beginning to its end. They thaw at the deadline,
+/// even if the work hangs on a disk.
 pub(crate) fn while_frozen<T>(
     freezers: &[Freezer],
     deadline: Instant,
@@ -66,11 +75,14 @@ pub(crate) fn while_frozen<T>(
             thaw();
         });
         // Pods come first, because a process that waits for a paused server cannot be frozen.
-        let (pods, servers): (Vec<_>, Vec<_>) = freezers.iter().partition(|it| matches!(it, Freezer::Cgroup(_)));
+        let (pods, servers): (Vec<_>, Vec<_>) = freezers
+            .iter()
+            .partition(|it| matches!(it, Freezer::Cgroup(_)));
         for group in [pods, servers] {
             while !group.iter().all(|freezer| freezer.is_still()) {
                 require_before(deadline)?;
-                // cgroup v1 can miss a process that is being forked, and freezes it when the state is written again.
+                // cgroup v1 can miss a process that is being forked, and freezes it when the state
+                // is written again.
                 group.iter().try_for_each(|freezer| freezer.set(true))?;
                 std::thread::sleep(POLL);
             }
@@ -78,7 +90,11 @@ pub(crate) fn while_frozen<T>(
         let outcome = work();
         let has_held = freezers.iter().all(Freezer::is_still);
         require_before(deadline)?;
-        if has_held { outcome } else { Err(io::Error::other("something else has resumed its pods")) }
+        if has_held {
+            outcome
+        } else {
+            Err(io::Error::other("something else has resumed its pods"))
+        }
     });
     // The timer may have fired just before a freeze.
     thaw();

@@ -1,30 +1,41 @@
-//! Pauses an NFS server by dropping the requests that come to its network namespace. TCP sends them again afterwards.
+//! Pauses an NFS server by dropping the requests that come to its network namespace. TCP sends them
+//! again afterwards.
 //!
-//! The server's threads are kernel threads, which no cgroup freezes. They finish the requests that they have received, and nothing
-//! that depends on the replies can arrive. So the volume comes to rest in a state that a power cut could have left.
+//! The server's threads are kernel threads, which no cgroup freezes. They finish the requests that
+//! they have received, and nothing that depends on the replies can arrive. So the volume comes to
+//! rest in a state that a power cut could have left.
 
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use keelson_nftables::fields::{Base, Field, meta};
-use keelson_nftables::{Batch, Chain, Comparison, Hook, IpVersion, Rule, Table, Verdict, dump, priority};
+use keelson_nftables::{
+    Batch, Chain, Comparison, Hook, IpVersion, Rule, Table, Verdict, dump, priority,
+};
 
 use crate::kernel::in_network;
 
 const TABLE: &str = "keelson-pause";
-/// The maximum size of the IP and TCP headers. Packets up to this size are bare acknowledgements, which must pass, or the server's
-/// threads would hang in sending their replies.
+/// The maximum size of the IP and TCP headers. Packets up to this size are bare acknowledgements,
+/// which must pass, or the server's threads would hang in sending their replies.
 const MAX_HEADER_BYTES: u16 = 80;
 /// How long the server's threads get to finish the requests that they are working on.
 const SETTLING: Duration = Duration::from_millis(50);
 
 fn version(is_ipv6: bool) -> IpVersion {
-    if is_ipv6 { IpVersion::V6 } else { IpVersion::V4 }
+    if is_ipv6 {
+        IpVersion::V6
+    } else {
+        IpVersion::V4
+    }
 }
 
 fn is_paused(is_ipv6: bool) -> io::Result<bool> {
-    Ok(dump::tables(version(is_ipv6).family()).map_err(io::Error::other)?.iter().any(|name| name == TABLE))
+    Ok(dump::tables(version(is_ipv6).family())
+        .map_err(io::Error::other)?
+        .iter()
+        .any(|name| name == TABLE))
 }
 
 pub fn set(namespace: &Path, is_ipv6: bool, is_frozen: bool) -> io::Result<()> {
@@ -32,13 +43,23 @@ pub fn set(namespace: &Path, is_ipv6: bool, is_frozen: bool) -> io::Result<()> {
         if is_paused(is_ipv6)? == is_frozen {
             return Ok(());
         }
-        let (table, mut batch) = (Table::new(version(is_ipv6).family(), TABLE), Batch::default());
+        let (table, mut batch) = (
+            Table::new(version(is_ipv6).family(), TABLE),
+            Batch::default(),
+        );
         batch.clear_table(&table);
         if is_frozen {
-            let length = Field::Payload { base: Base::Network, offset: if is_ipv6 { 4 } else { 2 }, length: 2 };
+            let length = Field::Payload {
+                base: Base::Network,
+                offset: if is_ipv6 { 4 } else { 2 },
+                length: 2,
+            };
             let tcp = Rule::new().is(meta::L4PROTO, libc::IPPROTO_TCP as u8);
             batch.add_table(&table);
-            batch.add_chain(&table, &Chain::filter("input", Hook::Input, priority::FILTER));
+            batch.add_chain(
+                &table,
+                &Chain::filter("input", Hook::Input, priority::FILTER),
+            );
             let with_data = tcp.compare(length, Comparison::Greater, MAX_HEADER_BYTES);
             batch.add_rule(&table, "input", &with_data.verdict(Verdict::Drop));
         }
@@ -51,9 +72,15 @@ pub fn set(namespace: &Path, is_ipv6: bool, is_frozen: bool) -> io::Result<()> {
 /// Returns true if the server is paused, and has taken all requests from its sockets.
 pub fn is_still(namespace: &Path, is_ipv6: bool) -> io::Result<bool> {
     in_network(namespace, || {
-        let sockets = std::fs::read_to_string(format!("/proc/thread-self/net/tcp{}", if is_ipv6 { "6" } else { "" }))?;
+        let sockets = std::fs::read_to_string(format!(
+            "/proc/thread-self/net/tcp{}",
+            if is_ipv6 { "6" } else { "" }
+        ))?;
         // The fifth column is `tx_queue:rx_queue` (proc_net(5)).
-        let mut queues = sockets.lines().skip(1).filter_map(|line| line.split_whitespace().nth(4));
+        let mut queues = sockets
+            .lines()
+            .skip(1)
+            .filter_map(|line| line.split_whitespace().nth(4));
         Ok(is_paused(is_ipv6)? && queues.all(|queue| queue.ends_with(":00000000")))
     })
 }
@@ -68,8 +95,15 @@ mod tests {
     #[test]
     fn a_paused_server_gets_a_request_only_after_its_pause() -> io::Result<()> {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
-        assert!(std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
-        let namespace = Path::new("/proc").join(std::fs::read_link("/proc/thread-self")?).join("ns/net");
+        assert!(
+            std::process::Command::new("ip")
+                .args(["link", "set", "lo", "up"])
+                .status()?
+                .success()
+        );
+        let namespace = Path::new("/proc")
+            .join(std::fs::read_link("/proc/thread-self")?)
+            .join("ns/net");
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let (mut client, mut request) = (TcpStream::connect(listener.local_addr()?)?, [0; 200]);
         let mut server = listener.accept()?.0;

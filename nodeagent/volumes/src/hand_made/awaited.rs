@@ -1,4 +1,5 @@
-//! The marks that keep pods from hand-made volumes until their restores have finished. See [`AWAITED`].
+//! The marks that keep pods from hand-made volumes until their restores have finished. See
+//! [`AWAITED`].
 
 use std::io;
 use std::path::{Path, PathBuf};

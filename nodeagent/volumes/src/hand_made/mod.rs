@@ -1,4 +1,5 @@
-//! The directories of hand-made volumes, which belong to the user. A backup only reads them, and a restore never writes over data.
+//! The directories of hand-made volumes, which belong to the user. A backup only reads them, and a
+//! restore never writes over data.
 
 pub mod awaited;
 mod location;

@@ -1,7 +1,8 @@
 //! Restores a snapshot at the path of a hand-made volume, if that is missing or empty.
 //!
-//! The files are written into a workspace beside the path, and appear by one rename. A mount point cannot be replaced, so its
-//! workspace is inside it, and the entries are moved up when all are on the disk. The workspace is gone afterwards.
+//! The files are written into a workspace beside the path, and appear by one rename. A mount point
+//! cannot be replaced, so its workspace is inside it, and the entries are moved up when all are on
+//! the disk. The workspace is gone afterwards.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -20,15 +21,20 @@ use crate::restore::{Room, Writer};
 use crate::sized::Pool;
 use crate::untrusted::{Handle, if_found, remove_tree};
 
-/// The name of the workspace in a mount point. Beside another directory, the name of that directory follows.
+/// The name of the workspace in a mount point. Beside another directory, the name of that directory
+/// follows.
 const WORKSPACE: &str = ".keelson-restoring";
-/// The name that the restored tree gets in a mount point's workspace when it is complete, and its entries are being moved.
+/// The name that the restored tree gets in a mount point's workspace when it is complete, and its
+/// entries are being moved.
 const COMPLETE: &str = "complete";
 const LOST_AND_FOUND: &str = "lost+found";
 
 fn occupancy(location: &Location) -> io::Result<Occupancy> {
-    let Some(directory) = location.directory.as_ref().map(Handle::path) else { return Ok(Occupancy::Missing) };
-    let in_workspace = |name| is_mount_point(location) && directory.join(WORKSPACE).join(name).exists();
+    let Some(directory) = location.directory.as_ref().map(Handle::path) else {
+        return Ok(Occupancy::Missing);
+    };
+    let in_workspace =
+        |name| is_mount_point(location) && directory.join(WORKSPACE).join(name).exists();
     if in_workspace(COMPLETE) {
         return Ok(Occupancy::Unfinished);
     }
@@ -39,7 +45,11 @@ fn occupancy(location: &Location) -> io::Result<Occupancy> {
             return Ok(Occupancy::Occupied);
         }
     }
-    Ok(if in_workspace(TOP) { Occupancy::Unfinished } else { Occupancy::Empty })
+    Ok(if in_workspace(TOP) {
+        Occupancy::Unfinished
+    } else {
+        Occupancy::Empty
+    })
 }
 
 fn is_empty_directory(path: &Path) -> bool {
@@ -59,25 +69,48 @@ fn workspace_name(location: &Location) -> OsString {
     name
 }
 
-/// Returns the limit on the use of the node's own disk, or `None` if the location is on another disk.
+/// Returns the limit on the use of the node's own disk, or `None` if the location is on another
+/// disk.
 fn limit(pool: &Pool, location: &Location) -> io::Result<Option<Room>> {
-    let device = location.directory.as_ref().unwrap_or(&location.above).metadata().dev();
-    Ok((device == pool.nearest_directory().metadata()?.dev()).then(|| Room::new(pool, Fill::BelowErasure)))
+    let device = location
+        .directory
+        .as_ref()
+        .unwrap_or(&location.above)
+        .metadata()
+        .dev();
+    Ok((device == pool.nearest_directory().metadata()?.dev())
+        .then(|| Room::new(pool, Fill::BelowErasure)))
 }
 
 pub fn inspect(pool: &Pool, path: &str) -> io::Result<PathInspection> {
     let location = Location::find(path, &pool.folder)?;
-    let (occupancy, nearest) = (occupancy(&location)?, location.directory.as_ref().unwrap_or(&location.above));
+    let (occupancy, nearest) = (
+        occupancy(&location)?,
+        location.directory.as_ref().unwrap_or(&location.above),
+    );
     let disk = File::open(nearest.path())?;
     let room = match limit(pool, &location)? {
         Some(limit) => limit.left(&disk)?,
-        None => Size { bytes: Disk::of(&disk)?.free, inodes: u64::MAX },
+        None => Size {
+            bytes: Disk::of(&disk)?.free,
+            inodes: u64::MAX,
+        },
     };
-    let is_begun = occupancy == Occupancy::Unfinished || location.above.path().join(workspace_name(&location)).exists();
-    Ok(PathInspection { occupancy, lineage: location.lineage(), room: (!is_begun).then_some(room) })
+    let is_begun = occupancy == Occupancy::Unfinished
+        || location
+            .above
+            .path()
+            .join(workspace_name(&location))
+            .exists();
+    Ok(PathInspection {
+        occupancy,
+        lineage: location.lineage(),
+        room: (!is_begun).then_some(room),
+    })
 }
 
-/// Restores the snapshot for the PersistentVolume with this UID. It opens no snapshot if the path has data.
+/// Restores the snapshot for the PersistentVolume with this UID. It opens no snapshot if the path
+/// has data.
 pub fn restore(
     pool: &Pool,
     open: impl FnOnce() -> io::Result<Snapshot>,
@@ -89,8 +122,14 @@ pub fn restore(
     if occupancy(&location)? == Occupancy::Occupied {
         return awaited::end(&pool.folder, uid).map(|()| Restored::default());
     }
-    if location.path.starts_with(pool.folder.canonicalize().unwrap_or_else(|_| pool.folder.clone())) {
-        return Err(io::Error::other(format!("the path {path:.300} is among the node's provisioned volumes")));
+    if location.path.starts_with(
+        pool.folder
+            .canonicalize()
+            .unwrap_or_else(|_| pool.folder.clone()),
+    ) {
+        return Err(io::Error::other(format!(
+            "the path {path:.300} is among the node's provisioned volumes"
+        )));
     }
     let snapshot = open()?;
     awaited::begin(&pool.folder, uid)?;
@@ -98,26 +137,45 @@ pub fn restore(
         Durable.create_directory(parent, 0o755)?;
         location = Location::find(path, &pool.folder)?;
     }
-    let mount_point = location.directory.as_ref().filter(|_| is_mount_point(&location));
-    let (parent, name) = (mount_point.unwrap_or(&location.above), workspace_name(&location));
+    let mount_point = location
+        .directory
+        .as_ref()
+        .filter(|_| is_mount_point(&location));
+    let (parent, name) = (
+        mount_point.unwrap_or(&location.above),
+        workspace_name(&location),
+    );
     let workspace = open_workspace(parent, &name)?;
     // The copier of an interrupted restore may still be ending.
     let alone = File::open(workspace.path())?;
     alone.lock()?;
     let remove_workspace = || remove_tree(&parent.path().join(&name));
 
-    let mut restored = Restored { is_new: true, ..Restored::default() };
+    let mut restored = Restored {
+        is_new: true,
+        ..Restored::default()
+    };
     let (tree, complete) = (workspace.path().join(TOP), workspace.path().join(COMPLETE));
     if !complete.exists() {
-        let written =
-            Writer::resume(&snapshot, "", &workspace.path(), limit(pool, &location)?, skips_damage)?.write_all();
+        let written = Writer::resume(
+            &snapshot,
+            "",
+            &workspace.path(),
+            limit(pool, &location)?,
+            skips_damage,
+        )?
+        .write_all();
         restored.damage = match written {
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => return remove_workspace().and(Err(error)),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                return remove_workspace().and(Err(error));
+            }
             written => written?,
         };
         if occupancy(&Location::find(path, &pool.folder)?)? == Occupancy::Occupied {
             remove_workspace()?;
-            return Err(io::Error::other(format!("something has written to {path:.300} during the restore")));
+            return Err(io::Error::other(format!(
+                "something has written to {path:.300} during the restore"
+            )));
         }
     }
     if let Some(directory) = mount_point {
@@ -126,7 +184,10 @@ pub fn restore(
         // The last step of the path makes the calls follow the handle's symlink in /proc.
         set_metadata(&directory.path().join("."), &snapshot.find("")?)?;
     } else {
-        let target = location.above.path().join(location.path.file_name().unwrap_or_default());
+        let target = location
+            .above
+            .path()
+            .join(location.path.file_name().unwrap_or_default());
         if let Some(directory) = &location.directory {
             if_found(fs::remove_dir(directory.path().join(LOST_AND_FOUND)))?;
         }
@@ -138,13 +199,17 @@ pub fn restore(
     awaited::end(&pool.folder, uid).map(|()| restored)
 }
 
-/// Creates the workspace unless it exists. Others may be able to write to its parent, so it has to be root's own directory.
+/// Creates the workspace unless it exists. Others may be able to write to its parent, so it has to
+/// be root's own directory.
 fn open_workspace(parent: &Handle, name: &OsString) -> io::Result<Handle> {
     Durable.create_directory(&parent.path().join(name), 0o700)?;
     let workspace = parent.child(name)?;
     let found = workspace.metadata();
     if !found.is_dir() || found.uid() != 0 || found.mode() & 0o077 != 0 {
-        return Err(io::Error::other(format!("{} is in the way of the restore: delete it", name.display())));
+        return Err(io::Error::other(format!(
+            "{} is in the way of the restore: delete it",
+            name.display()
+        )));
     }
     // The restored files would inherit the parent's default ACL.
     let _ = xattr::remove(workspace.path().join("."), "system.posix_acl_default");
@@ -156,7 +221,10 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
         if name != LOST_AND_FOUND && to.join(&name).symlink_metadata().is_ok() {
-            return Err(io::Error::other(format!("something has created {} during the restore", name.display())));
+            return Err(io::Error::other(format!(
+                "something has created {} during the restore",
+                name.display()
+            )));
         }
         Durable.rename(&from.join(&name), &to.join(&name))?;
     }

@@ -1,9 +1,10 @@
 //! Copies a volume to another node, from one copier process to another.
 //!
-//! While pods run, each pass sends the blocks that have changed into a flat set of numbered files. Names do not matter yet, so a
-//! rename costs nothing. When the pods have ended, a last pass follows, and then the receiver builds the tree from the numbered
-//! files. The receiver never compares or deletes trees. Only the sender's memory knows what the receiver has, so an interrupted
-//! copy starts over.
+//! While pods run, each pass sends the blocks that have changed into a flat set of numbered files.
+//! Names do not matter yet, so a rename costs nothing. When the pods have ended, a last pass
+//! follows, and then the receiver builds the tree from the numbered files. The receiver never
+//! compares or deletes trees. Only the sender's memory knows what the receiver has, so an
+//! interrupted copy starts over.
 
 pub(crate) mod protocol;
 mod receiver;
@@ -34,7 +35,8 @@ pub const ARGUMENT: &str = "move-volume";
 /// The task of a copier in a move, which the agent sends as the first frame.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
-    /// Copies a directory that no pod uses into an image on the same node. This role takes no [`Command`]s.
+    /// Copies a directory that no pod uses into an image on the same node. This role takes no
+    /// [`Command`]s.
     Convert {
         name: String,
         capacity: u64,
@@ -43,8 +45,8 @@ pub enum Role {
         name: String,
         is_image: bool,
     },
-    /// Receives a copy in `workspace`, which the agent removes afterwards. `reserve` is the number of bytes that must stay free on
-    /// the disk.
+    /// Receives a copy in `workspace`, which the agent removes afterwards. `reserve` is the number
+    /// of bytes that must stay free on the disk.
     Receive {
         name: String,
         workspace: PathBuf,
@@ -58,7 +60,8 @@ pub enum Role {
 pub enum Command {
     /// Sends what has changed, while pods may be writing.
     Pass,
-    /// Sends the rest, and has the target keep its copy under this generation. No pod may have the volume.
+    /// Sends the rest, and has the target keep its copy under this generation. No pod may have the
+    /// volume.
     Finish(u64),
 }
 
@@ -77,24 +80,42 @@ pub enum Notice {
 
 /// Runs the end of a move that the agent asks for. `peer` is the connection to the other end.
 pub(crate) fn serve(images: &Images, peer: UnixStream, agent: &UnixStream) -> io::Result<()> {
-    let (pool, report) = (&images.pool, |sent, total| frame::write(agent, &Notice::Progress { sent, total }, &[]));
+    let (pool, report) = (&images.pool, |sent, total| {
+        frame::write(agent, &Notice::Progress { sent, total }, &[])
+    });
     let outcome = match frame::read(agent)?.0 {
-        Role::Receive { name, workspace, is_image: true, .. } => {
+        Role::Receive {
+            name,
+            workspace,
+            is_image: true,
+            ..
+        } => {
             return receiver::serve(&peer, &pool.create()?, &name, &workspace, Room::Pool(pool));
         }
-        Role::Receive { name, workspace, reserve, .. } => {
+        Role::Receive {
+            name,
+            workspace,
+            reserve,
+            ..
+        } => {
             return receiver::serve(&peer, &pool.folder, &name, &workspace, Room::Disk(reserve));
         }
-        Role::Send { name, is_image: false } => {
-            Sender::begin(&pool.folder, &name, Changes::Files, &peer, &report).and_then(|sender| obey(sender, agent))
+        Role::Send {
+            name,
+            is_image: false,
+        } => Sender::begin(&pool.folder, &name, Changes::Files, &peer, &report)
+            .and_then(|sender| obey(sender, agent)),
+        Role::Send {
+            name,
+            is_image: true,
+        } => {
+            let changes = Mirror::new(images, &name)
+                .map_or(Changes::Image, |mirror| Changes::Mirror(Arc::new(mirror)));
+            pool.create()
+                .and_then(|root| obey(Sender::begin(&root, &name, changes, &peer, &report)?, agent))
         }
-        Role::Send { name, is_image: true } => {
-            let changes = Mirror::new(images, &name).map_or(Changes::Image, |mirror| Changes::Mirror(Arc::new(mirror)));
-            pool.create().and_then(|root| obey(Sender::begin(&root, &name, changes, &peer, &report)?, agent))
-        }
-        Role::Convert { name, capacity } => {
-            convert(images, &name, capacity, &report).and_then(|()| frame::write(agent, &Notice::Done, &[]))
-        }
+        Role::Convert { name, capacity } => convert(images, &name, capacity, &report)
+            .and_then(|()| frame::write(agent, &Notice::Done, &[])),
     };
     outcome.or_else(|error| frame::write(agent, &Notice::Failed(error.to_string()), &[]))
 }
@@ -108,7 +129,11 @@ fn convert(
 ) -> io::Result<()> {
     let (folder, slot) = (&images.pool.folder, Slot::Converted(name.to_owned()));
     match (folder.join(name).try_exists()?, images.has_volume(name)?) {
-        (true, true) => return Err(io::Error::other("the node has both a directory and an image of the volume")),
+        (true, true) => {
+            return Err(io::Error::other(
+                "the node has both a directory and an image of the volume",
+            ));
+        }
         (true, false) => images.discard(Scratch::Conversion(name))?,
         // The objects were restored from before an earlier conversion.
         (false, has_image) if has_image || images.find(&slot)?.is_some() => return Ok(()),

@@ -10,21 +10,22 @@ use keelson_volumes::copier::{File, Key, Kind, Request};
 use parking_lot::Mutex;
 use rustic_core::repofile::{IndexFile, MasterKey};
 use rustic_core::{
-    BytesList, Credentials, ErrorKind, FileType, Id, OpenStatus, ReadBackend, Repository, RepositoryBackends,
-    RepositoryOptions, RusticError, RusticResult, WriteBackend,
+    BytesList, Credentials, ErrorKind, FileType, Id, OpenStatus, ReadBackend, Repository,
+    RepositoryBackends, RepositoryOptions, RusticError, RusticResult, WriteBackend,
 };
 
 use crate::link::{Link, Reply};
 
-/// Packs are read in aligned windows of this size. A request for each blob would take hours for a million small files in S3.
+/// Packs are read in aligned windows of this size. A request for each blob would take hours for a
+/// million small files in S3.
 const WINDOW_BYTES: u64 = 2 << 20;
 const CACHED_WINDOWS: usize = 16;
 
 pub struct Backend {
     link: Arc<Link>,
     repository: usize,
-    /// The snapshots that are not published yet. They stay in memory, so that the repository never lists the snapshot of an
-    /// intermediate pass.
+    /// The snapshots that are not published yet. They stay in memory, so that the repository never
+    /// lists the snapshot of an intermediate pass.
     drafts: Mutex<HashMap<Id, Bytes>>,
     /// A cache of windows by their pack and offset, with the most recently used one last.
     windows: Mutex<VecDeque<((Id, u64), Bytes)>>,
@@ -35,14 +36,20 @@ pub struct Backend {
 /// Converts an error of `rustic_core` into one line, since its own text has several paragraphs.
 #[expect(clippy::boxed_local, reason = "the library boxes its errors")]
 pub fn failure(error: Box<RusticError>) -> io::Error {
-    io::Error::other(error.display_log().trim_start_matches("Error: ").replace('\n', " "))
+    io::Error::other(
+        error
+            .display_log()
+            .trim_start_matches("Error: ")
+            .replace('\n', " "),
+    )
 }
 
 pub fn credentials(key: &Key) -> io::Result<Credentials> {
     let mut bytes = [0; 64];
     hex::decode_to_slice(&key.0, &mut bytes).map_err(io::Error::other)?;
     let mut master = MasterKey::new();
-    (master.encrypt, master.mac.k, master.mac.r) = (bytes[..32].into(), bytes[32..48].into(), bytes[48..].into());
+    (master.encrypt, master.mac.k, master.mac.r) =
+        (bytes[..32].into(), bytes[32..48].into(), bytes[48..].into());
     Ok(Credentials::Masterkey(master))
 }
 
@@ -57,7 +64,10 @@ fn kind(of: FileType) -> Kind {
 }
 
 fn file(of: FileType, id: &Id) -> File {
-    File { kind: kind(of), id: id.to_hex().to_string() }
+    File {
+        kind: kind(of),
+        id: id.to_hex().to_string(),
+    }
 }
 
 impl Backend {
@@ -84,9 +94,13 @@ impl Backend {
         self.unopened()?.open(&credentials(key)?).map_err(failure)
     }
 
-    /// Hides the index files that cannot be read, because `rustic_core` would give up at any of them. Returns their IDs.
+    /// Hides the index files that cannot be read, because `rustic_core` would give up at any of
+    /// them. Returns their IDs.
     pub fn hide_damaged_indexes(self: &Arc<Self>, key: &Key) -> io::Result<Vec<Id>> {
-        let (repository, mut damaged) = (self.open(key)?, self.list(FileType::Index).map_err(failure)?);
+        let (repository, mut damaged) = (
+            self.open(key)?,
+            self.list(FileType::Index).map_err(failure)?,
+        );
         damaged.retain(|id| repository.get_file::<IndexFile>(&(*id).into()).is_err());
         self.link.check()?;
         self.hidden.lock().extend(&damaged);
@@ -94,8 +108,18 @@ impl Backend {
     }
 
     pub fn publish(&self, snapshot: &Id) -> io::Result<()> {
-        let content = self.drafts.lock().remove(snapshot).expect("the library has saved the snapshot");
-        self.link.call(self.repository, Request::Write(file(FileType::Snapshot, snapshot)), &[&content]).map(drop)
+        let content = self
+            .drafts
+            .lock()
+            .remove(snapshot)
+            .expect("the library has saved the snapshot");
+        self.link
+            .call(
+                self.repository,
+                Request::Write(file(FileType::Snapshot, snapshot)),
+                &[&content],
+            )
+            .map(drop)
     }
 
     fn call(&self, request: Request, payload: &[&[u8]]) -> RusticResult<Reply> {
@@ -104,12 +128,19 @@ impl Backend {
     }
 
     fn read(&self, of: FileType, id: &Id, range: Option<Range<u64>>) -> RusticResult<Bytes> {
-        Ok(self.call(Request::Read(file(of, id), range), &[])?.content.into())
+        Ok(self
+            .call(Request::Read(file(of, id), range), &[])?
+            .content
+            .into())
     }
 
     fn window(&self, of: FileType, id: &Id, start: u64) -> RusticResult<Bytes> {
         let (mut windows, key) = (self.windows.lock(), (*id, start));
-        let content = match windows.iter().position(|(cached, _)| *cached == key).and_then(|at| windows.remove(at)) {
+        let content = match windows
+            .iter()
+            .position(|(cached, _)| *cached == key)
+            .and_then(|at| windows.remove(at))
+        {
             Some((_, content)) => content,
             None => self.read(of, id, Some(start..start + WINDOW_BYTES))?,
         };
@@ -143,13 +174,23 @@ impl ReadBackend for Backend {
         draft.map_or_else(|| self.read(of, id, None), Ok)
     }
 
-    fn read_partial(&self, of: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+    fn read_partial(
+        &self,
+        of: FileType,
+        id: &Id,
+        _: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
         let (mut content, length) = (Vec::new(), length as usize);
         while content.len() < length {
             let position = u64::from(offset) + content.len() as u64;
             let window = self.window(of, id, position - position % WINDOW_BYTES)?;
-            let rest = window.get((position % WINDOW_BYTES) as usize..).filter(|rest| !rest.is_empty());
-            let rest = rest.ok_or_else(|| RusticError::new(ErrorKind::Backend, "the file is too short"))?;
+            let rest = window
+                .get((position % WINDOW_BYTES) as usize..)
+                .filter(|rest| !rest.is_empty());
+            let rest =
+                rest.ok_or_else(|| RusticError::new(ErrorKind::Backend, "the file is too short"))?;
             content.extend_from_slice(&rest[..rest.len().min(length - content.len())]);
         }
         Ok(content.into())

@@ -1,4 +1,5 @@
-//! Reads all that a restore would read, to find the damaged files and the room that the others take.
+//! Reads all that a restore would read, to find the damaged files and the room that the others
+//! take.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -17,18 +18,35 @@ const INLINE_BYTES: usize = 60;
 /// Returns the space that a restored file takes. `content_bytes` is its content without holes.
 pub fn size_on_disk(node: &Node, content_bytes: u64) -> Size {
     let attributes = node.meta.extended_attributes.iter();
-    let attribute_bytes: usize = attributes.map(|it| it.name.len() + it.value.as_ref().map_or(0, Vec::len)).sum();
-    let target_bytes = if node.is_symlink() { node.node_type.to_link().as_os_str().len() } else { 0 };
-    let in_blocks = [attribute_bytes, target_bytes].into_iter().filter(|bytes| *bytes > INLINE_BYTES);
-    let extra: usize = in_blocks.map(|bytes| bytes.next_multiple_of(ZEROS.len())).sum();
+    let attribute_bytes: usize = attributes
+        .map(|it| it.name.len() + it.value.as_ref().map_or(0, Vec::len))
+        .sum();
+    let target_bytes = if node.is_symlink() {
+        node.node_type.to_link().as_os_str().len()
+    } else {
+        0
+    };
+    let in_blocks = [attribute_bytes, target_bytes]
+        .into_iter()
+        .filter(|bytes| *bytes > INLINE_BYTES);
+    let extra: usize = in_blocks
+        .map(|bytes| bytes.next_multiple_of(ZEROS.len()))
+        .sum();
     // A directory takes at least one block.
-    Size::of_file(content_bytes.max(node.is_dir().into()).saturating_add(extra as u64))
+    Size::of_file(
+        content_bytes
+            .max(node.is_dir().into())
+            .saturating_add(extra as u64),
+    )
 }
 
 pub fn survey(open: impl FnOnce() -> io::Result<Snapshot>, path: &str) -> io::Result<Survey> {
     let mut surveyor = Surveyor::default();
-    let visited = open().and_then(|snapshot| surveyor.visit(&snapshot, &snapshot.find(path)?, path.as_ref(), 0));
-    surveyor.tolerate_damage(path.as_ref(), visited).map(|()| surveyor.found)
+    let visited = open()
+        .and_then(|snapshot| surveyor.visit(&snapshot, &snapshot.find(path)?, path.as_ref(), 0));
+    surveyor
+        .tolerate_damage(path.as_ref(), visited)
+        .map(|()| surveyor.found)
 }
 
 #[derive(Default)]
@@ -38,13 +56,19 @@ struct Surveyor {
     stored_bytes: HashMap<DataId, u64>,
     /// The inodes of the files with hard links that have been counted.
     linked: HashSet<u64>,
-    /// The visited trees that have subdirectories. Each is entered only once, because repeated trees could stand for a nearly
-    /// endless one.
+    /// The visited trees that have subdirectories. Each is entered only once, because repeated
+    /// trees could stand for a nearly endless one.
     branches: HashSet<Option<TreeId>>,
 }
 
 impl Surveyor {
-    fn visit(&mut self, snapshot: &Snapshot, node: &Node, path: &Path, depth: usize) -> io::Result<()> {
+    fn visit(
+        &mut self,
+        snapshot: &Snapshot,
+        node: &Node,
+        path: &Path,
+        depth: usize,
+    ) -> io::Result<()> {
         if node.is_dir() && depth > MAX_DEPTH {
             return Err(io::Error::other(TooDeep));
         }
@@ -53,7 +77,8 @@ impl Surveyor {
             if !self.stored_bytes.contains_key(id) {
                 let content = snapshot.data(*id)?;
                 let blocks = content.chunks(ZEROS.len()).filter(|block| *block != ZEROS);
-                self.stored_bytes.insert(*id, blocks.map(|block| block.len() as u64).sum());
+                self.stored_bytes
+                    .insert(*id, blocks.map(|block| block.len() as u64).sum());
             }
             bytes += self.stored_bytes[id];
         }
@@ -74,7 +99,9 @@ impl Surveyor {
 
     fn tolerate_damage(&mut self, path: &Path, outcome: io::Result<()>) -> io::Result<()> {
         match outcome {
-            Err(error) if is_damage(&error) => self.found.damage.note(describe_damage(path, &error)),
+            Err(error) if is_damage(&error) => {
+                self.found.damage.note(describe_damage(path, &error))
+            }
             outcome => outcome?,
         }
         Ok(())

@@ -8,8 +8,8 @@ use keelson_volumes::copier::{Fill, Size};
 use crate::kernel::Disk;
 use crate::sized::Pool;
 
-/// The share of inodes that stays free. By default, pods are evicted below 5 % of free inodes, and deleted claims are erased below
-/// 7.5 %.
+/// The share of inodes that stays free. By default, pods are evicted below 5 % of free inodes, and
+/// deleted claims are erased below 7.5 %.
 const INODE_RESERVE: f64 = 0.08;
 
 pub struct Room {
@@ -23,9 +23,17 @@ pub struct Room {
 impl Room {
     pub fn new(pool: &Pool, fill: Fill) -> Room {
         // The reserve is one and a half times the threshold of eviction, with a margin.
-        let factor = if fill == Fill::BelowEviction { 2.0 / 3.0 } else { 1.0 };
+        let factor = if fill == Fill::BelowEviction {
+            2.0 / 3.0
+        } else {
+            1.0
+        };
         // A pool that cannot be read has no image that is written to.
-        Room { pool: pool.clone(), factor, promised: pool.trim().map_or(0, |usage| usage.promised) }
+        Room {
+            pool: pool.clone(),
+            factor,
+            promised: pool.trim().map_or(0, |usage| usage.promised),
+        }
     }
 
     /// Returns what may still be written to the disk of this file.
@@ -35,9 +43,18 @@ impl Room {
         let inodes = match counts.files() {
             // Btrfs has no fixed number of inodes.
             0 => u64::MAX,
-            all => counts.files_available().saturating_sub((all as f64 * INODE_RESERVE * self.factor) as u64),
+            all => counts
+                .files_available()
+                .saturating_sub((all as f64 * INODE_RESERVE * self.factor) as u64),
         };
-        Ok(Size { bytes: disk.free.saturating_sub(reserved).min(disk.usable()).saturating_sub(self.promised), inodes })
+        Ok(Size {
+            bytes: disk
+                .free
+                .saturating_sub(reserved)
+                .min(disk.usable())
+                .saturating_sub(self.promised),
+            inodes,
+        })
     }
 
     /// Fails if the disk is nearly full, and no retired copy gives way.

@@ -28,7 +28,8 @@ const BASELINES: &str = ".baselines";
 const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The attribute of an image that has the ID of its last rollback.
 const ROLLBACK: &str = "user.keelson.rollback";
-/// The attribute of a volume's image that has the generation at which it ceased to be a standby's copy.
+/// The attribute of a volume's image that has the generation at which it ceased to be a standby's
+/// copy.
 pub const GENERATION: &str = "user.keelson.generation";
 
 /// Identifies an image by its purpose and its name, which together give its directory in the pool.
@@ -50,7 +51,8 @@ pub struct Images {
 }
 
 impl Images {
-    /// Returns the slot's directory, or `None` if the node has no pool or the slot's name is no valid file name.
+    /// Returns the slot's directory, or `None` if the node has no pool or the slot's name is no
+    /// valid file name.
     pub(crate) fn directory(&self, slot: &Slot) -> io::Result<Option<PathBuf>> {
         let (parent, name) = match slot {
             Slot::Volume(name) => ("", name),
@@ -59,12 +61,15 @@ impl Images {
             Slot::Standby(name) => (STANDBYS, name),
             Slot::Baseline(name) => (BASELINES, name),
         };
-        let Ok(name) = plain_name(name.as_ref()) else { return Ok(None) };
+        let Ok(name) = plain_name(name.as_ref()) else {
+            return Ok(None);
+        };
         Ok(self.pool.root()?.map(|root| root.join(parent).join(name)))
     }
 
     pub fn find(&self, slot: &Slot) -> io::Result<Option<(File, Mode)>> {
-        self.directory(slot)?.map_or(Ok(None), |directory| image_in(&directory))
+        self.directory(slot)?
+            .map_or(Ok(None), |directory| image_in(&directory))
     }
 
     pub fn has_volume(&self, name: &str) -> io::Result<bool> {
@@ -80,56 +85,83 @@ impl Images {
         | Slot::Baseline(name)) = slot;
         match self.find(slot)? {
             Some((image, found)) if found == mode => Ok(image),
-            Some((_, found)) => Err(io::Error::other(format!("{name} has the volumeMode {found:?}, and not {mode:?}"))),
-            None => Err(io::Error::new(io::ErrorKind::NotFound, format!("the data of {name} is not on this node"))),
+            Some((_, found)) => Err(io::Error::other(format!(
+                "{name} has the volumeMode {found:?}, and not {mode:?}"
+            ))),
+            None => Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("the data of {name} is not on this node"),
+            )),
         }
     }
 
-    /// Locks a volume's image, if it has one, so that no other thread or process attaches or replaces it.
+    /// Locks a volume's image, if it has one, so that no other thread or process attaches or
+    /// replaces it.
     fn lock(&self, name: &str) -> io::Result<Option<File>> {
-        self.directory(&Slot::Volume(name.to_owned()))?.map_or(Ok(None), |directory| if_found(lock(&directory)))
+        self.directory(&Slot::Volume(name.to_owned()))?
+            .map_or(Ok(None), |directory| if_found(lock(&directory)))
     }
 
     pub(super) fn attachment(&self, name: &str) -> Attachment {
         Attachment::new(&self.pool.folder, name)
     }
 
-    /// Returns the directory that a backup reads for a volume of any class. For a block volume, that is the directory with its
-    /// image.
+    /// Returns the directory that a backup reads for a volume of any class. For a block volume,
+    /// that is the directory with its image.
     pub(crate) fn content(&self, name: &str) -> io::Result<PathBuf> {
-        let (plain, slot) = (self.pool.folder.join(plain_name(name.as_ref())?), Slot::Volume(name.to_owned()));
-        Ok(match if plain.exists() { None } else { self.find(&slot)? } {
-            Some((_, Mode::Filesystem)) => self.pool.folder.join(relative_path(name)),
-            Some((_, Mode::Block)) => self.directory(&slot)?.unwrap_or(plain),
-            None => plain,
-        })
+        let (plain, slot) = (
+            self.pool.folder.join(plain_name(name.as_ref())?),
+            Slot::Volume(name.to_owned()),
+        );
+        Ok(
+            match if plain.exists() {
+                None
+            } else {
+                self.find(&slot)?
+            } {
+                Some((_, Mode::Filesystem)) => self.pool.folder.join(relative_path(name)),
+                Some((_, Mode::Block)) => self.directory(&slot)?.unwrap_or(plain),
+                None => plain,
+            },
+        )
     }
 
-    /// Returns the directory that carries a volume's [record]: the volume itself, or the directory with its image. Returns `None`
-    /// if the node has no copy.
+    /// Returns the directory that carries a volume's [record]: the volume itself, or the directory
+    /// with its image. Returns `None` if the node has no copy.
     pub(crate) fn copy_directory(&self, name: &str) -> io::Result<Option<PathBuf>> {
         let plain = self.pool.folder.join(plain_name(name.as_ref())?);
         if plain.try_exists()? {
             return Ok(Some(plain));
         }
-        if self.has_volume(name)? { self.directory(&Slot::Volume(name.to_owned())) } else { Ok(None) }
+        if self.has_volume(name)? {
+            self.directory(&Slot::Volume(name.to_owned()))
+        } else {
+            Ok(None)
+        }
     }
 
     /// Notes whose data a volume's copy is, if the node has one.
     pub fn note_owner(&self, name: &str, owner: &Owner) -> io::Result<()> {
-        self.copy_directory(name).map(|copy| copy.iter().for_each(|directory| owner::write(directory, owner)))
+        self.copy_directory(name).map(|copy| {
+            copy.iter()
+                .for_each(|directory| owner::write(directory, owner))
+        })
     }
 
     /// Notes the VolumeSnapshot to which a snapshot's data belongs.
     pub fn note_snapshot_owner(&self, id: &str, owner: &Owner) -> io::Result<()> {
-        self.directory(&Slot::Snapshot(id.to_owned()))?.inspect(|directory| owner::write(directory, owner));
+        self.directory(&Slot::Snapshot(id.to_owned()))?
+            .inspect(|directory| owner::write(directory, owner));
         Ok(())
     }
 
-    /// Fails if the volume has an image with a file system that does not mount, with `InvalidData` if that is damaged.
+    /// Fails if the volume has an image with a file system that does not mount, with `InvalidData`
+    /// if that is damaged.
     pub(crate) fn check_mount(&self, name: &str) -> io::Result<()> {
         let _lock = self.lock(name)?;
-        let Some((image, Mode::Filesystem)) = self.find(&Slot::Volume(name.to_owned()))? else { return Ok(()) };
+        let Some((image, Mode::Filesystem)) = self.find(&Slot::Volume(name.to_owned()))? else {
+            return Ok(());
+        };
         if self.attachment(name).serves(&image)? {
             return Ok(());
         }
@@ -137,10 +169,14 @@ impl Images {
     }
 
     fn try_mount(&self, image: &File) -> io::Result<()> {
-        // The volume may be attached before this mount's device has gone, and then goes on with that.
+        // The volume may be attached before this mount's device has gone, and then goes on with
+        // that.
         let untimed = xfs::reopen_without_times(&self.pool.create()?, image);
         let mount = Mount::new(untimed.as_ref().unwrap_or(image))?;
-        std::fs::read_dir(mount.path().join(TOP))?.next().transpose().map(drop)
+        std::fs::read_dir(mount.path().join(TOP))?
+            .next()
+            .transpose()
+            .map(drop)
     }
 
     /// Links a draft into a slot, durably. Fails if the slot has an image.
@@ -156,11 +192,15 @@ impl Images {
         let slot = Slot::Volume(name.to_owned());
         match shape.mode {
             _ if self.has_volume(name)? => return Ok(()),
-            Mode::Block => self.publish(&self.pool.allocate(shape.image_bytes())?, &slot, Mode::Block),
+            Mode::Block => self.publish(
+                &self.pool.allocate(shape.image_bytes())?,
+                &slot,
+                Mode::Block,
+            ),
             // The directory is world-writable, because a pod may write to it as any user.
-            Mode::Filesystem => {
-                self.build(&slot, shape.capacity, |root| Durable.create_directory(&root.join(TOP), 0o777))
-            }
+            Mode::Filesystem => self.build(&slot, shape.capacity, |root| {
+                Durable.create_directory(&root.join(TOP), 0o777)
+            }),
         }?;
         record::begin(&self.directory(&slot)?.ok_or(io::ErrorKind::NotFound)?)
     }
@@ -195,13 +235,16 @@ impl Images {
     /// Returns a draft that shares a snapshot's blocks, and is long enough for `shape`.
     fn copy(&self, snapshot: &str, shape: Shape) -> io::Result<File> {
         let source = self.open(&Slot::Snapshot(snapshot.to_owned()), shape.mode)?;
-        let (copy, length) = (image_files::draft(&self.pool.create()?)?, source.metadata()?.len());
+        let (copy, length) = (
+            image_files::draft(&self.pool.create()?)?,
+            source.metadata()?.len(),
+        );
         extents::share(&source, &copy, 0..length)?;
         copy.set_len(length.max(shape.image_bytes())).map(|()| copy)
     }
 
-    /// Gives a volume the content of a snapshot, unless that was done under this ID, and retires its present content. No pod may have
-    /// the volume.
+    /// Gives a volume the content of a snapshot, unless that was done under this ID, and retires
+    /// its present content. No pod may have the volume.
     pub fn roll_back(&self, name: &str, shape: Shape, snapshot: &str, id: &str) -> io::Result<()> {
         let (_lock, root) = (self.lock(name)?, self.pool.create()?);
         self.retire_replaced(name)?;
@@ -209,28 +252,46 @@ impl Images {
         if present.get_xattr(ROLLBACK)?.as_deref() == Some(id.as_bytes()) {
             return Ok(());
         }
-        let (room, copy, temporary) = (lock(&root)?, self.copy(snapshot, shape)?, root.join(".rollback"));
+        let (room, copy, temporary) = (
+            lock(&root)?,
+            self.copy(snapshot, shape)?,
+            root.join(".rollback"),
+        );
         if copy.metadata()?.len() > present.metadata()?.len() {
-            return Err(io::Error::other("the snapshot is larger than the volume: raise the claim's request first"));
+            return Err(io::Error::other(
+                "the snapshot is larger than the volume: raise the claim's request first",
+            ));
         }
         copy.set_len(present.metadata()?.len())?;
         copy.set_xattr(ROLLBACK, id.as_bytes())?;
-        present.get_xattr(GENERATION)?.map_or(Ok(()), |generation| copy.set_xattr(GENERATION, &generation))?;
+        present
+            .get_xattr(GENERATION)?
+            .map_or(Ok(()), |generation| copy.set_xattr(GENERATION, &generation))?;
         Durable.remove(&temporary)?;
         image_files::link(&copy, &temporary)?;
         // Any other error may come from a full disk, on which a rollback has to work.
         if shape.mode == Mode::Filesystem
-            && self.try_mount(&copy).is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
+            && self
+                .try_mount(&copy)
+                .is_err_and(|error| error.kind() == io::ErrorKind::InvalidData)
         {
             Durable.remove(&temporary)?;
-            return Err(io::Error::other("the snapshot is damaged and does not mount, so the volume stays as it is"));
+            return Err(io::Error::other(
+                "the snapshot is damaged and does not mount, so the volume stays as it is",
+            ));
         }
         self.attachment(name).detach(Some(&present))?;
-        Area::new(&root).retire_reflink(&root.join(name), name, Kind::BeforeRollback, Fate::Released)?;
+        Area::new(&root).retire_reflink(
+            &root.join(name),
+            name,
+            Kind::BeforeRollback,
+            Fate::Released,
+        )?;
         Durable.rename(&temporary, &root.join(name).join(file_name(shape.mode)))?;
         present.set_len(0)?;
         drop(room);
-        // If the pool has no room for both, the retired copy gives way. So a rollback works on a full disk.
+        // If the pool has no room for both, the retired copy gives way. So a rollback works on a
+        // full disk.
         let _ = self.pool.make_room(0);
         Ok(())
     }
@@ -238,15 +299,17 @@ impl Images {
     /// Makes a volume appear at its path. Returns false if the node has no image of it.
     pub fn attach(&self, name: &str, mode: Mode) -> io::Result<bool> {
         let (_lock, attachment) = (self.lock(name)?, self.attachment(name));
-        let Some(image) = if_found(self.open(&Slot::Volume(name.to_owned()), mode))? else { return Ok(false) };
+        let Some(image) = if_found(self.open(&Slot::Volume(name.to_owned()), mode))? else {
+            return Ok(false);
+        };
         if !attachment.serves(&image)? {
             self.retire_replaced(name)?;
             let length = image.metadata()?.len();
-            // A copied image may have holes, and be longer than its file system. Errors are ignored, since a full disk must not
-            // keep pods from the data.
+            // A copied image may have holes, and be longer than its file system. Errors are
+            // ignored, since a full disk must not keep pods from the data.
             let _ = extents::fill(&image, length);
-            // [`super::mtimes`] explains why writes should set no times. Where the kernel rejects this, a database's commits are
-            // only slower.
+            // [`super::mtimes`] explains why writes should set no times. Where the kernel rejects
+            // this, a database's commits are only slower.
             let untimed = match mode {
                 Mode::Filesystem => xfs::reopen_without_times(&self.pool.create()?, &image).ok(),
                 Mode::Block => None,
@@ -257,7 +320,8 @@ impl Images {
         Ok(true)
     }
 
-    /// Gives the mount of an attached volume these flags of mount(2). Containers inherit them when they start.
+    /// Gives the mount of an attached volume these flags of mount(2). Containers inherit them when
+    /// they start.
     pub fn set_mount_flags(&self, name: &str, flags: u32) -> io::Result<()> {
         self.attachment(name).set_flags(flags)
     }
@@ -269,32 +333,47 @@ impl Images {
 
     /// Removes a volume's path. No pod may have the volume.
     pub fn detach(&self, name: &str) -> io::Result<()> {
-        // Locking and opening both fail if the pool has shut down, and the pool can be mounted again only when its volumes are
-        // detached.
-        let (_lock, image) = (self.lock(name), self.find(&Slot::Volume(name.to_owned())).ok().flatten());
+        // Locking and opening both fail if the pool has shut down, and the pool can be mounted
+        // again only when its volumes are detached.
+        let (_lock, image) = (
+            self.lock(name),
+            self.find(&Slot::Volume(name.to_owned())).ok().flatten(),
+        );
         self.retire_replaced(name)?;
-        self.attachment(name).detach(image.as_ref().map(|(image, _)| image))
+        self.attachment(name)
+            .detach(image.as_ref().map(|(image, _)| image))
     }
 
-    /// Like [`Images::detach`], but fails unless the image's device goes, as it does not while another mount has the file system.
+    /// Like [`Images::detach`], but fails unless the image's device goes, as it does not while
+    /// another mount has the file system.
     pub fn detach_wholly(&self, name: &str) -> io::Result<()> {
         self.detach(name)?;
-        let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
+        let (image, _) = self
+            .find(&Slot::Volume(name.to_owned()))?
+            .ok_or(io::ErrorKind::NotFound)?;
         let deadline = Instant::now() + DETACH_TIMEOUT;
         while LoopDevice::find(&image)?.is_some() {
             if deadline < Instant::now() {
-                return Err(io::Error::other("another process still has the volume mounted"));
+                return Err(io::Error::other(
+                    "another process still has the volume mounted",
+                ));
             }
             std::thread::sleep(DETACH_TIMEOUT / 100);
         }
         Ok(())
     }
 
-    /// Removes a volume's path, and has `rename` take its directory away, so that it cannot be attached again. No pod may have the
-    /// volume.
-    pub(crate) fn detach_and<T>(&self, name: &str, rename: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    /// Removes a volume's path, and has `rename` take its directory away, so that it cannot be
+    /// attached again. No pod may have the volume.
+    pub(crate) fn detach_and<T>(
+        &self,
+        name: &str,
+        rename: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
         let _lock = self.lock(name)?;
-        let (image, _) = self.find(&Slot::Volume(name.to_owned()))?.ok_or(io::ErrorKind::NotFound)?;
+        let (image, _) = self
+            .find(&Slot::Volume(name.to_owned()))?
+            .ok_or(io::ErrorKind::NotFound)?;
         self.retire_replaced(name)?;
         self.attachment(name).detach(Some(&image))?;
         image_files::sync(&image)?;
@@ -312,12 +391,18 @@ impl Images {
         }
         // XFS does not mount from an image that a power cut has made shorter than itself.
         keelson_files::sync(&image_files::descriptor_path(&image))?;
-        self.attachment(name).resize(present.max(shape.image_bytes()))
+        self.attachment(name)
+            .resize(present.max(shape.image_bytes()))
     }
 
-    /// Returns the volumes whose file system or pool has shut down, or whose image was replaced. They have to be detached and attached again.
+    /// Returns the volumes whose file system or pool has shut down, or whose image was replaced.
+    /// They have to be detached and attached again.
     pub fn shut_down(&self) -> io::Result<Vec<String>> {
-        let has_failed = if self.pool.root().is_ok() { Attachment::has_shut_down } else { Attachment::is_dead };
+        let has_failed = if self.pool.root().is_ok() {
+            Attachment::has_shut_down
+        } else {
+            Attachment::is_dead
+        };
         Ok(names_in(&self.pool.path(MOUNTS))?
             .into_iter()
             .filter(|name| has_failed(&self.attachment(name)) || self.is_replaced(name))
@@ -340,35 +425,54 @@ impl Images {
 
     /// Returns the IDs of the snapshots whose data is on this node.
     pub fn snapshots(&self) -> io::Result<Vec<String>> {
-        let Some(parent) = self.pool.root()?.map(|root| root.join(SNAPSHOTS)) else { return Ok(Vec::new()) };
+        let Some(parent) = self.pool.root()?.map(|root| root.join(SNAPSHOTS)) else {
+            return Ok(Vec::new());
+        };
         let has_image = |id: &String| {
-            [Mode::Filesystem, Mode::Block].iter().any(|mode| parent.join(id).join(file_name(*mode)).is_file())
+            [Mode::Filesystem, Mode::Block]
+                .iter()
+                .any(|mode| parent.join(id).join(file_name(*mode)).is_file())
         };
         Ok(names_in(&parent)?.into_iter().filter(has_image).collect())
     }
 
     /// Returns the volumes that have a [`Slot::Converted`].
     pub fn converted(&self) -> io::Result<Vec<String>> {
-        self.pool.root()?.map_or(Ok(Vec::new()), |root| names_in(&root.join(CONVERTED)))
+        self.pool
+            .root()?
+            .map_or(Ok(Vec::new()), |root| names_in(&root.join(CONVERTED)))
     }
 
     /// Returns the volumes that have a [`Slot::Baseline`].
     pub fn baselines(&self) -> io::Result<Vec<String>> {
-        let mut names = self.pool.root()?.map_or(Ok(Vec::new()), |root| names_in(&root.join(BASELINES)))?;
+        let mut names = self
+            .pool
+            .root()?
+            .map_or(Ok(Vec::new()), |root| names_in(&root.join(BASELINES)))?;
         // A crash can leave the directory without its image.
         names.retain(|name| matches!(self.find(&Slot::Baseline(name.clone())), Ok(Some(_))));
         Ok(names)
     }
 
-    /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The directory is retired first, so that
-    /// objects that are restored from before the conversion never find it.
+    /// Puts a volume's converted copy in the place of its directory, if that is yet to be done. The
+    /// directory is retired first, so that objects that are restored from before the conversion
+    /// never find it.
     pub fn finish_conversion(&self, name: &str) -> io::Result<()> {
-        let Some(copy) = self.directory(&Slot::Converted(name.to_owned()))?.filter(|copy| copy.exists()) else {
+        let Some(copy) = self
+            .directory(&Slot::Converted(name.to_owned()))?
+            .filter(|copy| copy.exists())
+        else {
             return Ok(());
         };
-        record::read(&self.pool.folder.join(name)).map_or(Ok(()), |lineage| record::write(&copy, &lineage))?;
+        record::read(&self.pool.folder.join(name))
+            .map_or(Ok(()), |lineage| record::write(&copy, &lineage))?;
         // The conversion has read all of the image back.
-        Area::new(&self.pool.folder).retire(&self.pool.folder.join(name), name, Kind::Converted, Fate::Released)?;
+        Area::new(&self.pool.folder).retire(
+            &self.pool.folder.join(name),
+            name,
+            Kind::Converted,
+            Fate::Released,
+        )?;
         if_found(Durable.rename(&copy, &self.pool.create()?.join(name))).map(drop)
     }
 }

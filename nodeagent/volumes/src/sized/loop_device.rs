@@ -1,4 +1,5 @@
-//! Loop devices, through the ioctls of loop(4). A file never gets two devices, because two mounts of one image would destroy it.
+//! Loop devices, through the ioctls of loop(4). A file never gets two devices, because two mounts
+//! of one image would destroy it.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::sys::stat::{Mode, SFlag, major, makedev, minor, mknod};
 
-/// The sector size of the devices. Direct I/O to a file with shared blocks has to be in whole blocks.
+/// The sector size of the devices. Direct I/O to a file with shared blocks has to be in whole
+/// blocks.
 pub const SECTOR_BYTES: u32 = 4096;
 /// How often a free device is requested, since other programs can take it first.
 const MAX_ATTEMPTS: usize = 64;
@@ -54,7 +56,9 @@ pub struct LoopDevice {
 /// Makes a call that takes no argument.
 fn call(device: &File, request: libc::Ioctl) -> io::Result<i32> {
     // SAFETY: the descriptor is open, and the call gets no address.
-    Ok(Errno::result(unsafe { libc::ioctl(device.as_raw_fd(), request, 0) })?)
+    Ok(Errno::result(unsafe {
+        libc::ioctl(device.as_raw_fd(), request, 0)
+    })?)
 }
 
 /// Turns the error of a device that has no file, or is losing it, into `None`.
@@ -71,46 +75,72 @@ pub fn in_sysfs(number: u64) -> PathBuf {
 }
 
 pub fn make_node(path: &Path, number: u64) -> io::Result<()> {
-    match mknod(path, SFlag::S_IFBLK, Mode::from_bits_truncate(0o660), number) {
+    match mknod(
+        path,
+        SFlag::S_IFBLK,
+        Mode::from_bits_truncate(0o660),
+        number,
+    ) {
         Err(Errno::EEXIST) => Ok(()),
         made => Ok(made?),
     }
 }
 
 impl LoopDevice {
-    /// Returns the image's device, or gives it one. With `is_transient`, the device goes with its last mount. The caller has a lock.
+    /// Returns the image's device, or gives it one. With `is_transient`, the device goes with its
+    /// last mount. The caller has a lock.
     pub fn attach(image: &File, is_transient: bool) -> io::Result<LoopDevice> {
         let flags = if is_transient { AUTOCLEAR } else { 0 };
         if let Some(found) = LoopDevice::find(image)? {
-            // This device was detached while a process had it open. After the last close it could pass to another file, while a pod
-            // uses it.
+            // This device was detached while a process had it open. After the last close it could
+            // pass to another file, while a pod uses it.
             let is_leaving = !is_transient && found.info()?.flags & AUTOCLEAR != 0;
             return if is_leaving {
-                Err(io::Error::other(format!("{} is still in use", found.path.display())))
+                Err(io::Error::other(format!(
+                    "{} is still in use",
+                    found.path.display()
+                )))
             } else {
                 Ok(found)
             };
         }
-        let control =
-            File::open("/dev/loop-control").map_err(|error| io::Error::other(format!("/dev/loop-control: {error}")))?;
-        let info = Info { flags: flags | DIRECT_IO, ..Info::default() };
-        let configuration =
-            Configuration { descriptor: image.as_raw_fd(), block_size: SECTOR_BYTES, info, ..Default::default() };
+        let control = File::open("/dev/loop-control")
+            .map_err(|error| io::Error::other(format!("/dev/loop-control: {error}")))?;
+        let info = Info {
+            flags: flags | DIRECT_IO,
+            ..Info::default()
+        };
+        let configuration = Configuration {
+            descriptor: image.as_raw_fd(),
+            block_size: SECTOR_BYTES,
+            info,
+            ..Default::default()
+        };
         for _ in 0..MAX_ATTEMPTS {
             let name = format!("loop{}", call(&control, LOOP_CTL_GET_FREE)?);
-            let Some(free) = if_bound(LoopDevice::open(name.as_ref(), true))? else { continue };
+            let Some(free) = if_bound(LoopDevice::open(name.as_ref(), true))? else {
+                continue;
+            };
             // SAFETY: the configuration has the kernel's layout, and is only read.
             match Errno::result(unsafe {
-                libc::ioctl(free.device.as_raw_fd(), LOOP_CONFIGURE, &raw const configuration)
+                libc::ioctl(
+                    free.device.as_raw_fd(),
+                    LOOP_CONFIGURE,
+                    &raw const configuration,
+                )
             }) {
                 Err(Errno::EBUSY) => continue,
                 configured => configured?,
             };
-            // Disable discard, or `fstrim` would free the preallocated blocks. In a container, /sys may be read-only.
-            let _ = keelson_files::overwrite(format!("/sys/block/{name}/queue/discard_max_bytes"), "0");
+            // Disable discard, or `fstrim` would free the preallocated blocks. In a container, /sys
+            // may be read-only.
+            let _ =
+                keelson_files::overwrite(format!("/sys/block/{name}/queue/discard_max_bytes"), "0");
             return Ok(free);
         }
-        Err(io::Error::other("other programs take each free loop device"))
+        Err(io::Error::other(
+            "other programs take each free loop device",
+        ))
     }
 
     pub fn find(image: &File) -> io::Result<Option<LoopDevice>> {
@@ -118,8 +148,8 @@ impl LoopDevice {
             let entry = entry?;
             if entry.path().join("loop").exists()
                 && let Some(device) = if_bound(LoopDevice::open(&entry.file_name(), false))?
-                // A backing file that cannot be examined is on a failed disk. If the image can be examined, it is therefore a
-                // different file.
+                // A backing file that cannot be examined is on a failed disk. If the image can be
+                // examined, it is therefore a different file.
                 && device.serves(image).or_else(|_| image.metadata().map(|_| false))?
             {
                 return Ok(Some(device));
@@ -133,8 +163,8 @@ impl LoopDevice {
         LoopDevice::open(link.file_name().unwrap_or_default(), false)
     }
 
-    /// Opens a device by its name. Open it read-only where possible, because udev probes a device again whenever a writer has
-    /// closed it.
+    /// Opens a device by its name. Open it read-only where possible, because udev probes a device
+    /// again whenever a writer has closed it.
     fn open(name: &OsStr, is_writable: bool) -> io::Result<LoopDevice> {
         let path = Path::new("/dev").join(name);
         // A container's /dev lacks the devices that were added after its start.
@@ -146,17 +176,23 @@ impl LoopDevice {
                 .and_then(|(major, minor)| Some(makedev(major.parse().ok()?, minor.parse().ok()?)));
             make_node(&path, number.ok_or(io::ErrorKind::InvalidData)?)?;
         }
-        Ok(LoopDevice { device: File::options().read(true).write(is_writable).open(&path)?, path })
+        Ok(LoopDevice {
+            device: File::options().read(true).write(is_writable).open(&path)?,
+            path,
+        })
     }
 
     fn info(&self) -> io::Result<Info> {
         let mut info = Info::default();
         // SAFETY: `info` has the kernel's layout.
-        Errno::result(unsafe { libc::ioctl(self.device.as_raw_fd(), LOOP_GET_STATUS64, &raw mut info) })?;
+        Errno::result(unsafe {
+            libc::ioctl(self.device.as_raw_fd(), LOOP_GET_STATUS64, &raw mut info)
+        })?;
         Ok(info)
     }
 
-    /// Returns the device and the inode of its file. Fails with EIO if the file system of that file has shut down.
+    /// Returns the device and the inode of its file. Fails with EIO if the file system of that file
+    /// has shut down.
     pub fn backing(&self) -> io::Result<Option<(u64, u64)>> {
         Ok(if_bound(self.info())?.map(|info| (info.device, info.inode)))
     }
@@ -175,7 +211,8 @@ impl LoopDevice {
         call(&self.device, LOOP_SET_CAPACITY).map(drop)
     }
 
-    /// Detaches the device from its file, which takes effect when the last process has closed the device.
+    /// Detaches the device from its file, which takes effect when the last process has closed the
+    /// device.
     pub fn detach(self) -> io::Result<()> {
         if_bound(call(&self.device, LOOP_CLR_FD)).map(drop)
     }

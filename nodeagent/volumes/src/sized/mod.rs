@@ -1,8 +1,9 @@
-//! The images behind the volumes of the class `sized`, and their snapshots. All functions here block, and any process may call
-//! them.
+//! The images behind the volumes of the class `sized`, and their snapshots. All functions here
+//! block, and any process may call them.
 //!
-//! Each image is a file in a [`Pool`], with XFS in it or with a pod's raw blocks, and a snapshot is a reflink copy of that file. An image
-//! is built in a file without a name, of which a crash leaves nothing. Only such a file is ever formatted.
+//! Each image is a file in a [`Pool`], with XFS in it or with a pod's raw blocks, and a snapshot is
+//! a reflink copy of that file. An image is built in a file without a name, of which a crash leaves
+//! nothing. Only such a file is ever formatted.
 
 mod attachment;
 mod balloon;

@@ -1,7 +1,9 @@
-//! The pool: the file system with reflinks that holds a node's images, and the accounting of its space.
+//! The pool: the file system with reflinks that holds a node's images, and the accounting of its
+//! space.
 //!
-//! The pool is the disk itself if that is XFS with reflinks, and otherwise XFS in a file. Nothing is overcommitted: images are
-//! preallocated, and the pool keeps space for each volume to overwrite all that it shares with snapshots and clones.
+//! The pool is the disk itself if that is XFS with reflinks, and otherwise XFS in a file. Nothing
+//! is overcommitted: images are preallocated, and the pool keeps space for each volume to overwrite
+//! all that it shares with snapshots and clones.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -25,11 +27,13 @@ use crate::retired::Retirement;
 const NATIVE: &str = "images";
 const FILE: &str = "pool.xfs";
 const MOUNT_POINT: &str = "pool";
-/// A pool in a file keeps at least this much free for its metadata, and at most three times as much.
+/// A pool in a file keeps at least this much free for its metadata, and at most three times as
+/// much.
 const MIN_SLACK_BYTES: u64 = 32 << 20;
 /// What an empty pool in a file takes of its disk.
 const EMPTY_POOL_BYTES: u64 = 224 << 20;
-/// A write to a shared block allocates the aligned piece of this size around it (`XFS_DEFAULT_COWEXTSZ_HINT`).
+/// A write to a shared block allocates the aligned piece of this size around it
+/// (`XFS_DEFAULT_COWEXTSZ_HINT`).
 const COPY_ON_WRITE_BYTES: u64 = 128 << 10;
 
 /// How much of the disk images must leave free: these bytes, and this share of its size.
@@ -41,7 +45,8 @@ pub struct Reserve {
 
 impl Reserve {
     pub(crate) fn of(self, disk: Disk) -> u64 {
-        self.bytes.saturating_add((disk.size as f64 * self.share) as u64)
+        self.bytes
+            .saturating_add((disk.size as f64 * self.share) as u64)
     }
 }
 
@@ -66,14 +71,18 @@ pub struct Usage {
 
 impl Pool {
     pub fn new(folder: &Path) -> Pool {
-        Pool { folder: folder.to_owned(), reserve: Reserve::default() }
+        Pool {
+            folder: folder.to_owned(),
+            reserve: Reserve::default(),
+        }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(DIRECTORY).join(name)
     }
 
-    /// Returns the directory that has a directory for each volume, or `None` if the node has no pool. Mounts it if need be.
+    /// Returns the directory that has a directory for each volume, or `None` if the node has no
+    /// pool. Mounts it if need be.
     pub fn root(&self) -> io::Result<Option<PathBuf>> {
         if !self.path(FILE).try_exists()? {
             return Ok(self.path(NATIVE).try_exists()?.then(|| self.path(NATIVE)));
@@ -88,15 +97,18 @@ impl Pool {
             if !is_mounted()? {
                 xfs::unmount(&root)?;
                 Mount::new(&open(&self.path(FILE))?)?.attach(&root)?;
-                // A copy of the pool's file may have holes, which this allocates. Errors are ignored, since the data must be
-                // reachable on a full disk too.
-                let _ = self.balloon(&root).and_then(|balloon| balloon.leave_free(free_at(&root)?));
+                // A copy of the pool's file may have holes, which this allocates. Errors are
+                // ignored, since the data must be reachable on a full disk too.
+                let _ = self
+                    .balloon(&root)
+                    .and_then(|balloon| balloon.leave_free(free_at(&root)?));
             }
         }
         Ok(Some(root))
     }
 
-    /// Returns true if the file system of the disk has shut down or turned read-only, as it does after errors. It writes nothing.
+    /// Returns true if the file system of the disk has shut down or turned read-only, as it does
+    /// after errors. It writes nothing.
     pub fn has_failed(&self) -> bool {
         let probes = [
             nix::unistd::access(&self.path(""), AccessFlags::W_OK).map_err(io::Error::from),
@@ -116,7 +128,9 @@ impl Pool {
                 return Ok(root);
             }
             let home = self.path("");
-            [&self.folder, &home].into_iter().try_for_each(|directory| Durable.create_directory(directory, 0o700))?;
+            [&self.folder, &home]
+                .into_iter()
+                .try_for_each(|directory| Durable.create_directory(directory, 0o700))?;
             let _lock = lock(&home)?;
             if has_xfs_reflinks(&home)? {
                 Durable.create_directory(&self.path(NATIVE), 0o700)?;
@@ -133,12 +147,14 @@ impl Pool {
         }
     }
 
-    /// Returns the node's retired copies. Those in a pool that does not mount are left out, so that it does not hold up the directories.
+    /// Returns the node's retired copies. Those in a pool that does not mount are left out, so that
+    /// it does not hold up the directories.
     pub fn retirement(&self) -> Retirement {
         Retirement::new(self.folder.clone(), self.root().ok().flatten())
     }
 
-    /// Frees a retired copy for a directory, which needs the room on the disk itself. Returns false if none can make up for `shortage`.
+    /// Frees a retired copy for a directory, which needs the room on the disk itself. Returns false
+    /// if none can make up for `shortage`.
     pub(crate) fn give_way_on_disk(&self, shortage: u64) -> io::Result<bool> {
         let has_freed = self.retirement().give_way_to(shortage)?;
         if has_freed {
@@ -152,8 +168,9 @@ impl Pool {
         Balloon::open(open(&self.path(FILE))?, root)
     }
 
-    /// Makes sure that the pool has space for this many more bytes, or fails. The caller may allocate them until it drops the
-    /// returned lock. Retired copies that would go anyway give way.
+    /// Makes sure that the pool has space for this many more bytes, or fails. The caller may
+    /// allocate them until it drops the returned lock. Retired copies that would go anyway give
+    /// way.
     pub(crate) fn make_room(&self, bytes: u64) -> io::Result<File> {
         let root = self.create()?;
         let lock = lock(&root)?;
@@ -163,9 +180,19 @@ impl Pool {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => error,
                 outcome => return outcome.map(|()| lock),
             };
-            let in_file = if root.ends_with(NATIVE) { 0 } else { free_at(&root)? };
-            if !self.retirement().give_way_to(needed.saturating_sub(in_file + self.room_on_disk()?))? {
-                return Err(io::Error::new(error.kind(), format!("{error}{}", self.retirement().advice())));
+            let in_file = if root.ends_with(NATIVE) {
+                0
+            } else {
+                free_at(&root)?
+            };
+            if !self
+                .retirement()
+                .give_way_to(needed.saturating_sub(in_file + self.room_on_disk()?))?
+            {
+                return Err(io::Error::new(
+                    error.kind(),
+                    format!("{error}{}", self.retirement().advice()),
+                ));
             }
         }
     }
@@ -174,7 +201,8 @@ impl Pool {
     pub(crate) fn make_spare_room(&self, bytes: u64) -> io::Result<File> {
         let root = self.create()?;
         let lock = lock(&root)?;
-        self.fit(&root, survey(&root)?.promised.saturating_add(bytes)).map(|()| lock)
+        self.fit(&root, survey(&root)?.promised.saturating_add(bytes))
+            .map(|()| lock)
     }
 
     /// Returns a preallocated file without a name.
@@ -188,7 +216,8 @@ impl Pool {
         link(&self.allocate(length)?, path)
     }
 
-    /// Makes sure that the pool has `needed` bytes free. A pool in a file also gives any excess back to its disk.
+    /// Makes sure that the pool has `needed` bytes free. A pool in a file also gives any excess
+    /// back to its disk.
     fn fit(&self, root: &Path, needed: u64) -> io::Result<()> {
         if root.ends_with(NATIVE) {
             return self.require_room(needed);
@@ -209,7 +238,10 @@ impl Pool {
 
     /// Returns the folder of volumes, or its nearest ancestor that exists.
     pub fn nearest_directory(&self) -> &Path {
-        self.folder.ancestors().find(|directory| directory.exists()).unwrap_or(&self.folder)
+        self.folder
+            .ancestors()
+            .find(|directory| directory.exists())
+            .unwrap_or(&self.folder)
     }
 
     fn require_room(&self, bytes: u64) -> io::Result<()> {
@@ -217,17 +249,29 @@ impl Pool {
         if bytes <= room {
             return Ok(());
         }
-        let why = format!("the node's disk has room for {}, and {} are needed", ByteSize(room), ByteSize(bytes));
+        let why = format!(
+            "the node's disk has room for {}, and {} are needed",
+            ByteSize(room),
+            ByteSize(bytes)
+        );
         Err(io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
-    /// Gives back the space that the pool no longer needs, and returns the pool's usage. This reads the extents of all images.
+    /// Gives back the space that the pool no longer needs, and returns the pool's usage. This reads
+    /// the extents of all images.
     pub fn trim(&self) -> io::Result<Usage> {
         // The pool's metadata and slack grow with what is in it.
         let reclaimable = self.retirement().reclaimable_bytes()?;
-        let usable =
-            |overhead: u64| self.room_on_disk().map(|room| (room + reclaimable).saturating_sub(overhead) / 64 * 63);
-        let Some(root) = self.root()? else { return Ok(Usage { room: usable(EMPTY_POOL_BYTES)?, ..Usage::default() }) };
+        let usable = |overhead: u64| {
+            self.room_on_disk()
+                .map(|room| (room + reclaimable).saturating_sub(overhead) / 64 * 63)
+        };
+        let Some(root) = self.root()? else {
+            return Ok(Usage {
+                room: usable(EMPTY_POOL_BYTES)?,
+                ..Usage::default()
+            });
+        };
         let _lock = lock(&root)?;
         let mut usage = survey(&root)?;
         match self.fit(&root, usage.promised) {
@@ -235,7 +279,10 @@ impl Pool {
             _ if root.ends_with(NATIVE) => {}
             _ => usage.promised = usage.promised.saturating_sub(free_at(&root)?),
         }
-        Ok(Usage { room: usable(usage.promised + MIN_SLACK_BYTES)?, ..usage })
+        Ok(Usage {
+            room: usable(usage.promised + MIN_SLACK_BYTES)?,
+            ..usage
+        })
     }
 }
 
@@ -243,8 +290,8 @@ fn free_at(directory: &Path) -> io::Result<u64> {
     xfs::free_bytes(&File::open(directory)?)
 }
 
-/// Returns true if the directory is on XFS with reflinks. Btrfs has reflinks too, but moves and compresses extents, so that their
-/// addresses do not tell what has changed.
+/// Returns true if the directory is on XFS with reflinks. Btrfs has reflinks too, but moves and
+/// compresses extents, so that their addresses do not tell what has changed.
 fn has_xfs_reflinks(directory: &Path) -> io::Result<bool> {
     let (one, other) = (draft(directory)?, draft(directory)?);
     one.set_len(COPY_ON_WRITE_BYTES)?;
@@ -252,17 +299,25 @@ fn has_xfs_reflinks(directory: &Path) -> io::Result<bool> {
     Ok(is_xfs && extents::share(&one, &other, 0..COPY_ON_WRITE_BYTES).is_ok())
 }
 
-/// Lists the volumes' images and the standby copies, and adds up what they would allocate if each of their blocks were written.
+/// Lists the volumes' images and the standby copies, and adds up what they would allocate if each
+/// of their blocks were written.
 fn survey(root: &Path) -> io::Result<Usage> {
     let mut usage = Usage::default();
-    let standbys = names_in(&root.join(STANDBYS))?.into_iter().map(|name| format!("{STANDBYS}/{name}"));
+    let standbys = names_in(&root.join(STANDBYS))?
+        .into_iter()
+        .map(|name| format!("{STANDBYS}/{name}"));
     for name in names_in(root)?.into_iter().chain(standbys) {
-        let Some((image, _)) = image_in(&root.join(&name))? else { continue };
+        let Some((image, _)) = image_in(&root.join(&name))? else {
+            continue;
+        };
         let (length, mut counted) = (image.metadata()?.len(), 0);
         for window in extents::windows(length) {
-            let own = extents::map(&image, window.clone())?.into_iter().filter(|extent| !extent.is_shared);
+            let own = extents::map(&image, window.clone())?
+                .into_iter()
+                .filter(|extent| !extent.is_shared);
             for lacking in extents::gaps(window, own.map(|extent| extent.range)) {
-                let start = (lacking.start / COPY_ON_WRITE_BYTES * COPY_ON_WRITE_BYTES).max(counted);
+                let start =
+                    (lacking.start / COPY_ON_WRITE_BYTES * COPY_ON_WRITE_BYTES).max(counted);
                 counted = lacking.end.next_multiple_of(COPY_ON_WRITE_BYTES);
                 usage.promised += counted - start;
             }

@@ -1,4 +1,5 @@
-//! Takes images and directories out of use. Only [`Scratch`] and the data of a volume that a person has erased go at once.
+//! Takes images and directories out of use. Only [`Scratch`] and the data of a volume that a person
+//! has erased go at once.
 
 use std::io;
 
@@ -12,7 +13,8 @@ use crate::repository::plain_name;
 use crate::retired::{Area, owner};
 use crate::untrusted::remove_tree;
 
-/// An image that has nothing which another copy on this node lacks. Each is identified by the name of its volume.
+/// An image that has nothing which another copy on this node lacks. Each is identified by the name
+/// of its volume.
 pub enum Scratch<'a> {
     Baseline(&'a str),
     /// The snapshot from which a clone is made.
@@ -48,34 +50,68 @@ impl Images {
     /// Retires a snapshot that a person or a schedule has given up, if it exists.
     pub fn retire_snapshot(&self, id: &str, snapshot: Option<&Owner>) -> io::Result<()> {
         let slot = Slot::Snapshot(id.to_owned());
-        let (Some(directory), Some(_)) = (self.directory(&slot)?, self.find(&slot)?) else { return Ok(()) };
+        let (Some(directory), Some(_)) = (self.directory(&slot)?, self.find(&slot)?) else {
+            return Ok(());
+        };
         snapshot.inspect(|snapshot| owner::write(&directory, snapshot));
         let root = self.pool.create()?;
         // The pool's lock keeps a snapshot from being freed while it is being copied.
         let _room = lock(&root)?;
-        Area::new(&root).retire(&directory, id, Kind::Snapshot, Fate::Released).map(drop)
+        Area::new(&root)
+            .retire(&directory, id, Kind::Snapshot, Fate::Released)
+            .map(drop)
     }
 
-    /// Retires the directory and the image of a volume, and returns the IDs of those that the node had. No pod may have the volume.
-    pub(crate) fn retire_volume(&self, name: &str, kind: Kind, fate: Fate) -> io::Result<Vec<String>> {
+    /// Retires the directory and the image of a volume, and returns the IDs of those that the node
+    /// had. No pod may have the volume.
+    pub(crate) fn retire_volume(
+        &self,
+        name: &str,
+        kind: Kind,
+        fate: Fate,
+    ) -> io::Result<Vec<String>> {
         let directory = self.pool.folder.join(plain_name(name.as_ref())?);
-        let mut ids = Vec::from_iter(Area::new(&self.pool.folder).retire(&directory, name, kind, fate)?);
+        let mut ids =
+            Vec::from_iter(Area::new(&self.pool.folder).retire(&directory, name, kind, fate)?);
         if self.has_volume(name)? {
             let area = Area::new(&self.pool.create()?);
-            ids.extend(self.detach_and(name, |directory| area.retire(directory, name, kind, fate))?);
+            ids.extend(
+                self.detach_and(name, |directory| area.retire(directory, name, kind, fate))?,
+            );
         }
         Ok(ids)
     }
 
-    /// Erases or retires all that the node has under the name of a deleted volume. No pod may have the volume.
-    pub fn delete_volume(&self, Deletion { name, has_period, claim, has_rival }: Deletion<'_>) -> io::Result<()> {
+    /// Erases or retires all that the node has under the name of a deleted volume. No pod may have
+    /// the volume.
+    pub fn delete_volume(
+        &self,
+        Deletion {
+            name,
+            has_period,
+            claim,
+            has_rival,
+        }: Deletion<'_>,
+    ) -> io::Result<()> {
         self.finish_unless_directory(name)?;
-        let owner = self.copy_directory(name)?.and_then(|directory| owner::read(&directory));
+        let owner = self
+            .copy_directory(name)?
+            .and_then(|directory| owner::read(&directory));
         for slot in [Slot::Baseline, Slot::Converted, Slot::Snapshot] {
             self.erase_now(&slot(name.to_owned()))?;
         }
-        remove_tree(&self.pool.folder.join(UNFINISHED).join(plain_name(name.as_ref())?))?;
-        if let Some(fate) = has_rival.then_some(Fate::Kept).or(fate_of_deleted(has_period, claim, owner.as_ref())) {
+        remove_tree(
+            &self
+                .pool
+                .folder
+                .join(UNFINISHED)
+                .join(plain_name(name.as_ref())?),
+        )?;
+        if let Some(fate) =
+            has_rival
+                .then_some(Fate::Kept)
+                .or(fate_of_deleted(has_period, claim, owner.as_ref()))
+        {
             self.retire_volume(name, Kind::Deleted, fate)?;
             return self.pool.trim().map(drop);
         }
@@ -84,14 +120,21 @@ impl Images {
         remove_tree(&self.pool.folder.join(name))
     }
 
-    /// Finishes a conversion that was interrupted after its directory was retired. Its image is the volume then, and no scratch.
+    /// Finishes a conversion that was interrupted after its directory was retired. Its image is the
+    /// volume then, and no scratch.
     fn finish_unless_directory(&self, name: &str) -> io::Result<()> {
-        if self.copy_directory(name)?.is_some() { Ok(()) } else { self.finish_conversion(name) }
+        if self.copy_directory(name)?.is_some() {
+            Ok(())
+        } else {
+            self.finish_conversion(name)
+        }
     }
 
     /// Erases an image if it exists. Its room is back on the disk when this returns.
     pub(super) fn erase_now(&self, slot: &Slot) -> io::Result<()> {
-        let (Some(directory), Some((image, _))) = (self.directory(slot)?, self.find(slot)?) else { return Ok(()) };
+        let (Some(directory), Some((image, _))) = (self.directory(slot)?, self.find(slot)?) else {
+            return Ok(());
+        };
         let _lock = lock(&directory)?;
         if let Slot::Volume(name) = slot {
             self.attachment(name).detach(Some(&image))?;
@@ -99,7 +142,8 @@ impl Images {
         // The pool's lock keeps a snapshot from being emptied while it is being copied.
         let room = lock(&self.pool.create()?)?;
         Durable.remove(&directory)?;
-        // Truncate the image, because XFS would free its blocks only some time after the last close.
+        // Truncate the image, because XFS would free its blocks only some time after the last
+        // close.
         image.set_len(0)?;
         drop(room);
         self.pool.trim().map(drop)

@@ -1,4 +1,5 @@
-//! Takes snapshots, in a copier. The agent sends it one frame with the [`Order`]s, and gets a [`Reply`].
+//! Takes snapshots, in a copier. The agent sends it one frame with the [`Order`]s, and gets a
+//! [`Reply`].
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -43,8 +44,12 @@ impl Facts {
 
 /// Returns a snapshot's time and capacity, or `None` if the node has no such snapshot.
 pub fn facts(images: &Images, id: &str) -> io::Result<Option<Facts>> {
-    let Some((file, _)) = images.find(&Slot::Snapshot(id.to_owned()))? else { return Ok(None) };
-    Ok(Some(serde_json::from_slice(&file.get_xattr(FACTS)?.unwrap_or_default())?))
+    let Some((file, _)) = images.find(&Slot::Snapshot(id.to_owned()))? else {
+        return Ok(None);
+    };
+    Ok(Some(serde_json::from_slice(
+        &file.get_xattr(FACTS)?.unwrap_or_default(),
+    )?))
 }
 
 pub(crate) fn serve(images: &Images, peer: UnixStream, agent: &UnixStream) -> io::Result<()> {
@@ -58,18 +63,30 @@ pub(crate) fn serve(images: &Images, peer: UnixStream, agent: &UnixStream) -> io
     frame::write(&peer, &reply, &[])
 }
 
-/// Takes snapshots of one point in time. Snapshots that an interrupted attempt has left are retired, because they are of another
-/// time.
+/// Takes snapshots of one point in time. Snapshots that an interrupted attempt has left are
+/// retired, because they are of another time.
 pub(super) fn take(images: &Images, agent: &UnixStream, orders: &[Order]) -> io::Result<Duration> {
     let slot = |order: &Order| Slot::Snapshot(order.id.clone());
-    orders.iter().try_for_each(|order| images.retire_snapshot(&order.id, None))?;
-    ask::<()>(agent, &Request::Hold(orders.iter().map(|order| order.volume.clone()).collect()))?;
-    let mirrors = orders.iter().map(|order| Mirror::new(images, &order.volume)).collect::<io::Result<Vec<_>>>()?;
+    orders
+        .iter()
+        .try_for_each(|order| images.retire_snapshot(&order.id, None))?;
+    ask::<()>(
+        agent,
+        &Request::Hold(orders.iter().map(|order| order.volume.clone()).collect()),
+    )?;
+    let mirrors = orders
+        .iter()
+        .map(|order| Mirror::new(images, &order.volume))
+        .collect::<io::Result<Vec<_>>>()?;
     mirror::approach(&mirrors)?;
     let (time, pause) = mirror::settle(agent, &mirrors, MAX_PAUSE)?;
     ask::<()>(agent, &Request::End)?;
     for (order, mirror) in orders.iter().zip(&mirrors) {
-        Facts { time, capacity: order.capacity }.write(&mirror.copy)?;
+        Facts {
+            time,
+            capacity: order.capacity,
+        }
+        .write(&mirror.copy)?;
         images.publish(&mirror.copy, &slot(order), mirror.mode)?;
     }
     Ok(pause)

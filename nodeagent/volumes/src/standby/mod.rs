@@ -1,10 +1,13 @@
-//! Keeps [standby copies](keelson_volumes::standby) on disk, and runs the two copiers of an update session.
+//! Keeps [standby copies](keelson_volumes::standby) on disk, and runs the two copiers of an update
+//! session.
 //!
-//! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have changed. That knowledge ends with
-//! its process, so a session begins from the [baseline], or else by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
+//! The sender keeps a [mirror](crate::sized::mirror) of each image, and so knows which blocks have
+//! changed. That knowledge ends with its process, so a session begins from the [baseline], or else
+//! by comparing checksums. The receiver changes a whole copy only through a journal. A reflink for
 //! each update would take seconds once the image is fragmented.
 //!
-//! Between updates, both ends read their images and compare them. The standby's [checksums](sums) tell which one is damaged.
+//! Between updates, both ends read their images and compare them. The standby's [checksums](sums)
+//! tell which one is damaged.
 
 mod baseline;
 mod copies;

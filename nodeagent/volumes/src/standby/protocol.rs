@@ -24,8 +24,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// A piece takes at most this much of a journal, beside its data.
 pub const FRAME_BYTES: u64 = 128;
 
-/// The task of a copier in a session, which the agent sends as the first frame. A receiver then sends the agent the members' proofs
-/// after each update.
+/// The task of a copier in a session, which the agent sends as the first frame. A receiver then
+/// sends the agent the members' proofs after each update.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
     Send(Vec<String>),
@@ -39,14 +39,17 @@ pub enum Command {
     Update {
         /// The lowest generation among the members.
         generation: u64,
-        /// The generation of the move for which this is the last update, if any. No pod may use a member then.
+        /// The generation of the move for which this is the last update, if any. No pod may use a
+        /// member then.
         handover: Option<u64>,
     },
-    /// Reads and compares a further part of the copies, if a check is due. It gets a [`Notice::Checked`].
+    /// Reads and compares a further part of the copies, if a check is due. It gets a
+    /// [`Notice::Checked`].
     Check,
     /// The same, but begins a new check of all members.
     CheckAnew,
-    /// Gives these volumes the standby's data where they are damaged. They must be detached, and have been updated since.
+    /// Gives these volumes the standby's data where they are damaged. They must be detached, and
+    /// have been updated since.
     Repair(Vec<String>),
 }
 
@@ -55,7 +58,8 @@ pub enum Command {
 pub enum Damaged {
     Primary,
     Standby,
-    /// The standby has no checksums that would tell. It retires its copy, and gets the primary's data.
+    /// The standby has no checksums that would tell. It retires its copy, and gets the primary's
+    /// data.
     Either,
 }
 
@@ -65,7 +69,8 @@ pub struct Checked {
     /// The bytes of all images, and how many of them the present check has yet to compare.
     pub total: u64,
     pub left: u64,
-    /// The members in which this step has found damage, by their index. The next update repairs that of the standby.
+    /// The members in which this step has found damage, by their index. The next update repairs
+    /// that of the standby.
     pub damage: Vec<(usize, Damaged)>,
 }
 
@@ -108,12 +113,13 @@ pub struct Image {
     pub lineage: Option<Lineage>,
 }
 
-/// A message from the sender to the receiver. Members are identified by their index. All messages but `Data` get a
-/// [reply](crate::moves::protocol::Reply).
+/// A message from the sender to the receiver. Members are identified by their index. All messages
+/// but `Data` get a [reply](crate::moves::protocol::Reply).
 #[derive(Serialize, Deserialize)]
 pub enum Message {
-    /// Opens the session. The reply's payload has, in JSON, the version of each member's copy if that copy is whole and from this
-    /// primary. If both ends make checks, it has a [`Welcome`] in place of that.
+    /// Opens the session. The reply's payload has, in JSON, the version of each member's copy if
+    /// that copy is whole and from this primary. If both ends make checks, it has a [`Welcome`] in
+    /// place of that.
     Begin {
         key: [u8; 16],
         images: Vec<Image>,
@@ -125,18 +131,20 @@ pub enum Message {
         member: usize,
         range: Range<u64>,
     },
-    /// Has the [`checksums`] of a range of the last update as its payload. The reply's payload has, in JSON, the offset of each piece
-    /// that differs, with the copy that is [`Damaged`].
+    /// Has the [`checksums`] of a range of the last update as its payload. The reply's payload has,
+    /// in JSON, the offset of each piece that differs, with the copy that is [`Damaged`].
     Check {
         member: usize,
         range: Range<u64>,
     },
-    /// Asks for the piece at this offset. The reply's payload is empty unless the piece matches the standby's checksums.
+    /// Asks for the piece at this offset. The reply's payload is empty unless the piece matches the
+    /// standby's checksums.
     Read {
         member: usize,
         offset: u64,
     },
-    /// Begins an update. The receiver reads its clock, and the sender takes its snapshot only after the reply.
+    /// Begins an update. The receiver reads its clock, and the sender takes its snapshot only after
+    /// the reply.
     Open,
     Unchanged,
     /// Announces the bytes of each member's pieces, including their [`FRAME_BYTES`].
@@ -153,7 +161,8 @@ pub enum Message {
         member: usize,
         piece: Piece,
     },
-    /// Asks the receiver to sync. That bounds the receiver's dirty pages, and what is sent in vain after its error.
+    /// Asks the receiver to sync. That bounds the receiver's dirty pages, and what is sent in vain
+    /// after its error.
     Sync,
     Commit,
 }
@@ -186,7 +195,10 @@ pub fn read_pieces(
     range: Range<u64>,
     mut visit: impl FnMut(u64, Content<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (written, mut block) = (extents::written(image, range.clone())?, vec![0; PIECE_BYTES as usize]);
+    let (written, mut block) = (
+        extents::written(image, range.clone())?,
+        vec![0; PIECE_BYTES as usize],
+    );
     for Range { start, end } in extents::split(range, PIECE_BYTES) {
         let next = written.get(written.partition_point(|extent| extent.range.end <= start));
         if next.is_none_or(|extent| extent.range.start >= end) {
@@ -195,14 +207,17 @@ pub fn read_pieces(
         }
         let piece = &mut block[..(end - start) as usize];
         match image.read_exact_at(piece, start) {
-            Err(error) if error.raw_os_error() == Some(libc::EIO) => visit(start, Content::Unreadable)?,
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => {
+                visit(start, Content::Unreadable)?
+            }
             read => read.and_then(|()| visit(start, Content::Data(piece)))?,
         }
     }
     drop_cache(image)
 }
 
-/// Returns the function that gives a piece's checksum. That of an unreadable piece matches no other.
+/// Returns the function that gives a piece's checksum. That of an unreadable piece matches no
+/// other.
 pub fn piece_sums(checksummer: &Checksummer) -> impl Fn(Content<'_>) -> [u8; 16] {
     let of_zeros = checksummer.sum(&vec![0; PIECE_BYTES as usize]);
     move |content| match content {
@@ -213,7 +228,11 @@ pub fn piece_sums(checksummer: &Checksummer) -> impl Fn(Content<'_>) -> [u8; 16]
 }
 
 /// Returns a checksum of 16 bytes for each piece of the range.
-pub fn checksums(checksummer: &Checksummer, image: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
+pub fn checksums(
+    checksummer: &Checksummer,
+    image: &File,
+    range: Range<u64>,
+) -> io::Result<Vec<u8>> {
     let (sum, mut sums) = (piece_sums(checksummer), Vec::new());
     read_pieces(image, range, |_, content| {
         sums.extend(sum(content));

@@ -1,4 +1,5 @@
-//! Updates a group's copies from what the primary sends. That node is not trusted to stay within them.
+//! Updates a group's copies from what the primary sends. That node is not trusted to stay within
+//! them.
 
 use std::io::{self, BufReader, Read};
 use std::os::unix::net::UnixStream;
@@ -22,11 +23,17 @@ fn out_of_order() -> io::Error {
     io::Error::other("the primary does not keep to the protocol")
 }
 
-pub fn serve(images: &Images, granted: Vec<(Grant, Shape)>, peer: &UnixStream, agent: &UnixStream) -> io::Result<()> {
+pub fn serve(
+    images: &Images,
+    granted: Vec<(Grant, Shape)>,
+    peer: &UnixStream,
+    agent: &UnixStream,
+) -> io::Result<()> {
     let mut input = BufReader::with_capacity(64 << 10, peer);
-    let outcome = Receiver::begin(images, granted, peer, &mut input).and_then(|it| it.run(&mut input, agent));
-    // A session always ends with an error, also when the sender has gone. A sender that is still there reads the error after its
-    // next request.
+    let outcome =
+        Receiver::begin(images, granted, peer, &mut input).and_then(|it| it.run(&mut input, agent));
+    // A session always ends with an error, also when the sender has gone. A sender that is still
+    // there reads the error after its next request.
     let _ = frame::write(peer, &outcome.map_err(|error| error.to_string()), &[]);
     let _ = io::copy(&mut input, &mut io::sink());
     Ok(())
@@ -48,14 +55,20 @@ impl<'a> Receiver<'a> {
         peer: &'a UnixStream,
         input: impl Read,
     ) -> io::Result<Self> {
-        let Message::Begin { key, images: sent, makes_checks } = frame::read(input)?.0 else {
+        let Message::Begin {
+            key,
+            images: sent,
+            makes_checks,
+        } = frame::read(input)?.0
+        else {
             return Err(out_of_order());
         };
         if sent.len() != granted.len() {
             return Err(out_of_order());
         }
         let open = |((grant, shape), sent)| Member::open(images, grant, shape, sent);
-        // Open all members before returning the first error, so that each copy records whether it is ahead.
+        // Open all members before returning the first error, so that each copy records whether it
+        // is ahead.
         let opened = Vec::from_iter(granted.into_iter().zip(sent).map(open));
         let members = opened.into_iter().collect::<io::Result<_>>()?;
         journal::sweep(&images.pool.create()?.join(STANDBYS))?;
@@ -75,7 +88,10 @@ impl<'a> Receiver<'a> {
 
     /// Returns the member with this index, for an access that reaches to `end`.
     fn member(&self, index: usize, end: u64) -> io::Result<&Member> {
-        self.members.get(index).filter(|member| end <= member.length).ok_or_else(out_of_order)
+        self.members
+            .get(index)
+            .filter(|member| end <= member.length)
+            .ok_or_else(out_of_order)
     }
 
     fn run(mut self, mut input: impl Read, agent: &UnixStream) -> io::Result<()> {
@@ -92,23 +108,44 @@ impl<'a> Receiver<'a> {
             self.reply(&std::mem::take(&mut payload))?;
             let (message, theirs) = frame::read(&mut input)?;
             match (message, opened.take()) {
-                (Message::Compare { member, range }, _) if range.end.saturating_sub(range.start) <= COMPARED_BYTES => {
-                    payload = checksums(&self.checksummer, &self.member(member, range.end)?.image, range)?;
+                (Message::Compare { member, range }, _)
+                    if range.end.saturating_sub(range.start) <= COMPARED_BYTES =>
+                {
+                    payload = checksums(
+                        &self.checksummer,
+                        &self.member(member, range.end)?.image,
+                        range,
+                    )?;
                 }
                 (Message::Check { member, range }, _)
                     if is_updated && range.end.saturating_sub(range.start) <= COMPARED_BYTES =>
                 {
                     self.member(member, range.end)?;
-                    let found = self.members[member].check(self.images, &self.checksummer, range, &theirs)?;
+                    let found = self.members[member].check(
+                        self.images,
+                        &self.checksummer,
+                        range,
+                        &theirs,
+                    )?;
                     payload = serde_json::to_vec(&found)?;
                 }
                 (Message::Read { member, offset }, _) if is_updated => {
                     payload = self.member(member, offset)?.read_if_intact(offset)?;
                 }
                 (Message::Open, _) => opened = Some((boot_time(), Timestamp::now().as_second())),
-                (Message::Unchanged, Some((at, time))) if is_updated => self.prove(agent, at, time)?,
-                (Message::Update { bytes, versions, lineages, handover }, Some((at, time)))
-                    if bytes.len() == self.members.len() && lineages.iter().flatten().all(Lineage::is_valid) =>
+                (Message::Unchanged, Some((at, time))) if is_updated => {
+                    self.prove(agent, at, time)?
+                }
+                (
+                    Message::Update {
+                        bytes,
+                        versions,
+                        lineages,
+                        handover,
+                    },
+                    Some((at, time)),
+                ) if bytes.len() == self.members.len()
+                    && lineages.iter().flatten().all(Lineage::is_valid) =>
                 {
                     let offer = |index: usize| Offer {
                         version: versions.get(index).copied(),
@@ -124,7 +161,11 @@ impl<'a> Receiver<'a> {
     }
 
     fn prove(&self, agent: &UnixStream, at: Duration, time: i64) -> io::Result<()> {
-        let proofs = self.members.iter().map(|member| Proof { generation: member.generation, at, time });
+        let proofs = self.members.iter().map(|member| Proof {
+            generation: member.generation,
+            at,
+            time,
+        });
         frame::write(agent, &Vec::from_iter(proofs), &[])
     }
 
@@ -138,8 +179,15 @@ impl<'a> Receiver<'a> {
     ) -> io::Result<()> {
         let (instant, mut journals) = (rand::random(), Vec::new());
         for (index, (member, &bytes)) in self.members.iter().zip(bytes).enumerate() {
-            let room = if member.is_whole { bytes.min(member.length + member.length / 16) } else { 0 };
-            let header = (member.grant.record(offer(index), instant, time, handover), self.key);
+            let room = if member.is_whole {
+                bytes.min(member.length + member.length / 16)
+            } else {
+                0
+            };
+            let header = (
+                member.grant.record(offer(index), instant, time, handover),
+                self.key,
+            );
             journals.push(Journal::new(&self.images.pool, &header, room)?);
         }
         self.reply(&[])?;
@@ -159,7 +207,13 @@ impl<'a> Receiver<'a> {
     fn receive_pieces(&self, mut input: impl Read, journals: &mut [Journal]) -> io::Result<()> {
         loop {
             match frame::read(&mut input)? {
-                (Message::Data { member: index, piece }, data) if self.checksummer.sum(&data) == piece.checksum => {
+                (
+                    Message::Data {
+                        member: index,
+                        piece,
+                    },
+                    data,
+                ) if self.checksummer.sum(&data) == piece.checksum => {
                     match self.member(index, piece.offset.saturating_add(data.len() as u64))? {
                         Member { is_whole: true, .. } => journals[index].append(&piece, &data)?,
                         member => member.write_in_place(piece.offset, &data)?,

@@ -1,5 +1,5 @@
-//! A handle of a file of any type, which holds the file without opening it (`O_PATH`). It stays with the same file, whatever
-//! becomes of the name.
+//! A handle of a file of any type, which holds the file without opening it (`O_PATH`). It stays
+//! with the same file, whatever becomes of the name.
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
@@ -21,10 +21,14 @@ pub struct Handle {
 impl Handle {
     fn new(descriptor: OwnedFd) -> io::Result<Handle> {
         let file = File::from(descriptor);
-        Ok(Handle { metadata: file.metadata()?, file })
+        Ok(Handle {
+            metadata: file.metadata()?,
+            file,
+        })
     }
 
-    /// Holds the file at a path whose names the agent or the administrator chose. Symlinks in the path are followed.
+    /// Holds the file at a path whose names the agent or the administrator chose. Symlinks in the
+    /// path are followed.
     pub fn open(path: &Path) -> io::Result<Handle> {
         Handle::new(open(path, HOLD, Mode::empty())?)
     }
@@ -34,10 +38,19 @@ impl Handle {
         Handle::new(open(path, HOLD | OFlag::O_NOFOLLOW, Mode::empty())?)
     }
 
-    /// Holds the file at an absolute path that had no symlink in it when it was checked. Fails if the path has one now.
+    /// Holds the file at an absolute path that had no symlink in it when it was checked. Fails if
+    /// the path has one now.
     pub fn open_without_symlinks(path: &Path) -> io::Result<Handle> {
-        let handle = path.iter().try_fold(Handle::open(Path::new("/"))?, |above, name| above.child(name))?;
-        if handle.metadata.is_symlink() { Err(io::Error::other("it has become a link")) } else { Ok(handle) }
+        let handle = path
+            .iter()
+            .try_fold(Handle::open(Path::new("/"))?, |above, name| {
+                above.child(name)
+            })?;
+        if handle.metadata.is_symlink() {
+            Err(io::Error::other("it has become a link"))
+        } else {
+            Ok(handle)
+        }
     }
 
     /// Holds an entry of this directory. A symlink is held itself, and not followed.
@@ -47,7 +60,9 @@ impl Handle {
 
     /// Like [`Handle::child`], but returns `None` if something is mounted on the entry.
     pub(crate) fn child_in_same_mount(&self, name: &OsStr) -> io::Result<Option<Handle>> {
-        let how = OpenHow::new().flags(HOLD | OFlag::O_NOFOLLOW).resolve(ResolveFlag::RESOLVE_NO_XDEV);
+        let how = OpenHow::new()
+            .flags(HOLD | OFlag::O_NOFOLLOW)
+            .resolve(ResolveFlag::RESOLVE_NO_XDEV);
         match openat2(self, name, how) {
             Err(nix::errno::Errno::EXDEV) => Ok(None),
             opened => Handle::new(opened?).map(Some),
@@ -56,7 +71,13 @@ impl Handle {
 
     /// Holds the file that `path` names for a process that has this directory as its root.
     pub fn resolve(&self, path: &Path) -> io::Result<Handle> {
-        Handle::new(openat2(self, path, OpenHow::new().flags(HOLD).resolve(ResolveFlag::RESOLVE_IN_ROOT))?)
+        Handle::new(openat2(
+            self,
+            path,
+            OpenHow::new()
+                .flags(HOLD)
+                .resolve(ResolveFlag::RESOLVE_IN_ROOT),
+        )?)
     }
 
     /// Returns the metadata from when the handle was created.
@@ -80,7 +101,12 @@ impl Handle {
             return Err(io::Error::other("it is not a regular file"));
         }
         // Without O_NONBLOCK the call would wait for a process that holds a lease on the file.
-        Ok(open(&self.path(), OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC, Mode::empty())?.into())
+        Ok(open(
+            &self.path(),
+            OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC,
+            Mode::empty(),
+        )?
+        .into())
     }
 
     /// Reads the first `limit` bytes of a regular file.
@@ -93,7 +119,10 @@ impl Handle {
     /// Reads all of a regular file, and fails if it has more than `limit` bytes.
     pub fn read(&self, limit: u64) -> io::Result<Vec<u8>> {
         if self.metadata.is_file() && self.metadata.len() > limit {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it is larger than {limit} bytes")));
+            return Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                format!("it is larger than {limit} bytes"),
+            ));
         }
         self.read_start(limit)
     }
@@ -118,7 +147,9 @@ mod tests {
         std::fs::create_dir(&root).expect("made");
         std::fs::write(directory.path().join("outside"), "secret").expect("written");
         std::fs::write(root.join("file"), "text").expect("written");
-        File::create(root.join("huge")).and_then(|file| file.set_len(1 << 40)).expect("a sparse file");
+        File::create(root.join("huge"))
+            .and_then(|file| file.set_len(1 << 40))
+            .expect("a sparse file");
         nix::unistd::mkfifo(&root.join("pipe"), Mode::S_IRWXU).expect("a pipe");
         symlink("/file", root.join("inside")).expect("linked");
         symlink("../outside", root.join("out")).expect("linked");
@@ -130,7 +161,17 @@ mod tests {
         for name in ["huge", "pipe", "out", "../outside", "loop", "."] {
             assert!(read(name).is_err(), "{name}");
         }
-        assert_eq!(root.resolve(Path::new("huge")).and_then(|file| file.read_start(3)).expect("read"), [0; 3]);
-        assert!(Handle::open(Path::new("/dev/zero")).expect("held").read(16).is_err());
+        assert_eq!(
+            root.resolve(Path::new("huge"))
+                .and_then(|file| file.read_start(3))
+                .expect("read"),
+            [0; 3]
+        );
+        assert!(
+            Handle::open(Path::new("/dev/zero"))
+                .expect("held")
+                .read(16)
+                .is_err()
+        );
     }
 }

@@ -1,7 +1,9 @@
-//! The one way to touch files whose type, size or depth a tenant controls: what lies in images, volumes and pod directories.
+//! The one way to touch files whose type, size or depth a tenant controls: what lies in images,
+//! volumes and pod directories.
 //!
-//! A [`Handle`] never opens a named pipe or a device, follows no symlink out of its directory, and reads no more than it is told.
-//! [`walk`] and [`remove_tree`] take bounded memory, stack and descriptors.
+//! A [`Handle`] never opens a named pipe or a device, follows no symlink out of its directory, and
+//! reads no more than it is told. [`walk`] and [`remove_tree`] take bounded memory, stack and
+//! descriptors.
 
 mod handle;
 mod tree;

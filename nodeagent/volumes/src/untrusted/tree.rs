@@ -1,5 +1,5 @@
-//! Walks and removes directory trees while pods may change them. Nothing is reached by its path, so a symlink that takes the
-//! place of a directory leads nowhere.
+//! Walks and removes directory trees while pods may change them. Nothing is reached by its path, so
+//! a symlink that takes the place of a directory leads nowhere.
 
 use std::ffi::OsString;
 use std::fs::ReadDir;
@@ -32,9 +32,13 @@ pub fn is_too_deep(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<TooDeep>())
 }
 
-/// Visits everything below `root`, each directory after its entries, and `root` last. Paths are relative to `root`. Files that are
-/// removed meanwhile are left out.
-pub fn walk(root: &Handle, mounts: Mounts, mut visit: impl FnMut(&Handle, &Path) -> io::Result<()>) -> io::Result<()> {
+/// Visits everything below `root`, each directory after its entries, and `root` last. Paths are
+/// relative to `root`. Files that are removed meanwhile are left out.
+pub fn walk(
+    root: &Handle,
+    mounts: Mounts,
+    mut visit: impl FnMut(&Handle, &Path) -> io::Result<()>,
+) -> io::Result<()> {
     descend(root, mounts, |entry| match entry.is_too_deep {
         true => Err(io::Error::other(TooDeep)),
         false => visit(entry.handle, entry.path),
@@ -42,10 +46,12 @@ pub fn walk(root: &Handle, mounts: Mounts, mut visit: impl FnMut(&Handle, &Path)
     visit(root, Path::new(""))
 }
 
-/// Removes `path` and everything below it, however deep. A missing path is no error. A mount point is never entered, and makes the
-/// removal fail.
+/// Removes `path` and everything below it, however deep. A missing path is no error. A mount point
+/// is never entered, and makes the removal fail.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
-    let Some(root) = if_found(Handle::open_unfollowed(path))? else { return Ok(()) };
+    let Some(root) = if_found(Handle::open_unfollowed(path))? else {
+        return Ok(());
+    };
     if !root.metadata().is_dir() {
         return std::fs::remove_file(path);
     }
@@ -56,7 +62,12 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
             let removed = if entry.is_too_deep {
                 // A directory that is too deep moves to the top, where the next round finds it.
                 has_moved = true;
-                renameat(entry.parent, name, &root, format!("deep-{:032x}", rand::random::<u128>()).as_str())
+                renameat(
+                    entry.parent,
+                    name,
+                    &root,
+                    format!("deep-{:032x}", rand::random::<u128>()).as_str(),
+                )
             } else if entry.handle.metadata().is_dir() {
                 unlinkat(entry.parent, name, UnlinkatFlags::RemoveDir)
             } else {
@@ -82,7 +93,11 @@ struct Entry<'a> {
 }
 
 /// Visits everything below `root`, each directory after its entries.
-fn descend(root: &Handle, mounts: Mounts, mut visit: impl FnMut(Entry<'_>) -> io::Result<()>) -> io::Result<()> {
+fn descend(
+    root: &Handle,
+    mounts: Mounts,
+    mut visit: impl FnMut(Entry<'_>) -> io::Result<()>,
+) -> io::Result<()> {
     if !root.metadata().is_dir() {
         return Ok(());
     }
@@ -118,7 +133,12 @@ fn descend(root: &Handle, mounts: Mounts, mut visit: impl FnMut(Entry<'_>) -> io
             }
         };
         let parent = entered.last().map_or(root, |(directory, _)| directory);
-        visit(Entry { parent, handle: &handle, path: &path, is_too_deep })?;
+        visit(Entry {
+            parent,
+            handle: &handle,
+            path: &path,
+            is_too_deep,
+        })?;
         path.pop();
     }
 }
@@ -140,7 +160,10 @@ mod tests {
     #[test]
     fn a_directory_comes_after_its_entries_and_symlinks_are_not_followed() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (root, outside) = (directory.path().join("root"), directory.path().join("outside"));
+        let (root, outside) = (
+            directory.path().join("root"),
+            directory.path().join("outside"),
+        );
         std::fs::create_dir_all(root.join("a/b")).expect("made");
         std::fs::create_dir_all(outside.join("kept")).expect("made");
         std::os::unix::fs::symlink(&outside, root.join("a/b/link")).expect("linked");
@@ -170,7 +193,9 @@ mod tests {
             deepest = deepest.child("d".as_ref()).expect("held");
         }
         drop(deepest);
-        let walked = walk(&Handle::open(&root).expect("held"), Mounts::Skip, |_, _| Ok(()));
+        let walked = walk(&Handle::open(&root).expect("held"), Mounts::Skip, |_, _| {
+            Ok(())
+        });
         assert!(walked.is_err_and(|error| is_too_deep(&error)));
         remove_tree(&root).expect("removed");
         assert!(!root.exists());

@@ -11,7 +11,11 @@ impl Checker<'_> {
         if &*call.function == operator::OPTIONAL_SELECT {
             return self.optional_select(expression, call);
         }
-        let mut arguments: Vec<Type> = call.arguments.iter().map(|argument| self.check(argument)).collect();
+        let mut arguments: Vec<Type> = call
+            .arguments
+            .iter()
+            .map(|argument| self.check(argument))
+            .collect();
         let name = call.function.trim_start_matches('.');
         let Some(target) = &call.target else {
             return match library::find(name) {
@@ -54,13 +58,19 @@ impl Checker<'_> {
         }
         let mut result: Option<Type> = None;
         let mut fitting = Vec::new();
-        for overload in overloads.iter().filter(|overload| overload.member == member) {
+        for overload in overloads
+            .iter()
+            .filter(|overload| overload.member == member)
+        {
             if overload.arguments.len() != arguments.len() {
                 continue;
             }
             let mut letters = Vec::new();
-            let wanted: Vec<Type> =
-                overload.arguments.iter().map(|one| instantiate(&mut self.unifier, &mut letters, one)).collect();
+            let wanted: Vec<Type> = overload
+                .arguments
+                .iter()
+                .map(|one| instantiate(&mut self.unifier, &mut letters, one))
+                .collect();
             if !self.unifier.fits_all(arguments, &wanted) {
                 continue;
             }
@@ -74,20 +84,34 @@ impl Checker<'_> {
             });
         }
         if let Some(result) = result {
-            self.references.insert(call.id, Reference::Functions(fitting));
+            self.references
+                .insert(call.id, Reference::Functions(fitting));
             return result;
         }
-        let shown: Vec<String> = arguments.iter().map(|one| self.unifier.resolve(one, true).to_string()).collect();
+        let shown: Vec<String> = arguments
+            .iter()
+            .map(|one| self.unifier.resolve(one, true).to_string())
+            .collect();
         let signature = match &shown[..] {
             [target, arguments @ ..] if member => format!("{target}.({})", arguments.join(", ")),
             arguments => format!("({})", arguments.join(", ")),
         };
-        self.wrong(call.id, format!("found no matching overload for '{name}' applied to '{signature}'"));
+        self.wrong(
+            call.id,
+            format!("found no matching overload for '{name}' applied to '{signature}'"),
+        );
         Type::Error
     }
 
-    fn logical(&mut self, call: &Expression, overloads: &'static [Overload], arguments: &[Type]) -> Type {
-        let Kind::Call(parts) = &call.kind else { unreachable!("a call is looked at") };
+    fn logical(
+        &mut self,
+        call: &Expression,
+        overloads: &'static [Overload],
+        arguments: &[Type],
+    ) -> Type {
+        let Kind::Call(parts) = &call.kind else {
+            unreachable!("a call is looked at")
+        };
         let mut result = Type::Bool;
         for (argument, found) in parts.arguments.iter().zip(arguments) {
             if !self.unifier.fits(found, &Type::Bool) {
@@ -95,7 +119,8 @@ impl Checker<'_> {
                 result = Type::Error;
             }
         }
-        self.references.insert(call.id, Reference::Functions(overloads.iter().collect()));
+        self.references
+            .insert(call.id, Reference::Functions(overloads.iter().collect()));
         result
     }
 }

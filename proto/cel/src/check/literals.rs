@@ -1,5 +1,5 @@
-//! What can be said of constants before the expression runs: dates, patterns and formats that are none, and lists of
-//! unlike elements.
+//! What can be said of constants before the expression runs: dates, patterns and formats that are
+//! none, and lists of unlike elements.
 
 use super::Checked;
 use crate::issues::Issues;
@@ -9,7 +9,10 @@ use crate::types::Type;
 use crate::value::{Value, convert};
 
 pub(super) fn check(checked: &Checked, text: &str) -> Result<(), Issues> {
-    let mut literals = Literals { checked, issues: Issues::new(text) };
+    let mut literals = Literals {
+        checked,
+        issues: Issues::new(text),
+    };
     checked.root.visit(&mut |node| {
         if let Kind::Call(call) = &node.kind {
             literals.call(node, call);
@@ -26,7 +29,8 @@ struct Literals<'c> {
 
 impl Literals<'_> {
     fn wrong(&mut self, at: &Expression, message: String) {
-        self.issues.add(Some(self.checked.offsets[at.id as usize]), message);
+        self.issues
+            .add(Some(self.checked.offsets[at.id as usize]), message);
     }
 
     fn call(&mut self, node: &Expression, call: &Call) {
@@ -34,12 +38,22 @@ impl Literals<'_> {
         if function == "format" {
             return self.format(node, call);
         }
-        let Some(argument) = call.arguments.first() else { return };
-        let Kind::Literal(literal) = &argument.kind else { return };
+        let Some(argument) = call.arguments.first() else {
+            return;
+        };
+        let Kind::Literal(literal) = &argument.kind else {
+            return;
+        };
         let good = match (function, literal) {
-            ("duration", Literal::String(text)) => convert(&Value::text(text.clone()), &Type::Duration).is_ok(),
-            ("timestamp", Literal::String(text)) => convert(&Value::text(text.clone()), &Type::Timestamp).is_ok(),
-            ("timestamp", Literal::Int(seconds)) => convert(&Value::Int(*seconds), &Type::Timestamp).is_ok(),
+            ("duration", Literal::String(text)) => {
+                convert(&Value::text(text.clone()), &Type::Duration).is_ok()
+            }
+            ("timestamp", Literal::String(text)) => {
+                convert(&Value::text(text.clone()), &Type::Timestamp).is_ok()
+            }
+            ("timestamp", Literal::Int(seconds)) => {
+                convert(&Value::Int(*seconds), &Type::Timestamp).is_ok()
+            }
             ("matches", Literal::String(pattern)) => regex::compile(pattern).is_ok(),
             _ => true,
         };
@@ -49,27 +63,46 @@ impl Literals<'_> {
     }
 
     fn format(&mut self, node: &Expression, call: &Call) {
-        let Some(Kind::Literal(Literal::String(format))) = call.target.as_ref().map(|target| &target.kind) else {
+        let Some(Kind::Literal(Literal::String(format))) =
+            call.target.as_ref().map(|target| &target.kind)
+        else {
             return;
         };
-        let Some(Kind::List(elements)) = call.arguments.first().map(|argument| &argument.kind) else { return };
-        let types: Vec<Type> = elements.iter().map(|element| self.checked.of(&element.value).clone()).collect();
+        let Some(Kind::List(elements)) = call.arguments.first().map(|argument| &argument.kind)
+        else {
+            return;
+        };
+        let types: Vec<Type> = elements
+            .iter()
+            .map(|element| self.checked.of(&element.value).clone())
+            .collect();
         if let Err((argument, message)) = check_format(format, &types) {
-            self.wrong(argument.map_or(node, |argument| &elements[argument].value), message);
+            self.wrong(
+                argument.map_or(node, |argument| &elements[argument].value),
+                message,
+            );
         }
     }
 
-    /// Elements of a list, keys and values of a map have one type each. Arguments of `format` need not.
+    /// Elements of a list, keys and values of a map have one type each. Arguments of `format` need
+    /// not.
     fn alike(&mut self, node: &Expression) {
         match &node.kind {
             Kind::Call(call) if &*call.function == "format" => return,
             Kind::List(elements) => {
-                let all = elements.iter().map(|element| (&element.value, element.optional));
+                let all = elements
+                    .iter()
+                    .map(|element| (&element.value, element.optional));
                 self.same(all.collect());
             }
             Kind::Map(entries) => {
                 self.same(entries.iter().map(|entry| (&entry.key, false)).collect());
-                self.same(entries.iter().map(|entry| (&entry.value, entry.optional)).collect());
+                self.same(
+                    entries
+                        .iter()
+                        .map(|entry| (&entry.value, entry.optional))
+                        .collect(),
+                );
             }
             _ => (),
         }
@@ -83,12 +116,24 @@ impl Literals<'_> {
     fn same(&mut self, all: Vec<(&Expression, bool)>) {
         let of = |(expression, optional): &(&Expression, bool)| {
             let found = self.checked.of(expression);
-            if *optional { found.unwrap_optional().0.clone() } else { found.clone() }
+            if *optional {
+                found.unwrap_optional().0.clone()
+            } else {
+                found.clone()
+            }
         };
-        let Some(first) = all.first().map(of) else { return };
-        let other = all.iter().map(|one| (one.0, of(one))).find(|(_, found)| !alike(&first, found));
+        let Some(first) = all.first().map(of) else {
+            return;
+        };
+        let other = all
+            .iter()
+            .map(|one| (one.0, of(one)))
+            .find(|(_, found)| !alike(&first, found));
         if let Some((expression, found)) = other {
-            self.wrong(expression, format!("expected type '{first}' but found '{found}'"));
+            self.wrong(
+                expression,
+                format!("expected type '{first}' but found '{found}'"),
+            );
         }
     }
 }
@@ -98,7 +143,11 @@ fn alike(one: &Type, other: &Type) -> bool {
     match (one, other) {
         (Type::Of(first), Type::Of(second)) => {
             first.constructor == second.constructor
-                && first.parameters.iter().zip(&second.parameters).all(|(one, other)| alike(one, other))
+                && first
+                    .parameters
+                    .iter()
+                    .zip(&second.parameters)
+                    .all(|(one, other)| alike(one, other))
         }
         (Type::Object(first), Type::Object(second)) => first.name == second.name,
         _ => one == other,

@@ -1,4 +1,5 @@
-//! Finds the type of every part of an expression, what each name stands for, and which functions a call can mean.
+//! Finds the type of every part of an expression, what each name stands for, and which functions a
+//! call can mean.
 
 mod calls;
 mod literals;
@@ -66,10 +67,24 @@ pub(crate) fn check(environment: &Environment, text: &str) -> Result<Checked, Is
         locals: Vec::new(),
     };
     checker.check(&root);
-    let Checker { types, references, unifier, issues, .. } = checker;
+    let Checker {
+        types,
+        references,
+        unifier,
+        issues,
+        ..
+    } = checker;
     issues.into_result()?;
-    let types = types.iter().map(|found| unifier.resolve(found, true)).collect();
-    let checked = Checked { root, offsets, types, references };
+    let types = types
+        .iter()
+        .map(|found| unifier.resolve(found, true))
+        .collect();
+    let checked = Checked {
+        root,
+        offsets,
+        types,
+        references,
+    };
     literals::check(&checked, text)?;
     Ok(checked)
 }
@@ -91,7 +106,10 @@ impl Checker<'_> {
     }
 
     fn undeclared(&mut self, id: u32, name: &str) -> Type {
-        self.wrong(id, format!("undeclared reference to '{name}' (in container '')"));
+        self.wrong(
+            id,
+            format!("undeclared reference to '{name}' (in container '')"),
+        );
         Type::Error
     }
 
@@ -145,7 +163,9 @@ impl Checker<'_> {
                 Type::map(open(keys), open(values))
             }
             Kind::Struct(name, fields) => {
-                let Some(message) = self.environment.message(name) else { return self.undeclared(expression.id, name) };
+                let Some(message) = self.environment.message(name) else {
+                    return self.undeclared(expression.id, name);
+                };
                 for field in fields {
                     let value = self.check(&field.value);
                     let value = self.unwrapped(&field.value, value, field.optional);
@@ -193,7 +213,13 @@ impl Checker<'_> {
         if select.test { Type::Bool } else { found }
     }
 
-    fn field(&mut self, expression: &Expression, operand: &Expression, field: &str, optional: bool) -> Type {
+    fn field(
+        &mut self,
+        expression: &Expression,
+        operand: &Expression,
+        field: &str,
+        optional: bool,
+    ) -> Type {
         let operand = self.check(operand);
         let operand = self.unifier.resolve(&operand, false);
         let (within, was_optional) = operand.unwrap_optional();
@@ -206,7 +232,10 @@ impl Checker<'_> {
                 }
             },
             Type::Message(name) => {
-                let found = self.environment.message(name).and_then(|message| message.field(field));
+                let found = self
+                    .environment
+                    .message(name)
+                    .and_then(|message| message.field(field));
                 found.unwrap_or(Type::Dyn)
             }
             Type::Variable(_) => {
@@ -218,13 +247,20 @@ impl Checker<'_> {
             other => match other.generic(Constructor::Map) {
                 Some(parameters) => parameters[1].clone(),
                 None => {
-                    self.wrong(expression.id, format!("type '{within}' does not support field selection"));
+                    self.wrong(
+                        expression.id,
+                        format!("type '{within}' does not support field selection"),
+                    );
                     Type::Dyn
                 }
             },
         };
         let found = self.unifier.resolve(&found, false);
-        if optional || was_optional { Type::optional(found) } else { found }
+        if optional || was_optional {
+            Type::optional(found)
+        } else {
+            found
+        }
     }
 
     /// The type within an optional, for what stands behind a question mark.
@@ -253,7 +289,10 @@ impl Checker<'_> {
         let range = self.check(&it.range);
         let start = self.check(&it.start);
         let range = self.unifier.resolve(&range, false);
-        let (first, second) = match (range.generic(Constructor::List), range.generic(Constructor::Map)) {
+        let (first, second) = match (
+            range.generic(Constructor::List),
+            range.generic(Constructor::Map),
+        ) {
             (Some(element), _) if it.second.is_some() => (Type::Int, element[0].clone()),
             (Some(element), _) => (element[0].clone(), Type::Error),
             (_, Some(entry)) => (entry[0].clone(), entry[1].clone()),
@@ -270,7 +309,8 @@ impl Checker<'_> {
         let outside = self.locals.len();
         self.locals.push((it.accumulator.clone(), start.clone()));
         self.locals.push((it.variable.clone(), first));
-        self.locals.extend(it.second.clone().map(|name| (name, second)));
+        self.locals
+            .extend(it.second.clone().map(|name| (name, second)));
         for (part, wanted) in [(&it.condition, &Type::Bool), (&it.step, &start)] {
             let found = self.check(part);
             if !self.unifier.fits(wanted, &found) {
@@ -287,7 +327,9 @@ impl Checker<'_> {
 /// The types that expressions can name.
 fn named_type(name: &str) -> Option<Type> {
     Some(match name {
-        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => Type::parse(name),
+        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => {
+            Type::parse(name)
+        }
         "null_type" => Type::Null,
         "google.protobuf.Duration" => Type::Duration,
         "google.protobuf.Timestamp" => Type::Timestamp,

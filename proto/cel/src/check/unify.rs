@@ -1,5 +1,5 @@
-//! Which type may stand for which, and what types that were open become by it. cel-go's rules, step by step, so that the
-//! same expressions have the same types.
+//! Which type may stand for which, and what types that were open become by it. cel-go's rules, step
+//! by step, so that the same expressions have the same types.
 
 use crate::types::{Constructor, Type};
 
@@ -34,7 +34,11 @@ impl Unifier {
     /// Whether all of `given` may stand for `wanted`, one by one. Nothing changes if they may not.
     pub fn fits_all(&mut self, given: &[Type], wanted: &[Type]) -> bool {
         self.changed.clear();
-        let fits = given.len() == wanted.len() && given.iter().zip(wanted).all(|(one, other)| self.assign(one, other));
+        let fits = given.len() == wanted.len()
+            && given
+                .iter()
+                .zip(wanted)
+                .all(|(one, other)| self.assign(one, other));
         if !fits {
             while let Some((number, before)) = self.changed.pop() {
                 self.found[number as usize] = before;
@@ -66,7 +70,11 @@ impl Unifier {
             (Type::Of(first), Type::Of(second)) => {
                 first.constructor == second.constructor
                     && (first.constructor == Constructor::Type
-                        || first.parameters.iter().zip(&second.parameters).all(|(one, other)| self.assign(one, other)))
+                        || first
+                            .parameters
+                            .iter()
+                            .zip(&second.parameters)
+                            .all(|(one, other)| self.assign(one, other)))
             }
             (Type::Object(first), Type::Object(second)) => first.name == second.name,
             _ => one == other,
@@ -102,13 +110,19 @@ impl Unifier {
     fn refers(&self, within: &Type, open: &Type) -> bool {
         within == open
             || match within {
-                Type::Variable(_) => self.find(within).is_some_and(|found| self.refers(found, open)),
-                Type::Of(generic) => generic.parameters.iter().any(|parameter| self.refers(parameter, open)),
+                Type::Variable(_) => self
+                    .find(within)
+                    .is_some_and(|found| self.refers(found, open)),
+                Type::Of(generic) => generic
+                    .parameters
+                    .iter()
+                    .any(|parameter| self.refers(parameter, open)),
                 _ => false,
             }
     }
 
-    /// The type with all that was found put in. What is still open becomes dynamic if `close` says so.
+    /// The type with all that was found put in. What is still open becomes dynamic if `close` says
+    /// so.
     pub fn resolve(&self, of: &Type, close: bool) -> Type {
         match of {
             Type::Variable(_) => match self.find(of) {
@@ -117,7 +131,11 @@ impl Unifier {
                 None => of.clone(),
             },
             Type::Of(generic) => {
-                let parameters = generic.parameters.iter().map(|parameter| self.resolve(parameter, close)).collect();
+                let parameters = generic
+                    .parameters
+                    .iter()
+                    .map(|parameter| self.resolve(parameter, close))
+                    .collect();
                 Type::of(generic.constructor, parameters)
             }
             _ => of.clone(),
@@ -127,7 +145,11 @@ impl Unifier {
 
 /// The one of two types that takes more.
 pub(super) fn general(one: &Type, other: &Type) -> Type {
-    if is_as_general(one, other) { one.clone() } else { other.clone() }
+    if is_as_general(one, other) {
+        one.clone()
+    } else {
+        other.clone()
+    }
 }
 
 fn is_as_general(one: &Type, other: &Type) -> bool {
@@ -139,14 +161,22 @@ fn is_as_general(one: &Type, other: &Type) -> bool {
         (Type::Of(first), Type::Of(second)) => {
             first.constructor == second.constructor
                 && (first.constructor == Constructor::Type
-                    || first.parameters.iter().zip(&second.parameters).all(|(one, other)| is_as_general(one, other)))
+                    || first
+                        .parameters
+                        .iter()
+                        .zip(&second.parameters)
+                        .all(|(one, other)| is_as_general(one, other)))
         }
         _ => one == other,
     }
 }
 
 /// A function's types with fresh open types for its letters.
-pub(super) fn instantiate(unifier: &mut Unifier, letters: &mut Vec<(char, Type)>, declared: &Type) -> Type {
+pub(super) fn instantiate(
+    unifier: &mut Unifier,
+    letters: &mut Vec<(char, Type)>,
+    declared: &Type,
+) -> Type {
     match declared {
         Type::Parameter(letter) => {
             if let Some((_, known)) = letters.iter().find(|(known, _)| known == letter) {
@@ -157,7 +187,11 @@ pub(super) fn instantiate(unifier: &mut Unifier, letters: &mut Vec<(char, Type)>
             open
         }
         Type::Of(generic) => {
-            let parameters = generic.parameters.iter().map(|one| instantiate(unifier, letters, one)).collect();
+            let parameters = generic
+                .parameters
+                .iter()
+                .map(|one| instantiate(unifier, letters, one))
+                .collect();
             Type::of(generic.constructor, parameters)
         }
         _ => declared.clone(),

@@ -25,7 +25,9 @@ impl Estimator<'_> {
         target: Option<&Expression>,
         costs: &[Range],
     ) -> Estimate {
-        let sum = costs.iter().fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
+        let sum = costs
+            .iter()
+            .fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
         let (arguments, overload) = (&call.arguments, called.id);
         if let Some((own, size)) = self
             .of_lists(overload, target, arguments)
@@ -33,40 +35,95 @@ impl Estimator<'_> {
         {
             return (own.plus(sum), size);
         }
-        let size = |at: usize| arguments.get(at).map_or(Range::UNKNOWN, |argument| self.size_or_unknown(argument));
+        let size = |at: usize| {
+            arguments
+                .get(at)
+                .map_or(Range::UNKNOWN, |argument| self.size_or_unknown(argument))
+        };
         let of_target = || target.map_or(Range::UNKNOWN, |target| self.size_or_unknown(target));
         let (own, made) = match overload {
             "string_format" => (of_target().scale(CHARACTER), None),
-            "string_to_bytes" => {
-                (size(0).scale(CHARACTER), Some(Range { min: size(0).min, max: size(0).max.saturating_mul(4) }))
-            }
-            "bytes_to_string" => (size(0).scale(CHARACTER), Some(Range { min: size(0).min / 4, max: size(0).max })),
+            "string_to_bytes" => (
+                size(0).scale(CHARACTER),
+                Some(Range {
+                    min: size(0).min,
+                    max: size(0).max.saturating_mul(4),
+                }),
+            ),
+            "bytes_to_string" => (
+                size(0).scale(CHARACTER),
+                Some(Range {
+                    min: size(0).min / 4,
+                    max: size(0).max,
+                }),
+            ),
             "strings_quote" => {
-                let made =
-                    Range { min: size(0).min.saturating_add(2), max: size(0).max.saturating_mul(2).saturating_add(2) };
+                let made = Range {
+                    min: size(0).min.saturating_add(2),
+                    max: size(0).max.saturating_mul(2).saturating_add(2),
+                };
                 (size(0).scale(CHARACTER), Some(made))
             }
             "starts_with_string" | "ends_with_string" => (size(0).scale(CHARACTER), None),
             "in_list" => (size(1), None),
-            "matches_string" => (of_target().plus(ONE).scale(CHARACTER).multiply(size(0).scale(PATTERN)), None),
-            "contains_string" => (of_target().scale(CHARACTER).multiply(size(0).scale(CHARACTER)), None),
+            "matches_string" => (
+                of_target()
+                    .plus(ONE)
+                    .scale(CHARACTER)
+                    .multiply(size(0).scale(PATTERN)),
+                None,
+            ),
+            "contains_string" => (
+                of_target()
+                    .scale(CHARACTER)
+                    .multiply(size(0).scale(CHARACTER)),
+                None,
+            ),
             // The second term may never be looked at.
-            "logical_or" | "logical_and" => return (Range { min: costs[0].min, max: sum.max }, None),
+            "logical_or" | "logical_and" => {
+                return (
+                    Range {
+                        min: costs[0].min,
+                        max: sum.max,
+                    },
+                    None,
+                );
+            }
             "conditional" => {
                 let made = size(1).union(size(2));
-                let entries = (self.entries_of(&arguments[1]), self.entries_of(&arguments[2]));
+                let entries = (
+                    self.entries_of(&arguments[1]),
+                    self.entries_of(&arguments[2]),
+                );
                 self.set_entries(node, entries.0, entries.1);
                 return (costs[0].plus(costs[1].union(costs[2])), Some(made));
             }
             "add_string" | "add_bytes" | "add_list" => {
                 let made = size(0).plus(size(1));
-                let entries = (self.entries_of(&arguments[0]), self.entries_of(&arguments[1]));
+                let entries = (
+                    self.entries_of(&arguments[0]),
+                    self.entries_of(&arguments[1]),
+                );
                 self.set_entries(node, entries.0, entries.1);
-                (if overload == "add_list" { ONE } else { made.scale(CHARACTER) }, Some(made))
+                (
+                    if overload == "add_list" {
+                        ONE
+                    } else {
+                        made.scale(CHARACTER)
+                    },
+                    Some(made),
+                )
             }
             _ if is_comparison(overload) => {
                 let max = size(0).max.min(size(1).max);
-                (Range { min: u64::from(max > 0), max }.scale(CHARACTER), None)
+                (
+                    Range {
+                        min: u64::from(max > 0),
+                        max,
+                    }
+                    .scale(CHARACTER),
+                    None,
+                )
             }
             _ => (ONE, None),
         };
@@ -74,33 +131,54 @@ impl Estimator<'_> {
     }
 
     /// The functions of the libraries of lists and sets.
-    fn of_lists(&self, overload: &str, target: Option<&Expression>, arguments: &[Expression]) -> Option<Estimate> {
+    fn of_lists(
+        &self,
+        overload: &str,
+        target: Option<&Expression>,
+        arguments: &[Expression],
+    ) -> Option<Estimate> {
         let size = |node: &Expression| self.size_or_unknown(node);
         let constant = |node: &Expression, otherwise: u64| match &node.kind {
             Kind::Literal(Literal::Int(value)) => u64::try_from(*value).unwrap_or_default(),
             _ => otherwise,
         };
         let made = |factor: f64, length: Range| {
-            Some((length.scale(factor).plus(ONE).plus(Range::exactly(LIST)), Some(length)))
+            Some((
+                length.scale(factor).plus(ONE).plus(Range::exactly(LIST)),
+                Some(length),
+            ))
         };
         let pairs = |node: &Expression, factor: f64| made(factor, size(node).multiply(size(node)));
-        let text =
-            if overload.starts_with("list_string") || overload.starts_with("list_bytes") { CHARACTER } else { 0.0 };
+        let text = if overload.starts_with("list_string") || overload.starts_with("list_bytes") {
+            CHARACTER
+        } else {
+            0.0
+        };
         match overload {
-            "list_sets_contains_list" | "list_sets_intersects_list" => {
-                Some((size(&arguments[0]).multiply(size(&arguments[1])).plus(ONE), None))
-            }
-            "list_sets_equivalent_list" => {
-                Some((size(&arguments[0]).multiply(size(&arguments[1])).scale(2.0).plus(ONE), None))
-            }
+            "list_sets_contains_list" | "list_sets_intersects_list" => Some((
+                size(&arguments[0]).multiply(size(&arguments[1])).plus(ONE),
+                None,
+            )),
+            "list_sets_equivalent_list" => Some((
+                size(&arguments[0])
+                    .multiply(size(&arguments[1]))
+                    .scale(2.0)
+                    .plus(ONE),
+                None,
+            )),
             "list_slice" => {
                 let end = constant(&arguments[1], size(target?).max);
-                made(1.0, Range::exactly(end.saturating_sub(constant(&arguments[0], 0))))
+                made(
+                    1.0,
+                    Range::exactly(end.saturating_sub(constant(&arguments[0], 0))),
+                )
             }
             "lists_range" => made(1.0, Range::exactly(constant(&arguments[0], u64::MAX))),
             "list_reverse" => made(1.0, size(target?)),
             "list_flatten" | "list_flatten_int" => {
-                let depth = arguments.first().map_or(1, |depth| constant(depth, u64::MAX));
+                let depth = arguments
+                    .first()
+                    .map_or(1, |depth| constant(depth, u64::MAX));
                 made(depth as f64, size(target?))
             }
             "list_distinct" => pairs(target?, 2.0),
@@ -118,7 +196,11 @@ impl Estimator<'_> {
         target: Option<&Expression>,
         arguments: &[Expression],
     ) -> Option<Estimate> {
-        let first = || arguments.first().map_or(Range::UNKNOWN, |argument| self.size_or_unknown(argument));
+        let first = || {
+            arguments
+                .first()
+                .map_or(Range::UNKNOWN, |argument| self.size_or_unknown(argument))
+        };
         let of_target = || target.map(|target| self.size_or_unknown(target));
         let text = |factor: f64| Some((first().scale(factor * CHARACTER), None));
         Some(match function {
@@ -163,11 +245,20 @@ impl Estimator<'_> {
             | "getQuery" => (ONE, None),
             "fieldSelector" | "labelSelector" => {
                 let parts = first().scale(0.5).scale(50.0);
-                (Range::exactly(LIST).plus(first().scale(CHARACTER)).plus(parts), None)
+                (
+                    Range::exactly(LIST)
+                        .plus(first().scale(CHARACTER))
+                        .plus(parts),
+                    None,
+                )
             }
-            "isSorted" | "sum" | "max" | "min" | "indexOf" | "lastIndexOf" => (self.each(target?), None),
+            "isSorted" | "sum" | "max" | "min" | "indexOf" | "lastIndexOf" => {
+                (self.each(target?), None)
+            }
             "url" | "jsonpatch.escapeKey" => (first().scale(CHARACTER), Some(first())),
-            "lowerAscii" | "upperAscii" | "substring" | "trim" => (of_target()?.scale(CHARACTER), of_target()),
+            "lowerAscii" | "upperAscii" | "substring" | "trim" => {
+                (of_target()?.scale(CHARACTER), of_target())
+            }
             "replace" => {
                 let made = replaced(of_target()?, first(), self.size_or_unknown(&arguments[1]));
                 (of_target()?.scale(2.0 * CHARACTER), Some(made))
@@ -177,29 +268,59 @@ impl Estimator<'_> {
                     Some(Kind::Literal(Literal::Int(most))) => *most as u64,
                     _ => of_target()?.max,
                 };
-                (of_target()?.scale(2.0 * CHARACTER), Some(Range { min: 0, max }))
+                (
+                    of_target()?.scale(2.0 * CHARACTER),
+                    Some(Range { min: 0, max }),
+                )
             }
             "join" => {
                 let length = of_target()?;
                 let elements = length.multiply(self.element_size(target?));
-                let separators = Range { min: length.min.saturating_sub(1), max: length.max.saturating_sub(1) };
-                let made = if arguments.is_empty() { elements } else { elements.plus(first().multiply(separators)) };
+                let separators = Range {
+                    min: length.min.saturating_sub(1),
+                    max: length.max.saturating_sub(1),
+                };
+                let made = if arguments.is_empty() {
+                    elements
+                } else {
+                    elements.plus(first().multiply(separators))
+                };
                 (made.scale(CHARACTER), Some(made))
             }
             "find" | "findAll" => {
-                let cost = of_target()?.plus(ONE).scale(CHARACTER).multiply(first().scale(PATTERN));
-                (cost, Some(Range { min: 0, max: of_target()?.max }))
+                let cost = of_target()?
+                    .plus(ONE)
+                    .scale(CHARACTER)
+                    .multiply(first().scale(PATTERN));
+                (
+                    cost,
+                    Some(Range {
+                        min: 0,
+                        max: of_target()?.max,
+                    }),
+                )
             }
             "ip" if overload == "cidr_ip" => (ONE, None),
-            "cidr" | "isIP" | "isCIDR" | "ip" | "quantity" | "isQuantity" | "semver" | "isSemver" => return text(1.0),
+            "cidr" | "isIP" | "isCIDR" | "ip" | "quantity" | "isQuantity" | "semver"
+            | "isSemver" => return text(1.0),
             "ip.isCanonical" => return text(2.0),
             "containsIP" | "containsCIDR" => {
                 let mut cost = ADDRESS.plus(ADDRESS).scale(CHARACTER);
                 if function == "containsCIDR" {
                     cost = cost.plus(ADDRESS.scale(CHARACTER)).plus(ONE);
                 }
-                let read = matches!(overload, "cidr_contains_ip_string" | "cidr_contains_cidr_string");
-                (if read { cost.plus(first().scale(CHARACTER)) } else { cost }, None)
+                let read = matches!(
+                    overload,
+                    "cidr_contains_ip_string" | "cidr_contains_cidr_string"
+                );
+                (
+                    if read {
+                        cost.plus(first().scale(CHARACTER))
+                    } else {
+                        cost
+                    },
+                    None,
+                )
             }
             "validate" => (first().scale(CHARACTER).scale(FORMAT * PATTERN), None),
             "_==_" => return self.same_library_type(arguments),
@@ -209,8 +330,10 @@ impl Estimator<'_> {
 
     /// Values of the libraries' types are compared at once.
     fn same_library_type(&self, arguments: &[Expression]) -> Option<Estimate> {
-        let (Type::Named(one), Type::Named(other)) = (self.checked.of(&arguments[0]), self.checked.of(&arguments[1]))
-        else {
+        let (Type::Named(one), Type::Named(other)) = (
+            self.checked.of(&arguments[0]),
+            self.checked.of(&arguments[1]),
+        ) else {
             return None;
         };
         if one != other {
@@ -229,7 +352,9 @@ impl Estimator<'_> {
         let length = self.size_or_unknown(target);
         match self.checked.of(target).generic(Constructor::List) {
             None => length.scale(CHARACTER),
-            Some([Type::String | Type::Bytes]) => length.multiply(ONE.plus(self.element_size(target).scale(CHARACTER))),
+            Some([Type::String | Type::Bytes]) => {
+                length.multiply(ONE.plus(self.element_size(target).scale(CHARACTER)))
+            }
             Some(_) => length,
         }
     }
@@ -271,5 +396,13 @@ fn replaced(whole: Range, old: Range, new: Range) -> Range {
         part if part <= new.min => (0, whole.min),
         part => (times(whole.min, part), 0),
     };
-    Range { min: least, max: most }.multiply(new).plus(Range { min: left, max: kept })
+    Range {
+        min: least,
+        max: most,
+    }
+    .multiply(new)
+    .plus(Range {
+        min: left,
+        max: kept,
+    })
 }

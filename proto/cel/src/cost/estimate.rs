@@ -6,7 +6,9 @@ use super::{LIST, MAP, MESSAGE, Range};
 use crate::check::Checked;
 use crate::environment::Environment;
 use crate::schema::Shape;
-use crate::syntax::tree::{ACCUMULATOR, Call, Comprehension, Expression, Kind, Literal, Name, operator};
+use crate::syntax::tree::{
+    ACCUMULATOR, Call, Comprehension, Expression, Kind, Literal, Name, operator,
+};
 use crate::types::{Constructor, Type};
 
 /// The bounds of an expression's cost.
@@ -58,7 +60,8 @@ impl Estimator<'_> {
             Kind::Literal(_) | Kind::Broken => NONE,
             Kind::Ident(name) => {
                 let path = self.local(name).map(|local| local.path.clone());
-                self.paths.insert(node.id, path.unwrap_or_else(|| vec![name.clone()]));
+                self.paths
+                    .insert(node.id, path.unwrap_or_else(|| vec![name.clone()]));
                 ONE
             }
             // A variable with points in its name costs what the fields would.
@@ -86,24 +89,46 @@ impl Estimator<'_> {
             Kind::Call(call) => self.call(node, call),
             Kind::List(elements) => {
                 let mut sum = Range::exactly(LIST);
-                let mut value = Range { min: if elements.is_empty() { 0 } else { u64::MAX }, max: 0 };
+                let mut value = Range {
+                    min: if elements.is_empty() { 0 } else { u64::MAX },
+                    max: 0,
+                };
                 for element in elements {
                     sum = sum.plus(self.cost(&element.value));
                     value = value.union(self.size_or_unknown(&element.value));
                 }
-                self.entries.insert(node.id, Entries { list: true, key: ONE, value });
+                self.entries.insert(
+                    node.id,
+                    Entries {
+                        list: true,
+                        key: ONE,
+                        value,
+                    },
+                );
                 sum
             }
             Kind::Map(entries) => {
                 let mut sum = Range::exactly(MAP);
-                let start = Range { min: if entries.is_empty() { 0 } else { u64::MAX }, max: 0 };
+                let start = Range {
+                    min: if entries.is_empty() { 0 } else { u64::MAX },
+                    max: 0,
+                };
                 let (mut key, mut value) = (start, start);
                 for entry in entries {
-                    sum = sum.plus(self.cost(&entry.key)).plus(self.cost(&entry.value));
+                    sum = sum
+                        .plus(self.cost(&entry.key))
+                        .plus(self.cost(&entry.value));
                     key = key.union(self.size_or_unknown(&entry.key));
                     value = value.union(self.size_or_unknown(&entry.value));
                 }
-                self.entries.insert(node.id, Entries { list: false, key, value });
+                self.entries.insert(
+                    node.id,
+                    Entries {
+                        list: false,
+                        key,
+                        value,
+                    },
+                );
                 sum
             }
             Kind::Struct(_, fields) => {
@@ -121,14 +146,23 @@ impl Estimator<'_> {
             self.take_sizes(node, &call.arguments[0]);
             return cost.plus(ONE);
         }
-        let costs: Vec<Range> = call.arguments.iter().map(|argument| self.cost(argument)).collect();
+        let costs: Vec<Range> = call
+            .arguments
+            .iter()
+            .map(|argument| self.cost(argument))
+            .collect();
         let overloads = self.checked.overloads(node);
         if overloads.is_empty() {
             // `a.?b` is no function of a library.
             let optional = &*call.function == operator::OPTIONAL_SELECT;
-            return if optional { costs.into_iter().fold(ONE, Range::plus) } else { NONE };
+            return if optional {
+                costs.into_iter().fold(ONE, Range::plus)
+            } else {
+                NONE
+            };
         }
-        // A function with points in its name has no target: what stands before the point is a part of the name.
+        // A function with points in its name has no target: what stands before the point is a part
+        // of the name.
         let target = call.target.as_ref().filter(|_| overloads[0].member);
         let before = target.map_or(NONE, |target| self.cost(target));
         let mut cost: Option<Range> = None;
@@ -146,7 +180,9 @@ impl Estimator<'_> {
                 _ => None,
             };
             if let Some(items) = items {
-                size = self.entries_of(&call.arguments[0]).map(|entries| entries.value);
+                size = self
+                    .entries_of(&call.arguments[0])
+                    .map(|entries| entries.value);
                 let mut path = self.path(&call.arguments[0]);
                 path.push(items.into());
                 self.paths.insert(node.id, path);
@@ -177,12 +213,24 @@ impl Estimator<'_> {
         self.enter(it.accumulator.clone(), &it.start);
         let outside = self.locals.len();
         let entries = self.entries_of(&it.range);
-        let list =
-            entries.map_or_else(|| self.checked.of(&it.range).generic(Constructor::List).is_some(), |it| it.list);
+        let list = entries.map_or_else(
+            || {
+                self.checked
+                    .of(&it.range)
+                    .generic(Constructor::List)
+                    .is_some()
+            },
+            |it| it.list,
+        );
         let mut variable = |name: &Name, part: &str, size: Option<Range>| {
             let mut path = self.path(&it.range);
             path.push(part.into());
-            self.locals.push(Local { name: name.clone(), path, size, entries: None });
+            self.locals.push(Local {
+                name: name.clone(),
+                path,
+                size,
+                entries: None,
+            });
         };
         let (key, value) = (entries.map(|it| it.key), entries.map(|it| it.value));
         match &it.second {
@@ -206,7 +254,8 @@ impl Estimator<'_> {
             Kind::List(_) | Kind::Map(_) => {
                 self.sizes.insert(node.id, times);
                 let entries = self.entries_of(&it.step);
-                self.entries.extend(entries.map(|entries| (node.id, entries)));
+                self.entries
+                    .extend(entries.map(|entries| (node.id, entries)));
             }
             _ => (),
         }
@@ -224,7 +273,12 @@ impl Estimator<'_> {
     }
 
     fn enter(&mut self, name: Name, value: &Expression) {
-        let local = Local { name, path: self.path(value), size: self.size(value), entries: self.entries_of(value) };
+        let local = Local {
+            name,
+            path: self.path(value),
+            size: self.size(value),
+            entries: self.entries_of(value),
+        };
         self.locals.push(local);
     }
 
@@ -237,7 +291,14 @@ impl Estimator<'_> {
     pub fn set_entries(&mut self, node: &Expression, one: Option<Entries>, other: Option<Entries>) {
         if let (Some(one), Some(other)) = (one, other) {
             let (key, value) = (one.key.union(other.key), one.value.union(other.value));
-            self.entries.insert(node.id, Entries { list: one.list, key, value });
+            self.entries.insert(
+                node.id,
+                Entries {
+                    list: one.list,
+                    key,
+                    value,
+                },
+            );
         }
     }
 
@@ -260,8 +321,12 @@ impl Estimator<'_> {
             return Some(*size);
         }
         match &node.kind {
-            Kind::Literal(Literal::String(text)) => return Some(Range::exactly(text.chars().count() as u64)),
-            Kind::Literal(Literal::Bytes(bytes)) => return Some(Range::exactly(bytes.len() as u64)),
+            Kind::Literal(Literal::String(text)) => {
+                return Some(Range::exactly(text.chars().count() as u64));
+            }
+            Kind::Literal(Literal::Bytes(bytes)) => {
+                return Some(Range::exactly(bytes.len() as u64));
+            }
             Kind::Literal(_) => return Some(ONE),
             Kind::List(elements) => return Some(Range::exactly(elements.len() as u64)),
             Kind::Map(entries) => return Some(Range::exactly(entries.len() as u64)),
@@ -281,8 +346,9 @@ impl Estimator<'_> {
 
     /// How large the data at a path can be, by its schema.
     ///
-    /// Upstream takes whatever a path begins with for `self`: the name of a type, or an item of a list that was computed. Published
-    /// definitions stay within their budget only by that, and the limit at run time holds them all the same.
+    /// Upstream takes whatever a path begins with for `self`: the name of a type, or an item of a
+    /// list that was computed. Published definitions stay within their budget only by that, and the
+    /// limit at run time holds them all the same.
     pub fn size_at(&self, path: &[Name]) -> Option<Range> {
         let (root, path) = path.split_first()?;
         let schema_of = |name: &str| self.environment.schema(self.environment.find(name)?.0);
@@ -297,6 +363,9 @@ impl Estimator<'_> {
                 _ => return None,
             };
         }
-        Some(Range { min: 0, max: schema.most })
+        Some(Range {
+            min: 0,
+            max: schema.most,
+        })
     }
 }

@@ -1,5 +1,6 @@
-//! What expressions cost, in the units and by the formulas of cel-go and Kubernetes' libraries: about 50 nanoseconds each.
-//! [`estimate`] bounds it before an expression runs, [`price`] counts it while it does.
+//! What expressions cost, in the units and by the formulas of cel-go and Kubernetes' libraries:
+//! about 50 nanoseconds each. [`estimate`] bounds it before an expression runs, [`price`] counts it
+//! while it does.
 
 mod calls;
 mod estimate;

@@ -1,4 +1,5 @@
-//! What a call costs when it runs: found once for each call of a program, applied to the arguments that it gets.
+//! What a call costs when it runs: found once for each call of a program, applied to the arguments
+//! that it gets.
 
 use super::{AUTHORIZATION, CHARACTER, LIST, PATTERN};
 use crate::value::{List, Map, Value};
@@ -75,8 +76,14 @@ impl Price {
             "replace" | "split" | "ip.isCanonical" => Self::Text(2.0),
             "join" => Self::Joined,
             "find" | "findAll" => Self::Pattern,
-            "containsIP" => Self::Network { text: overload == "cidr_contains_ip_string", whole: false },
-            "containsCIDR" => Self::Network { text: overload == "cidr_contains_cidr_string", whole: true },
+            "containsIP" => Self::Network {
+                text: overload == "cidr_contains_ip_string",
+                whole: false,
+            },
+            "containsCIDR" => Self::Network {
+                text: overload == "cidr_contains_cidr_string",
+                whole: true,
+            },
             "validate" => Self::Format,
             _ => Self::of_overload(overload),
         }
@@ -85,16 +92,22 @@ impl Price {
     fn of_overload(overload: &str) -> Self {
         const ORDERS: [&str; 4] = ["less", "less_equals", "greater", "greater_equals"];
         match overload {
-            "starts_with_string" | "ends_with_string" | "string_to_bytes" | "bytes_to_string" | "strings_quote"
-            | "string_format" => Self::Text(1.0),
+            "starts_with_string" | "ends_with_string" | "string_to_bytes" | "bytes_to_string"
+            | "strings_quote" | "string_format" => Self::Text(1.0),
             "in_list" => Self::Within,
             "equals" | "not_equals" => Self::Smaller,
             "add_string" | "add_bytes" => Self::Both,
             "matches_string" => Self::Pattern,
             "contains_string" => Self::Product,
             _ => {
-                let order = overload.strip_suffix("_string").or_else(|| overload.strip_suffix("_bytes"));
-                if order.is_some_and(|order| ORDERS.contains(&order)) { Self::Smaller } else { Self::Fixed(1) }
+                let order = overload
+                    .strip_suffix("_string")
+                    .or_else(|| overload.strip_suffix("_bytes"));
+                if order.is_some_and(|order| ORDERS.contains(&order)) {
+                    Self::Smaller
+                } else {
+                    Self::Fixed(1)
+                }
             }
         }
     }
@@ -119,7 +132,11 @@ impl Price {
             Self::Product => times(size(0), CHARACTER) * times(size(1), CHARACTER),
             Self::Pattern => times(1 + size(0), CHARACTER) * times(size(1), PATTERN),
             Self::Format => {
-                let pattern = if let Value::Format(format) = &arguments[0] { format.length as u64 } else { 1 };
+                let pattern = if let Value::Format(format) = &arguments[0] {
+                    format.length as u64
+                } else {
+                    1
+                };
                 times(1 + size(1), CHARACTER) * times(pattern, PATTERN)
             }
             Self::Selector => {
@@ -129,17 +146,25 @@ impl Price {
             Self::Network { text, whole } => {
                 let own = size(0);
                 let whole = if whole { times(own, CHARACTER) + 1 } else { 0 };
-                times(own + own, CHARACTER) + whole + if text { times(size(1), CHARACTER) } else { 0 }
+                times(own + own, CHARACTER)
+                    + whole
+                    + if text { times(size(1), CHARACTER) } else { 0 }
             }
             Self::Sets(factor) => 1 + (size(0).saturating_mul(size(1)) as f64 * factor) as u64,
             Self::NewList => self::size(result) + 1 + LIST,
             Self::Flatten => {
-                let depth = if let Some(Value::Int(depth)) = arguments.get(1) { *depth as f64 } else { 1.0 };
+                let depth = if let Some(Value::Int(depth)) = arguments.get(1) {
+                    *depth as f64
+                } else {
+                    1.0
+                };
                 (size(0) as f64 * depth) as u64 + 1 + LIST
             }
             Self::Pairs(at) => {
                 let text = match &arguments[at] {
-                    Value::List(list) => matches!(list.get(0), Some(Ok(Value::String(_) | Value::Bytes(_)))),
+                    Value::List(list) => {
+                        matches!(list.get(0), Some(Ok(Value::String(_) | Value::Bytes(_))))
+                    }
                     _ => false,
                 };
                 let pairs = size(at).saturating_mul(size(at));
@@ -158,7 +183,16 @@ fn size(value: &Value<'_>) -> u64 {
 
 fn is_of_library(value: &Value<'_>) -> bool {
     use Value as V;
-    matches!(value, V::Quantity(_) | V::Ip(_) | V::Cidr(_) | V::Format(_) | V::Url(_) | V::Semver(_) | V::Authorizer(_))
+    matches!(
+        value,
+        V::Quantity(_)
+            | V::Ip(_)
+            | V::Cidr(_)
+            | V::Format(_)
+            | V::Url(_)
+            | V::Semver(_)
+            | V::Authorizer(_)
+    )
 }
 
 /// What it costs to look at everything in a value once.
@@ -168,10 +202,19 @@ fn traversal(value: &Value<'_>) -> u64 {
         Value::Bytes(bytes) => (bytes.len() as f64 * CHARACTER) as u64,
         Value::List(List::Made(items)) => items.iter().map(traversal).sum(),
         Value::List(list) => list.iter().flatten().map(|item| traversal(&item)).sum(),
-        Value::Map(Map::Made(entries)) => entries.iter().map(|(key, value)| traversal(key) + traversal(value)).sum(),
+        Value::Map(Map::Made(entries)) => entries
+            .iter()
+            .map(|(key, value)| traversal(key) + traversal(value))
+            .sum(),
         Value::Map(map) => {
-            let entry =
-                |key: &Value<'_>| traversal(key) + map.get(key).ok().flatten().map_or(0, |value| traversal(&value));
+            let entry = |key: &Value<'_>| {
+                traversal(key)
+                    + map
+                        .get(key)
+                        .ok()
+                        .flatten()
+                        .map_or(0, |value| traversal(&value))
+            };
             map.keys().iter().map(entry).sum()
         }
         _ => 1,

@@ -28,12 +28,18 @@ pub(super) const TABLE: &[Row] = &[
     (
         "path",
         path,
-        &[("authorizer_path", ".kubernetes.authorization.Authorizer string -> kubernetes.authorization.PathCheck")],
+        &[(
+            "authorizer_path",
+            ".kubernetes.authorization.Authorizer string -> kubernetes.authorization.PathCheck",
+        )],
     ),
     (
         "group",
         group,
-        &[("authorizer_group", ".kubernetes.authorization.Authorizer string -> kubernetes.authorization.GroupCheck")],
+        &[(
+            "authorizer_group",
+            ".kubernetes.authorization.Authorizer string -> kubernetes.authorization.GroupCheck",
+        )],
     ),
     (
         "serviceAccount",
@@ -60,7 +66,10 @@ pub(super) const TABLE: &[Row] = &[
         "check",
         check,
         &[
-            ("pathcheck_check", ".kubernetes.authorization.PathCheck string -> kubernetes.authorization.Decision"),
+            (
+                "pathcheck_check",
+                ".kubernetes.authorization.PathCheck string -> kubernetes.authorization.Decision",
+            ),
             (
                 "resourcecheck_check",
                 ".kubernetes.authorization.ResourceCheck string -> kubernetes.authorization.Decision",
@@ -70,31 +79,55 @@ pub(super) const TABLE: &[Row] = &[
     (
         "errored",
         |it| decided(it, |it| Value::Bool(it.error.is_some())),
-        &[("decision_errored", ".kubernetes.authorization.Decision -> bool")],
+        &[(
+            "decision_errored",
+            ".kubernetes.authorization.Decision -> bool",
+        )],
     ),
     (
         "error",
-        |it| decided(it, |it| Value::text(it.error.as_deref().unwrap_or_default())),
-        &[("decision_error", ".kubernetes.authorization.Decision -> string")],
+        |it| {
+            decided(it, |it| {
+                Value::text(it.error.as_deref().unwrap_or_default())
+            })
+        },
+        &[(
+            "decision_error",
+            ".kubernetes.authorization.Decision -> string",
+        )],
     ),
     (
         "allowed",
         |it| decided(it, |it| Value::Bool(it.allowed)),
-        &[("decision_allowed", ".kubernetes.authorization.Decision -> bool")],
+        &[(
+            "decision_allowed",
+            ".kubernetes.authorization.Decision -> bool",
+        )],
     ),
     (
         "reason",
         |it| decided(it, |it| Value::text(&*it.reason)),
-        &[("decision_reason", ".kubernetes.authorization.Decision -> string")],
+        &[(
+            "decision_reason",
+            ".kubernetes.authorization.Decision -> string",
+        )],
     ),
 ];
 
 type Result<'a> = std::result::Result<Value<'a>, Error>;
 
 /// The question with its next part.
-fn next<'a>(it: &[Value<'a>], step: impl FnOnce(&Step) -> std::result::Result<Step, Error>) -> Result<'a> {
-    let Value::Authorizer(check) = &it[0] else { return Err(Error::NoOverload) };
-    Ok(Value::Authorizer(Arc::new(Check { step: step(&check.step)?, ..Check::clone(check) })))
+fn next<'a>(
+    it: &[Value<'a>],
+    step: impl FnOnce(&Step) -> std::result::Result<Step, Error>,
+) -> Result<'a> {
+    let Value::Authorizer(check) = &it[0] else {
+        return Err(Error::NoOverload);
+    };
+    Ok(Value::Authorizer(Arc::new(Check {
+        step: step(&check.step)?,
+        ..Check::clone(check)
+    })))
 }
 
 fn path<'a>(it: &[Value<'a>]) -> Result<'a> {
@@ -102,21 +135,37 @@ fn path<'a>(it: &[Value<'a>]) -> Result<'a> {
     if path.trim().is_empty() {
         return Err(Error::text("path must not be empty"));
     }
-    next(it, |step| if let Step::Start = step { Ok(Step::Path(path.into())) } else { Err(Error::NoOverload) })
+    next(it, |step| {
+        if let Step::Start = step {
+            Ok(Step::Path(path.into()))
+        } else {
+            Err(Error::NoOverload)
+        }
+    })
 }
 
 fn group<'a>(it: &[Value<'a>]) -> Result<'a> {
     let group = text(&it[1])?.into();
-    next(it, |step| if let Step::Start = step { Ok(Step::Group(group)) } else { Err(Error::NoOverload) })
+    next(it, |step| {
+        if let Step::Start = step {
+            Ok(Step::Group(group))
+        } else {
+            Err(Error::NoOverload)
+        }
+    })
 }
 
 fn service_account<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let Value::Authorizer(check) = &it[0] else { return Err(Error::NoOverload) };
+    let Value::Authorizer(check) = &it[0] else {
+        return Err(Error::NoOverload);
+    };
     let (namespace, name) = (text(&it[1])?, text(&it[2])?);
     let part = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let good = |text: &str, dots: bool| {
         let inner = |byte: u8| part(byte) || byte == b'-' || (dots && byte == b'.');
-        text.bytes().all(inner) && text.bytes().next().is_some_and(part) && text.bytes().last().is_some_and(part)
+        text.bytes().all(inner)
+            && text.bytes().next().is_some_and(part)
+            && text.bytes().last().is_some_and(part)
     };
     if !good(name, true) || name.len() > 253 {
         return Err(Error::text("Invalid service account name"));
@@ -125,30 +174,49 @@ fn service_account<'a>(it: &[Value<'a>]) -> Result<'a> {
         return Err(Error::text("Invalid service account namespace"));
     }
     let service_account = Some((namespace.into(), name.into()));
-    Ok(Value::Authorizer(Arc::new(Check { service_account, ..Check::clone(check) })))
+    Ok(Value::Authorizer(Arc::new(Check {
+        service_account,
+        ..Check::clone(check)
+    })))
 }
 
 fn resource<'a>(it: &[Value<'a>]) -> Result<'a> {
     let resource = text(&it[1])?.into();
     next(it, |step| match step {
-        Step::Group(group) => Ok(Step::Resource(Resource { group: group.clone(), resource, ..Resource::default() })),
+        Step::Group(group) => Ok(Step::Resource(Resource {
+            group: group.clone(),
+            resource,
+            ..Resource::default()
+        })),
         _ => Err(Error::NoOverload),
     })
 }
 
 fn check<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let Value::Authorizer(check) = &it[0] else { return Err(Error::NoOverload) };
+    let Value::Authorizer(check) = &it[0] else {
+        return Err(Error::NoOverload);
+    };
     let on = match &check.step {
         Step::Path(path) => Subject::Path(path),
         Step::Resource(resource) => Subject::Resource(resource),
         _ => return Err(Error::NoOverload),
     };
-    let service_account = check.service_account.as_ref().map(|(namespace, name)| (&**namespace, &**name));
-    let decision = check.authorizer.authorize(&Question { service_account, verb: text(&it[1])?, on });
+    let service_account = check
+        .service_account
+        .as_ref()
+        .map(|(namespace, name)| (&**namespace, &**name));
+    let decision = check.authorizer.authorize(&Question {
+        service_account,
+        verb: text(&it[1])?,
+        on,
+    });
     next(it, |_| Ok(Step::Decided(decision)))
 }
 
-fn decided<'a>(it: &[Value<'a>], part: fn(&crate::authorizer::Decision) -> Value<'a>) -> Result<'a> {
+fn decided<'a>(
+    it: &[Value<'a>],
+    part: fn(&crate::authorizer::Decision) -> Value<'a>,
+) -> Result<'a> {
     match &it[0] {
         Value::Authorizer(check) => match &check.step {
             Step::Decided(decision) => Ok(part(decision)),

@@ -1,4 +1,5 @@
-//! Named formats: `format.dns1123Label().validate(name)` gives what is wrong with a name, if anything is.
+//! Named formats: `format.dns1123Label().validate(name)` gives what is wrong with a name, if
+//! anything is.
 
 use base64::Engine;
 
@@ -9,14 +10,23 @@ use crate::value::url::Url;
 use crate::value::{Format, Value};
 
 pub(super) const TABLE: &[Row] = &[
-    ("validate", validate, &[("format-validate", ".kubernetes.NamedFormat string -> optional(list(string))")]),
+    (
+        "validate",
+        validate,
+        &[(
+            "format-validate",
+            ".kubernetes.NamedFormat string -> optional(list(string))",
+        )],
+    ),
     (
         "format.named",
         |it| {
             Ok(FORMATS
                 .iter()
                 .find(|(key, ..)| text(&it[0]) == Ok(*key))
-                .map_or(Value::Optional(None), |(_, format, _)| Value::some(Value::Format(format))))
+                .map_or(Value::Optional(None), |(_, format, _)| {
+                    Value::some(Value::Format(format))
+                }))
         },
         &[("format-named", "string -> optional(kubernetes.NamedFormat)")],
     ),
@@ -93,19 +103,110 @@ const QUALIFIED: Rule = Rule {
 
 /// Each with its name in expressions.
 static FORMATS: [(&str, Format, Check); 13] = [
-    ("dns1123Label", Format { name: "DNS1123Label", length: 30 }, Check::Name(&LABEL)),
-    ("dns1123Subdomain", Format { name: "DNS1123Subdomain", length: 60 }, Check::Name(&SUBDOMAIN)),
-    ("dns1035Label", Format { name: "DNS1035Label", length: 30 }, Check::Name(&OLD_LABEL)),
-    ("qualifiedName", Format { name: "QualifiedName", length: 60 }, Check::Qualified),
-    ("dns1123LabelPrefix", Format { name: "DNS1123LabelPrefix", length: 30 }, Check::Prefix(&LABEL)),
-    ("dns1123SubdomainPrefix", Format { name: "DNS1123SubdomainPrefix", length: 60 }, Check::Prefix(&SUBDOMAIN)),
-    ("dns1035LabelPrefix", Format { name: "DNS1035LabelPrefix", length: 30 }, Check::Prefix(&OLD_LABEL)),
-    ("labelValue", Format { name: "LabelValue", length: 40 }, Check::Name(&LABEL_VALUE)),
-    ("uri", Format { name: "URI", length: 1103 }, Check::Uri),
-    ("uuid", Format { name: "uuid", length: 88 }, Check::Other(is_uuid, "does not match the UUID format")),
-    ("byte", Format { name: "byte", length: 84 }, Check::Other(is_base64, "invalid base64")),
-    ("date", Format { name: "date", length: 120 }, Check::Other(is_date, "invalid date")),
-    ("datetime", Format { name: "datetime", length: 120 }, Check::Other(is_date_time, "invalid datetime")),
+    (
+        "dns1123Label",
+        Format {
+            name: "DNS1123Label",
+            length: 30,
+        },
+        Check::Name(&LABEL),
+    ),
+    (
+        "dns1123Subdomain",
+        Format {
+            name: "DNS1123Subdomain",
+            length: 60,
+        },
+        Check::Name(&SUBDOMAIN),
+    ),
+    (
+        "dns1035Label",
+        Format {
+            name: "DNS1035Label",
+            length: 30,
+        },
+        Check::Name(&OLD_LABEL),
+    ),
+    (
+        "qualifiedName",
+        Format {
+            name: "QualifiedName",
+            length: 60,
+        },
+        Check::Qualified,
+    ),
+    (
+        "dns1123LabelPrefix",
+        Format {
+            name: "DNS1123LabelPrefix",
+            length: 30,
+        },
+        Check::Prefix(&LABEL),
+    ),
+    (
+        "dns1123SubdomainPrefix",
+        Format {
+            name: "DNS1123SubdomainPrefix",
+            length: 60,
+        },
+        Check::Prefix(&SUBDOMAIN),
+    ),
+    (
+        "dns1035LabelPrefix",
+        Format {
+            name: "DNS1035LabelPrefix",
+            length: 30,
+        },
+        Check::Prefix(&OLD_LABEL),
+    ),
+    (
+        "labelValue",
+        Format {
+            name: "LabelValue",
+            length: 40,
+        },
+        Check::Name(&LABEL_VALUE),
+    ),
+    (
+        "uri",
+        Format {
+            name: "URI",
+            length: 1103,
+        },
+        Check::Uri,
+    ),
+    (
+        "uuid",
+        Format {
+            name: "uuid",
+            length: 88,
+        },
+        Check::Other(is_uuid, "does not match the UUID format"),
+    ),
+    (
+        "byte",
+        Format {
+            name: "byte",
+            length: 84,
+        },
+        Check::Other(is_base64, "invalid base64"),
+    ),
+    (
+        "date",
+        Format {
+            name: "date",
+            length: 120,
+        },
+        Check::Other(is_date, "invalid date"),
+    ),
+    (
+        "datetime",
+        Format {
+            name: "datetime",
+            length: 120,
+        },
+        Check::Other(is_date_time, "invalid datetime"),
+    ),
 ];
 
 fn is_date(text: &str) -> bool {
@@ -119,22 +220,34 @@ fn is_date_time(text: &str) -> bool {
 fn is_uuid(text: &str) -> bool {
     let digits: Vec<&str> = text.split('-').collect();
     let lengths: Vec<usize> = digits.iter().map(|part| part.len()).collect();
-    (lengths == [8, 4, 4, 4, 12] || lengths == [32]) && digits.concat().bytes().all(|byte| byte.is_ascii_hexdigit())
+    (lengths == [8, 4, 4, 4, 12] || lengths == [32])
+        && digits.concat().bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn is_base64(text: &str) -> bool {
-    !text.is_empty() && base64::engine::general_purpose::STANDARD.decode(text).is_ok()
+    !text.is_empty()
+        && base64::engine::general_purpose::STANDARD
+            .decode(text)
+            .is_ok()
 }
 
 impl Rule {
     fn broken(&self, text: &str) -> Vec<String> {
         let mut broken = Vec::new();
         if text.len() > self.longest {
-            broken.push(format!("must be no more than {} {}", self.longest, self.unit));
+            broken.push(format!(
+                "must be no more than {} {}",
+                self.longest, self.unit
+            ));
         }
-        let pattern = regex::compile(&format!("^(?:{})$", self.pattern)).expect("the patterns here are good");
+        let pattern =
+            regex::compile(&format!("^(?:{})$", self.pattern)).expect("the patterns here are good");
         if !pattern.is_match(text) {
-            let examples: Vec<String> = self.examples.iter().map(|example| format!("'{example}', ")).collect();
+            let examples: Vec<String> = self
+                .examples
+                .iter()
+                .map(|example| format!("'{example}', "))
+                .collect();
             broken.push(format!(
                 "{} (e.g. {}regex used for validation is '{}')",
                 self.says,
@@ -156,7 +269,12 @@ fn qualified(text: &str) -> Vec<String> {
             name
         }
         [prefix, name] => {
-            broken.extend(SUBDOMAIN.broken(prefix).into_iter().map(|text| format!("prefix part {text}")));
+            broken.extend(
+                SUBDOMAIN
+                    .broken(prefix)
+                    .into_iter()
+                    .map(|text| format!("prefix part {text}")),
+            );
             name
         }
         _ => {
@@ -169,14 +287,24 @@ fn qualified(text: &str) -> Vec<String> {
     if name.is_empty() {
         broken.push("name part must be non-empty".to_owned());
     }
-    broken.extend(QUALIFIED.broken(name).into_iter().map(|text| format!("name part {text}")));
+    broken.extend(
+        QUALIFIED
+            .broken(name)
+            .into_iter()
+            .map(|text| format!("name part {text}")),
+    );
     broken
 }
 
 fn validate<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
-    let [Value::Format(format), tested] = it else { return Err(Error::NoOverload) };
+    let [Value::Format(format), tested] = it else {
+        return Err(Error::NoOverload);
+    };
     let tested = text(tested)?;
-    let (.., check) = FORMATS.iter().find(|(_, known, _)| known.name == format.name).ok_or(Error::NoOverload)?;
+    let (.., check) = FORMATS
+        .iter()
+        .find(|(_, known, _)| known.name == format.name)
+        .ok_or(Error::NoOverload)?;
     let broken = match check {
         Check::Name(rule) => rule.broken(tested),
         Check::Prefix(rule) => match tested.strip_suffix('-') {
@@ -191,10 +319,16 @@ fn validate<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
                 vec![(*message).to_owned()]
             }
         }
-        Check::Uri => Url::parse(tested).err().iter().map(ToString::to_string).collect(),
+        Check::Uri => Url::parse(tested)
+            .err()
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
     };
     if broken.is_empty() {
         return Ok(Value::Optional(None));
     }
-    Ok(Value::some(Value::list(broken.into_iter().map(Value::text).collect())))
+    Ok(Value::some(Value::list(
+        broken.into_iter().map(Value::text).collect(),
+    )))
 }

@@ -56,11 +56,17 @@ fn clause(text: &str) -> Result<(Clause, &str), String> {
             let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
             match rest[..digits].parse() {
                 Ok(precision) if precision <= MAX_PRECISION => (precision, &rest[digits..]),
-                _ => return wrong("error while parsing precision: it must be a number up to 1000".to_owned()),
+                _ => {
+                    return wrong(
+                        "error while parsing precision: it must be a number up to 1000".to_owned(),
+                    );
+                }
             }
         }
     };
-    let Some(letter) = rest.chars().next() else { return Err("unexpected end of string".to_owned()) };
+    let Some(letter) = rest.chars().next() else {
+        return Err("unexpected end of string".to_owned());
+    };
     let clause = match letter {
         's' => Clause::Text,
         'd' => Clause::Decimal,
@@ -102,20 +108,25 @@ impl Clause {
                     _ => true,
                 },
                 Self::Decimal | Self::Octal => whole,
-                Self::Fixed(_) | Self::Scientific(_) => matches!(given, Type::Double | Type::String),
+                Self::Fixed(_) | Self::Scientific(_) => {
+                    matches!(given, Type::Double | Type::String)
+                }
                 Self::Binary => whole || *given == Type::Bool,
                 Self::Hex { .. } => whole || matches!(given, Type::String | Type::Bytes),
             }
     }
 }
 
-/// Whether arguments of these types fit a format: what is wrong, with the argument that it is about if it is one.
+/// Whether arguments of these types fit a format: what is wrong, with the argument that it is about
+/// if it is one.
 pub(crate) fn check(format: &str, arguments: &[Type]) -> Result<(), (Option<usize>, String)> {
     let parts = parts(format).map_err(|why| (None, why))?;
     let mut wanted = 0;
     for part in parts {
         let Part::Clause(clause) = part else { continue };
-        let Some(given) = arguments.get(wanted) else { return Err((None, format!("index {wanted} out of range"))) };
+        let Some(given) = arguments.get(wanted) else {
+            return Err((None, format!("index {wanted} out of range")));
+        };
         if !clause.takes(given) {
             return Err((Some(wanted), clause.refuses(given.runtime_name())));
         }
@@ -123,21 +134,29 @@ pub(crate) fn check(format: &str, arguments: &[Type]) -> Result<(), (Option<usiz
     }
     if arguments.len() > wanted {
         let given = arguments.len();
-        return Err((None, format!("too many arguments supplied to string.format (expected {wanted}, got {given})")));
+        return Err((
+            None,
+            format!(
+                "too many arguments supplied to string.format (expected {wanted}, got {given})"
+            ),
+        ));
     }
     Ok(())
 }
 
 pub(super) fn format<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
-    let Value::List(arguments) = &it[1] else { return Err(Error::NoOverload) };
+    let Value::List(arguments) = &it[1] else {
+        return Err(Error::NoOverload);
+    };
     let mut shown = String::new();
     let mut next = 0;
     for part in parts(text(&it[0])?).map_err(Error::new)? {
         match part {
             Part::Plain(text) => shown.push_str(text),
             Part::Clause(clause) => {
-                let argument =
-                    arguments.get(next).ok_or_else(|| Error::new(format!("index {next} out of range")))??;
+                let argument = arguments
+                    .get(next)
+                    .ok_or_else(|| Error::new(format!("index {next} out of range")))??;
                 write(&mut shown, clause, &argument)?;
                 fits(shown.len())?;
                 next += 1;
@@ -156,9 +175,13 @@ fn write(out: &mut String, clause: Clause, value: &Value<'_>) -> Result<(), Erro
         }
         (Clause::Decimal, Value::Int(value)) => write!(out, "{value}"),
         (Clause::Decimal, Value::Uint(value)) => write!(out, "{value}"),
-        (Clause::Octal, Value::Int(value)) => write!(out, "{}{:o}", sign(*value), value.unsigned_abs()),
+        (Clause::Octal, Value::Int(value)) => {
+            write!(out, "{}{:o}", sign(*value), value.unsigned_abs())
+        }
         (Clause::Octal, Value::Uint(value)) => write!(out, "{value:o}"),
-        (Clause::Binary, Value::Int(value)) => write!(out, "{}{:b}", sign(*value), value.unsigned_abs()),
+        (Clause::Binary, Value::Int(value)) => {
+            write!(out, "{}{:b}", sign(*value), value.unsigned_abs())
+        }
         (Clause::Binary, Value::Uint(value)) => write!(out, "{value:b}"),
         (Clause::Binary, Value::Bool(value)) => write!(out, "{}", u8::from(*value)),
         (Clause::Hex { upper }, value) => {
@@ -184,9 +207,14 @@ fn write(out: &mut String, clause: Clause, value: &Value<'_>) -> Result<(), Erro
             let shown = format!("{value:.precision$e}");
             match (special(value), shown.split_once('e')) {
                 (None, Some((digits, exponent))) => {
-                    let (sign, exponent) =
-                        exponent.strip_prefix('-').map_or(("", exponent), |exponent| ("⁻", exponent));
-                    write!(out, "{digits}\u{202f}×\u{202f}10{sign}{}", raised(&format!("{exponent:0>2}")))
+                    let (sign, exponent) = exponent
+                        .strip_prefix('-')
+                        .map_or(("", exponent), |exponent| ("⁻", exponent));
+                    write!(
+                        out,
+                        "{digits}\u{202f}×\u{202f}10{sign}{}",
+                        raised(&format!("{exponent:0>2}"))
+                    )
                 }
                 (name, _) => write!(out, "{}", name.unwrap_or_default()),
             }
@@ -225,7 +253,9 @@ fn special(value: f64) -> Option<&'static str> {
 
 /// A number with commas between thousands, as upstream's printer for American English writes it.
 fn grouped(number: &str) -> String {
-    let (whole, fraction) = number.find('.').map_or((number, ""), |point| number.split_at(point));
+    let (whole, fraction) = number
+        .find('.')
+        .map_or((number, ""), |point| number.split_at(point));
     let digits = whole.trim_start_matches('-').len();
     let mut grouped = String::with_capacity(number.len() + digits / 3);
     for (at, character) in whole.chars().rev().enumerate() {
@@ -240,7 +270,10 @@ fn grouped(number: &str) -> String {
 /// The same printer's exponents.
 fn raised(digits: &str) -> String {
     const RAISED: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
-    digits.bytes().map(|digit| RAISED[usize::from(digit - b'0')]).collect()
+    digits
+        .bytes()
+        .map(|digit| RAISED[usize::from(digit - b'0')])
+        .collect()
 }
 
 /// A value as text; within lists and maps as an expression would write it.
@@ -249,12 +282,16 @@ fn show(out: &mut String, value: &Value<'_>, within: bool) -> Option<()> {
         Value::List(list) => show_list(out, list)?,
         Value::Map(map) => show_map(out, map)?,
         Value::Null => out.push_str("null"),
-        Value::Double(value) if within && value.is_finite() => write!(out, "{value:.PRECISION$}").ok()?,
+        Value::Double(value) if within && value.is_finite() => {
+            write!(out, "{value:.PRECISION$}").ok()?
+        }
         Value::Ip(_) | Value::Cidr(_) => return None,
         value => {
             let text = to_text(value).ok()??;
             match value {
-                Value::String(_) | Value::Double(_) if within => write!(out, "{:?}", &*text).ok()?,
+                Value::String(_) | Value::Double(_) if within => {
+                    write!(out, "{:?}", &*text).ok()?
+                }
                 Value::Bytes(_) if within => write!(out, "b{:?}", &*text).ok()?,
                 Value::Duration(_) if within => write!(out, "duration({:?})", &*text).ok()?,
                 Value::Timestamp(_) if within => write!(out, "timestamp({:?})", &*text).ok()?,

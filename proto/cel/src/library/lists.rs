@@ -37,7 +37,11 @@ macro_rules! ordered {
 }
 
 pub(super) const TABLE: &[Row] = &[
-    ("isSorted", is_sorted, ordered!("list_", "_is_sorted_bool", "bool")),
+    (
+        "isSorted",
+        is_sorted,
+        ordered!("list_", "_is_sorted_bool", "bool"),
+    ),
     (
         "sum",
         sum,
@@ -48,19 +52,50 @@ pub(super) const TABLE: &[Row] = &[
             ("list_duration_sum_duration", ".list(duration) -> duration"),
         ],
     ),
-    ("max", |it| extreme(it, "max", Ordering::Less), ordered!("list_", "_max_", same)),
-    ("min", |it| extreme(it, "min", Ordering::Greater), ordered!("list_", "_min_", same)),
-    ("indexOf", |it| find(it, |indices| indices.next()), &[("list_a_index_of_int", ".list(A) A -> int")]),
-    ("lastIndexOf", |it| find(it, |indices| indices.last()), &[("list_a_last_index_of_int", ".list(A) A -> int")]),
-    ("slice", slice, &[("list_slice", ".list(T) int int -> list(T)")]),
+    (
+        "max",
+        |it| extreme(it, "max", Ordering::Less),
+        ordered!("list_", "_max_", same),
+    ),
+    (
+        "min",
+        |it| extreme(it, "min", Ordering::Greater),
+        ordered!("list_", "_min_", same),
+    ),
+    (
+        "indexOf",
+        |it| find(it, |indices| indices.next()),
+        &[("list_a_index_of_int", ".list(A) A -> int")],
+    ),
+    (
+        "lastIndexOf",
+        |it| find(it, |indices| indices.last()),
+        &[("list_a_last_index_of_int", ".list(A) A -> int")],
+    ),
+    (
+        "slice",
+        slice,
+        &[("list_slice", ".list(T) int int -> list(T)")],
+    ),
     (
         "flatten",
         flatten,
-        &[("list_flatten", ".list(list(T)) -> list(T)"), ("list_flatten_int", ".list(dyn) int -> list(dyn)")],
+        &[
+            ("list_flatten", ".list(list(T)) -> list(T)"),
+            ("list_flatten_int", ".list(dyn) int -> list(dyn)"),
+        ],
     ),
     ("lists.range", range, &[("lists_range", "int -> list(int)")]),
-    ("reverse", reverse, &[("list_reverse", ".list(T) -> list(T)")]),
-    ("distinct", distinct, &[("list_distinct", ".list(T) -> list(T)")]),
+    (
+        "reverse",
+        reverse,
+        &[("list_reverse", ".list(T) -> list(T)")],
+    ),
+    (
+        "distinct",
+        distinct,
+        &[("list_distinct", ".list(T) -> list(T)")],
+    ),
 ];
 
 type Result<'a> = std::result::Result<Value<'a>, Error>;
@@ -93,7 +128,9 @@ fn sum<'a>(it: &[Value<'a>]) -> Result<'a> {
         Some(Value::Duration(_)) => Value::Duration(Duration(0)),
         _ => return Err(Error::NoOverload),
     };
-    items.into_iter().try_fold(start, |sum, item| add(&[sum, item]))
+    items
+        .into_iter()
+        .try_fold(start, |sum, item| add(&[sum, item]))
 }
 
 /// The first element of which none is further in the wanted direction.
@@ -112,12 +149,18 @@ type Indices<'p> = &'p mut dyn Iterator<Item = usize>;
 
 fn find<'a>(it: &[Value<'a>], pick: fn(Indices<'_>) -> Option<usize>) -> Result<'a> {
     let items = items(&it[0])?;
-    let mut indices = items.iter().enumerate().filter(|(_, item)| equal(item, &it[1])).map(|(at, _)| at);
+    let mut indices = items
+        .iter()
+        .enumerate()
+        .filter(|(_, item)| equal(item, &it[1]))
+        .map(|(at, _)| at);
     Ok(Value::Int(pick(&mut indices).map_or(-1, |at| at as i64)))
 }
 
 fn slice<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let [Value::List(list), Value::Int(start), Value::Int(end)] = it else { return Err(Error::NoOverload) };
+    let [Value::List(list), Value::Int(start), Value::Int(end)] = it else {
+        return Err(Error::NoOverload);
+    };
     let wrong = |why: &str| Err(Error::new(format!("cannot slice({start}, {end}), {why}")));
     if *start < 0 || *end < 0 {
         return wrong("negative indexes not supported");
@@ -133,10 +176,14 @@ fn slice<'a>(it: &[Value<'a>]) -> Result<'a> {
 }
 
 fn flatten<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let Value::List(list) = &it[0] else { return Err(Error::NoOverload) };
+    let Value::List(list) = &it[0] else {
+        return Err(Error::NoOverload);
+    };
     let depth = match it.get(1) {
         None => 1,
-        Some(Value::Int(depth)) => usize::try_from(*depth).map_err(|_| Error::text("level must be non-negative"))?,
+        Some(Value::Int(depth)) => {
+            usize::try_from(*depth).map_err(|_| Error::text("level must be non-negative"))?
+        }
         Some(_) => return Err(Error::NoOverload),
     };
     let mut flat = Vec::new();
@@ -144,7 +191,11 @@ fn flatten<'a>(it: &[Value<'a>]) -> Result<'a> {
     Ok(Value::list(flat))
 }
 
-fn flatten_into<'a>(flat: &mut Vec<Value<'a>>, list: &List<'a>, depth: usize) -> std::result::Result<(), Error> {
+fn flatten_into<'a>(
+    flat: &mut Vec<Value<'a>>,
+    list: &List<'a>,
+    depth: usize,
+) -> std::result::Result<(), Error> {
     for item in list.iter() {
         match item? {
             Value::List(inner) if depth > 0 => flatten_into(flat, &inner, depth - 1)?,
@@ -156,9 +207,9 @@ fn flatten_into<'a>(flat: &mut Vec<Value<'a>>, list: &List<'a>, depth: usize) ->
 
 fn range<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it[0] {
-        Value::Int(count) if count > MAX_RANGE_LENGTH => {
-            Err(Error::new(format!("lists.range({count}) is longer than {MAX_RANGE_LENGTH}")))
-        }
+        Value::Int(count) if count > MAX_RANGE_LENGTH => Err(Error::new(format!(
+            "lists.range({count}) is longer than {MAX_RANGE_LENGTH}"
+        ))),
         Value::Int(count) => Ok(Value::list((0..count).map(Value::Int).collect())),
         _ => Err(Error::NoOverload),
     }

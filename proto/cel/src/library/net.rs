@@ -6,8 +6,19 @@ use crate::value::Value;
 use crate::value::net::{Cidr, Ip};
 
 pub(super) const TABLE: &[Row] = &[
-    ("ip", ip, &[("string_to_ip", "string -> net.IP"), ("cidr_ip", ".net.CIDR -> net.IP")]),
-    ("family", |it| with(it, |ip| Value::Int(if ip.0.is_ipv4() { 4 } else { 6 })), &[("ip_family", ".net.IP -> int")]),
+    (
+        "ip",
+        ip,
+        &[
+            ("string_to_ip", "string -> net.IP"),
+            ("cidr_ip", ".net.CIDR -> net.IP"),
+        ],
+    ),
+    (
+        "family",
+        |it| with(it, |ip| Value::Int(if ip.0.is_ipv4() { 4 } else { 6 })),
+        &[("ip_family", ".net.IP -> int")],
+    ),
     (
         "ip.isCanonical",
         |it| {
@@ -21,7 +32,11 @@ pub(super) const TABLE: &[Row] = &[
         |it| with(it, |ip| Value::Bool(ip.0.is_unspecified())),
         &[("ip_is_unspecified", ".net.IP -> bool")],
     ),
-    ("isLoopback", |it| with(it, |ip| Value::Bool(ip.0.is_loopback())), &[("ip_is_loopback", ".net.IP -> bool")]),
+    (
+        "isLoopback",
+        |it| with(it, |ip| Value::Bool(ip.0.is_loopback())),
+        &[("ip_is_loopback", ".net.IP -> bool")],
+    ),
     (
         "isLinkLocalMulticast",
         |it| with(it, |ip| Value::Bool(ip.is_link_local_multicast())),
@@ -37,13 +52,28 @@ pub(super) const TABLE: &[Row] = &[
         |it| with(it, |ip| Value::Bool(ip.is_global_unicast())),
         &[("ip_is_global_unicast", ".net.IP -> bool")],
     ),
-    ("isIP", |it| Ok(Value::Bool(Ip::parse(text(&it[0])?).is_ok())), &[("is_ip", "string -> bool")]),
-    ("cidr", |it| Cidr::parse(text(&it[0])?).map(Value::Cidr), &[("string_to_cidr", "string -> net.CIDR")]),
-    ("isCIDR", |it| Ok(Value::Bool(Cidr::parse(text(&it[0])?).is_ok())), &[("is_cidr", "string -> bool")]),
+    (
+        "isIP",
+        |it| Ok(Value::Bool(Ip::parse(text(&it[0])?).is_ok())),
+        &[("is_ip", "string -> bool")],
+    ),
+    (
+        "cidr",
+        |it| Cidr::parse(text(&it[0])?).map(Value::Cidr),
+        &[("string_to_cidr", "string -> net.CIDR")],
+    ),
+    (
+        "isCIDR",
+        |it| Ok(Value::Bool(Cidr::parse(text(&it[0])?).is_ok())),
+        &[("is_cidr", "string -> bool")],
+    ),
     (
         "containsIP",
         contains_ip,
-        &[("cidr_contains_ip_string", ".net.CIDR string -> bool"), ("cidr_contains_ip_ip", ".net.CIDR net.IP -> bool")],
+        &[
+            ("cidr_contains_ip_string", ".net.CIDR string -> bool"),
+            ("cidr_contains_ip_ip", ".net.CIDR net.IP -> bool"),
+        ],
     ),
     (
         "containsCIDR",
@@ -53,8 +83,16 @@ pub(super) const TABLE: &[Row] = &[
             ("cidr_contains_cidr", ".net.CIDR net.CIDR -> bool"),
         ],
     ),
-    ("prefixLength", |it| Ok(Value::Int(cidr(&it[0])?.length.into())), &[("cidr_prefix_length", ".net.CIDR -> int")]),
-    ("masked", |it| Ok(Value::Cidr(cidr(&it[0])?.masked())), &[("cidr_masked", ".net.CIDR -> net.CIDR")]),
+    (
+        "prefixLength",
+        |it| Ok(Value::Int(cidr(&it[0])?.length.into())),
+        &[("cidr_prefix_length", ".net.CIDR -> int")],
+    ),
+    (
+        "masked",
+        |it| Ok(Value::Cidr(cidr(&it[0])?.masked())),
+        &[("cidr_masked", ".net.CIDR -> net.CIDR")],
+    ),
 ];
 
 type Result<T> = std::result::Result<T, Error>;
@@ -89,7 +127,15 @@ fn contains_ip<'a>(it: &[Value<'a>]) -> Result<Value<'a>> {
 }
 
 fn contains_cidr<'a>(it: &[Value<'a>]) -> Result<Value<'a>> {
-    let (one, other) =
-        (cidr(&it[0])?, if let Value::Cidr(other) = &it[1] { *other } else { Cidr::parse(text(&it[1])?)? });
-    Ok(Value::Bool(one.length <= other.length && one.contains(other.address)))
+    let (one, other) = (
+        cidr(&it[0])?,
+        if let Value::Cidr(other) = &it[1] {
+            *other
+        } else {
+            Cidr::parse(text(&it[1])?)?
+        },
+    );
+    Ok(Value::Bool(
+        one.length <= other.length && one.contains(other.address),
+    ))
 }

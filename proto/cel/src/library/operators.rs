@@ -1,4 +1,5 @@
-//! Operators on values: arithmetic, order, membership. `&&`, `||`, `?:`, `==` and `[]` belong to the evaluator.
+//! Operators on values: arithmetic, order, membership. `&&`, `||`, `?:`, `==` and `[]` belong to
+//! the evaluator.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -14,7 +15,11 @@ pub(super) const TABLE: &[Row] = &[
     ("_||_", none, &[("logical_or", "bool bool -> bool")]),
     ("_==_", none, &[("equals", "A A -> bool")]),
     ("_!=_", none, &[("not_equals", "A A -> bool")]),
-    ("@not_strictly_false", none, &[("not_strictly_false", "bool -> bool")]),
+    (
+        "@not_strictly_false",
+        none,
+        &[("not_strictly_false", "bool -> bool")],
+    ),
     ("!_", not, &[("logical_not", "bool -> bool")]),
     (
         "_[_]",
@@ -22,8 +27,14 @@ pub(super) const TABLE: &[Row] = &[
         &[
             ("index_list", "list(A) int -> A"),
             ("index_map", "map(A,B) A -> B"),
-            ("optional_list_index_int", "optional(list(V)) int -> optional(V)"),
-            ("optional_map_index_value", "optional(map(K,V)) K -> optional(V)"),
+            (
+                "optional_list_index_int",
+                "optional(list(V)) int -> optional(V)",
+            ),
+            (
+                "optional_map_index_value",
+                "optional(map(K,V)) K -> optional(V)",
+            ),
         ],
     ),
     (
@@ -31,9 +42,15 @@ pub(super) const TABLE: &[Row] = &[
         none,
         &[
             ("list_optindex_optional_int", "list(V) int -> optional(V)"),
-            ("optional_list_optindex_optional_int", "optional(list(V)) int -> optional(V)"),
+            (
+                "optional_list_optindex_optional_int",
+                "optional(list(V)) int -> optional(V)",
+            ),
             ("map_optindex_optional_value", "map(K,V) K -> optional(V)"),
-            ("optional_map_optindex_optional_value", "optional(map(K,V)) K -> optional(V)"),
+            (
+                "optional_map_optindex_optional_value",
+                "optional(map(K,V)) K -> optional(V)",
+            ),
         ],
     ),
     (
@@ -56,10 +73,19 @@ pub(super) const TABLE: &[Row] = &[
         subtract,
         &[
             ("subtract_double", "double double -> double"),
-            ("subtract_duration_duration", "duration duration -> duration"),
+            (
+                "subtract_duration_duration",
+                "duration duration -> duration",
+            ),
             ("subtract_int64", "int int -> int"),
-            ("subtract_timestamp_duration", "timestamp duration -> timestamp"),
-            ("subtract_timestamp_timestamp", "timestamp timestamp -> duration"),
+            (
+                "subtract_timestamp_duration",
+                "timestamp duration -> timestamp",
+            ),
+            (
+                "subtract_timestamp_timestamp",
+                "timestamp timestamp -> duration",
+            ),
             ("subtract_uint64", "uint uint -> uint"),
         ],
     ),
@@ -81,9 +107,30 @@ pub(super) const TABLE: &[Row] = &[
             ("divide_uint64", "uint uint -> uint"),
         ],
     ),
-    ("_%_", modulo, &[("modulo_int64", "int int -> int"), ("modulo_uint64", "uint uint -> uint")]),
-    ("-_", negate, &[("negate_double", "double -> double"), ("negate_int64", "int -> int")]),
-    ("@in", within, &[("in_list", "A list(A) -> bool"), ("in_map", "A map(A,B) -> bool")]),
+    (
+        "_%_",
+        modulo,
+        &[
+            ("modulo_int64", "int int -> int"),
+            ("modulo_uint64", "uint uint -> uint"),
+        ],
+    ),
+    (
+        "-_",
+        negate,
+        &[
+            ("negate_double", "double -> double"),
+            ("negate_int64", "int -> int"),
+        ],
+    ),
+    (
+        "@in",
+        within,
+        &[
+            ("in_list", "A list(A) -> bool"),
+            ("in_map", "A map(A,B) -> bool"),
+        ],
+    ),
     ("_<_", |it| ordered(it, Ordering::is_lt), LESS),
     ("_<=_", |it| ordered(it, Ordering::is_le), LESS_EQUALS),
     ("_>_", |it| ordered(it, Ordering::is_gt), GREATER),
@@ -142,20 +189,26 @@ fn ordered<'a>(it: &[Value<'a>], holds: fn(Ordering) -> bool) -> Result<'a> {
 pub(super) fn add<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
         [Value::Int(one), Value::Int(other)] => one.checked_add(*other).map(Value::Int).ok_or(INT),
-        [Value::Uint(one), Value::Uint(other)] => one.checked_add(*other).map(Value::Uint).ok_or(UINT),
+        [Value::Uint(one), Value::Uint(other)] => {
+            one.checked_add(*other).map(Value::Uint).ok_or(UINT)
+        }
         [Value::Double(one), Value::Double(other)] => Ok(Value::Double(one + other)),
         [Value::String(one), Value::String(other)] => Ok(Value::text([&**one, &**other].concat())),
-        [Value::Bytes(one), Value::Bytes(other)] => Ok(Value::Bytes([&**one, &**other].concat().into())),
+        [Value::Bytes(one), Value::Bytes(other)] => {
+            Ok(Value::Bytes([&**one, &**other].concat().into()))
+        }
         [Value::Duration(one), Value::Duration(other)] => one.add(*other).map(Value::Duration),
         [Value::Duration(duration), Value::Timestamp(moment)]
-        | [Value::Timestamp(moment), Value::Duration(duration)] => moment.add(*duration).map(Value::Timestamp),
+        | [Value::Timestamp(moment), Value::Duration(duration)] => {
+            moment.add(*duration).map(Value::Timestamp)
+        }
         [Value::List(one), Value::List(other)] => join(one, other),
         _ => Err(Error::NoOverload),
     }
 }
 
-/// Two lists as one. What a set has already is not put in again, and elements of a list by keys replace those of equal
-/// keys.
+/// Two lists as one. What a set has already is not put in again, and elements of a list by keys
+/// replace those of equal keys.
 fn join<'a>(one: &List<'a>, other: &List<'a>) -> Result<'a> {
     let mut joined = one.iter().collect::<std::result::Result<Vec<_>, _>>()?;
     let kind = match one {
@@ -169,7 +222,9 @@ fn join<'a>(one: &List<'a>, other: &List<'a>) -> Result<'a> {
             ListKind::Set => joined.iter().position(|known| equal(known, &item)),
             ListKind::Map(names) => {
                 let wanted = identity(&item, names);
-                joined.iter().position(|known| identity(known, names) == wanted)
+                joined
+                    .iter()
+                    .position(|known| identity(known, names) == wanted)
             }
         };
         match same {
@@ -183,10 +238,14 @@ fn join<'a>(one: &List<'a>, other: &List<'a>) -> Result<'a> {
 fn subtract<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
         [Value::Int(one), Value::Int(other)] => one.checked_sub(*other).map(Value::Int).ok_or(INT),
-        [Value::Uint(one), Value::Uint(other)] => one.checked_sub(*other).map(Value::Uint).ok_or(UINT),
+        [Value::Uint(one), Value::Uint(other)] => {
+            one.checked_sub(*other).map(Value::Uint).ok_or(UINT)
+        }
         [Value::Double(one), Value::Double(other)] => Ok(Value::Double(one - other)),
         [Value::Duration(one), Value::Duration(other)] => one.subtract(*other).map(Value::Duration),
-        [Value::Timestamp(moment), Value::Duration(duration)] => moment.subtract(*duration).map(Value::Timestamp),
+        [Value::Timestamp(moment), Value::Duration(duration)] => {
+            moment.subtract(*duration).map(Value::Timestamp)
+        }
         [Value::Timestamp(one), Value::Timestamp(other)] => one.since(*other).map(Value::Duration),
         _ => Err(Error::NoOverload),
     }
@@ -195,7 +254,9 @@ fn subtract<'a>(it: &[Value<'a>]) -> Result<'a> {
 fn multiply<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
         [Value::Int(one), Value::Int(other)] => one.checked_mul(*other).map(Value::Int).ok_or(INT),
-        [Value::Uint(one), Value::Uint(other)] => one.checked_mul(*other).map(Value::Uint).ok_or(UINT),
+        [Value::Uint(one), Value::Uint(other)] => {
+            one.checked_mul(*other).map(Value::Uint).ok_or(UINT)
+        }
         [Value::Double(one), Value::Double(other)] => Ok(Value::Double(one * other)),
         _ => Err(Error::NoOverload),
     }
@@ -203,7 +264,9 @@ fn multiply<'a>(it: &[Value<'a>]) -> Result<'a> {
 
 fn divide<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
-        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(Error::text("division by zero")),
+        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => {
+            Err(Error::text("division by zero"))
+        }
         [Value::Int(one), Value::Int(other)] => one.checked_div(*other).map(Value::Int).ok_or(INT),
         [Value::Uint(one), Value::Uint(other)] => Ok(Value::Uint(one / other)),
         [Value::Double(one), Value::Double(other)] => Ok(Value::Double(one / other)),
@@ -213,7 +276,9 @@ fn divide<'a>(it: &[Value<'a>]) -> Result<'a> {
 
 fn modulo<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
-        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(Error::text("modulus by zero")),
+        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => {
+            Err(Error::text("modulus by zero"))
+        }
         [Value::Int(one), Value::Int(other)] => one.checked_rem(*other).map(Value::Int).ok_or(INT),
         [Value::Uint(one), Value::Uint(other)] => Ok(Value::Uint(one % other)),
         _ => Err(Error::NoOverload),
@@ -229,14 +294,17 @@ fn negate<'a>(it: &[Value<'a>]) -> Result<'a> {
 }
 
 pub(super) fn contains(list: &List<'_>, wanted: &Value<'_>) -> bool {
-    list.iter().any(|item| item.is_ok_and(|item| equal(wanted, &item)))
+    list.iter()
+        .any(|item| item.is_ok_and(|item| equal(wanted, &item)))
 }
 
 fn within<'a>(it: &[Value<'a>]) -> Result<'a> {
     match it {
         [wanted, Value::List(list)] => Ok(Value::Bool(contains(list, wanted))),
         [wanted, Value::Map(map)] => Ok(Value::Bool(match (map, wanted) {
-            (Map::Object(..), Value::String(_)) | (Map::Json(..) | Map::Made(_), _) => map.get(wanted)?.is_some(),
+            (Map::Object(..), Value::String(_)) | (Map::Json(..) | Map::Made(_), _) => {
+                map.get(wanted)?.is_some()
+            }
             _ => false,
         })),
         _ => Err(Error::NoOverload),

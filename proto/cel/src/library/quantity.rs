@@ -24,17 +24,26 @@ pub(super) const TABLE: &[Row] = &[
     (
         "isGreaterThan",
         |it| two(it, |one, other| Value::Bool(one > other)),
-        &[("quantity_is_greater_than", ".kubernetes.Quantity kubernetes.Quantity -> bool")],
+        &[(
+            "quantity_is_greater_than",
+            ".kubernetes.Quantity kubernetes.Quantity -> bool",
+        )],
     ),
     (
         "isLessThan",
         |it| two(it, |one, other| Value::Bool(one < other)),
-        &[("quantity_is_less_than", ".kubernetes.Quantity kubernetes.Quantity -> bool")],
+        &[(
+            "quantity_is_less_than",
+            ".kubernetes.Quantity kubernetes.Quantity -> bool",
+        )],
     ),
     (
         "compareTo",
         |it| two(it, |one, other| Value::Int(one.cmp(&other) as i64)),
-        &[("quantity_compare_to", ".kubernetes.Quantity kubernetes.Quantity -> int")],
+        &[(
+            "quantity_compare_to",
+            ".kubernetes.Quantity kubernetes.Quantity -> int",
+        )],
     ),
     (
         "asApproximateFloat",
@@ -43,7 +52,13 @@ pub(super) const TABLE: &[Row] = &[
     ),
     (
         "asInteger",
-        |it| with(it, |it| it.whole().map(Value::Int).ok_or(Error::text("cannot convert value to integer"))),
+        |it| {
+            with(it, |it| {
+                it.whole()
+                    .map(Value::Int)
+                    .ok_or(Error::text("cannot convert value to integer"))
+            })
+        },
         &[("quantity_get_int", ".kubernetes.Quantity -> int")],
     ),
     (
@@ -53,33 +68,61 @@ pub(super) const TABLE: &[Row] = &[
     ),
     (
         "add",
-        |it| two(it, |one, other| Value::Quantity(Quantity(one.0.saturating_add(other.0)))),
+        |it| {
+            two(it, |one, other| {
+                Value::Quantity(Quantity(one.0.saturating_add(other.0)))
+            })
+        },
         &[
-            ("quantity_add", ".kubernetes.Quantity kubernetes.Quantity -> kubernetes.Quantity"),
-            ("quantity_add_int", ".kubernetes.Quantity int -> kubernetes.Quantity"),
+            (
+                "quantity_add",
+                ".kubernetes.Quantity kubernetes.Quantity -> kubernetes.Quantity",
+            ),
+            (
+                "quantity_add_int",
+                ".kubernetes.Quantity int -> kubernetes.Quantity",
+            ),
         ],
     ),
     (
         "sub",
-        |it| two(it, |one, other| Value::Quantity(Quantity(one.0.saturating_sub(other.0)))),
+        |it| {
+            two(it, |one, other| {
+                Value::Quantity(Quantity(one.0.saturating_sub(other.0)))
+            })
+        },
         &[
-            ("quantity_sub", ".kubernetes.Quantity kubernetes.Quantity -> kubernetes.Quantity"),
-            ("quantity_sub_int", ".kubernetes.Quantity int -> kubernetes.Quantity"),
+            (
+                "quantity_sub",
+                ".kubernetes.Quantity kubernetes.Quantity -> kubernetes.Quantity",
+            ),
+            (
+                "quantity_sub_int",
+                ".kubernetes.Quantity int -> kubernetes.Quantity",
+            ),
         ],
     ),
 ];
 
-fn with<'a>(it: &[Value<'a>], result: fn(Quantity) -> Result<Value<'a>, Error>) -> Result<Value<'a>, Error> {
+fn with<'a>(
+    it: &[Value<'a>],
+    result: fn(Quantity) -> Result<Value<'a>, Error>,
+) -> Result<Value<'a>, Error> {
     match it {
         [Value::Quantity(quantity)] => result(*quantity),
         _ => Err(Error::NoOverload),
     }
 }
 
-fn two<'a>(it: &[Value<'a>], result: fn(Quantity, Quantity) -> Value<'a>) -> Result<Value<'a>, Error> {
+fn two<'a>(
+    it: &[Value<'a>],
+    result: fn(Quantity, Quantity) -> Value<'a>,
+) -> Result<Value<'a>, Error> {
     match it {
         [Value::Quantity(one), Value::Quantity(other)] => Ok(result(*one, *other)),
-        [Value::Quantity(one), Value::Int(other)] => Ok(result(*one, Quantity(i128::from(*other) * UNIT))),
+        [Value::Quantity(one), Value::Int(other)] => {
+            Ok(result(*one, Quantity(i128::from(*other) * UNIT)))
+        }
         _ => Err(Error::NoOverload),
     }
 }

@@ -11,13 +11,20 @@ use crate::error::Error;
 use crate::value::Value;
 
 pub(super) const TABLE: &[Row] = &[
-    ("find", find, &[("string_find_string", ".string string -> string")]),
+    (
+        "find",
+        find,
+        &[("string_find_string", ".string string -> string")],
+    ),
     (
         "findAll",
         find_all,
         &[
             ("string_find_all_string", ".string string -> list(string)"),
-            ("string_find_all_string_int", ".string string int -> list(string)"),
+            (
+                "string_find_all_string_int",
+                ".string string int -> list(string)",
+            ),
         ],
     ),
 ];
@@ -39,7 +46,9 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     if let Some(known) = COMPILED.with_borrow(|known| known.get(pattern).cloned()) {
         return Ok(known);
     }
-    let compiled = RegexBuilder::new(&translated(pattern)).size_limit(MAX_COMPILED_BYTES).build();
+    let compiled = RegexBuilder::new(&translated(pattern))
+        .size_limit(MAX_COMPILED_BYTES)
+        .build();
     let compiled = compiled.map_err(|error| reason(pattern, &error))?;
     COMPILED.with_borrow_mut(|known| {
         if known.len() >= KEPT {
@@ -55,7 +64,12 @@ fn reason(pattern: &str, error: &regex::Error) -> String {
         regex::Error::CompiledTooBig(_) => "error parsing regexp: expression too large".to_owned(),
         error => {
             let shown = error.to_string();
-            let last = shown.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
+            let last = shown
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_start_matches("error: ")
+                .to_owned();
             format!("error parsing regexp: {last}: `{pattern}`")
         }
     }
@@ -66,7 +80,9 @@ fn pattern(value: &Value<'_>) -> Result<Regex, Error> {
 }
 
 fn find<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
-    let found = pattern(&it[1])?.find(text(&it[0])?).map_or("", |found| found.as_str());
+    let found = pattern(&it[1])?
+        .find(text(&it[0])?)
+        .map_or("", |found| found.as_str());
     Ok(Value::text(found))
 }
 
@@ -76,6 +92,10 @@ fn find_all<'a>(it: &[Value<'a>]) -> Result<Value<'a>, Error> {
         Some(Value::Int(most)) => usize::try_from(*most).unwrap_or(usize::MAX),
         Some(_) => return Err(Error::NoOverload),
     };
-    let found = pattern(&it[1])?.find_iter(text(&it[0])?).take(most).map(|found| Value::text(found.as_str())).collect();
+    let found = pattern(&it[1])?
+        .find_iter(text(&it[0])?)
+        .take(most)
+        .map(|found| Value::text(found.as_str()))
+        .collect();
     Ok(Value::list(found))
 }

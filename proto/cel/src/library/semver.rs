@@ -22,26 +22,50 @@ pub(super) const TABLE: &[Row] = &[
             Err(Error::NoOverload) => Err(Error::NoOverload),
             version => Ok(Value::Bool(version.is_ok())),
         },
-        &[("is_semver_string", "string -> bool"), ("is_semver_string_bool", "string bool -> bool")],
+        &[
+            ("is_semver_string", "string -> bool"),
+            ("is_semver_string_bool", "string bool -> bool"),
+        ],
     ),
     (
         "isGreaterThan",
         |it| ordered(it, |order| Value::Bool(order.is_gt())),
-        &[("semver_is_greater_than", ".kubernetes.Semver kubernetes.Semver -> bool")],
+        &[(
+            "semver_is_greater_than",
+            ".kubernetes.Semver kubernetes.Semver -> bool",
+        )],
     ),
     (
         "isLessThan",
         |it| ordered(it, |order| Value::Bool(order.is_lt())),
-        &[("semver_is_less_than", ".kubernetes.Semver kubernetes.Semver -> bool")],
+        &[(
+            "semver_is_less_than",
+            ".kubernetes.Semver kubernetes.Semver -> bool",
+        )],
     ),
     (
         "compareTo",
         |it| ordered(it, |order| Value::Int(order as i64)),
-        &[("semver_compare_to", ".kubernetes.Semver kubernetes.Semver -> int")],
+        &[(
+            "semver_compare_to",
+            ".kubernetes.Semver kubernetes.Semver -> int",
+        )],
     ),
-    ("major", |it| part(it, 0), &[("semver_major", ".kubernetes.Semver -> int")]),
-    ("minor", |it| part(it, 1), &[("semver_minor", ".kubernetes.Semver -> int")]),
-    ("patch", |it| part(it, 2), &[("semver_patch", ".kubernetes.Semver -> int")]),
+    (
+        "major",
+        |it| part(it, 0),
+        &[("semver_major", ".kubernetes.Semver -> int")],
+    ),
+    (
+        "minor",
+        |it| part(it, 1),
+        &[("semver_minor", ".kubernetes.Semver -> int")],
+    ),
+    (
+        "patch",
+        |it| part(it, 2),
+        &[("semver_patch", ".kubernetes.Semver -> int")],
+    ),
 ];
 
 fn read(it: &[Value<'_>]) -> Result<Semver, Error> {

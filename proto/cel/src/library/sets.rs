@@ -6,7 +6,11 @@ use crate::error::Error;
 use crate::value::{List, Value};
 
 pub(super) const TABLE: &[Row] = &[
-    ("sets.contains", |it| with(it, all_of), &[("list_sets_contains_list", "list(T) list(T) -> bool")]),
+    (
+        "sets.contains",
+        |it| with(it, all_of),
+        &[("list_sets_contains_list", "list(T) list(T) -> bool")],
+    ),
     (
         "sets.equivalent",
         |it| with(it, |one, other| all_of(one, other) && all_of(other, one)),
@@ -14,13 +18,18 @@ pub(super) const TABLE: &[Row] = &[
     ),
     (
         "sets.intersects",
-        |it| with(it, |one, other| one.iter().flatten().any(|item| contains(other, &item))),
+        |it| {
+            with(it, |one, other| {
+                one.iter().flatten().any(|item| contains(other, &item))
+            })
+        },
         &[("list_sets_intersects_list", "list(T) list(T) -> bool")],
     ),
 ];
 
 fn all_of(list: &List<'_>, part: &List<'_>) -> bool {
-    part.iter().all(|item| item.is_ok_and(|item| contains(list, &item)))
+    part.iter()
+        .all(|item| item.is_ok_and(|item| contains(list, &item)))
 }
 
 fn with<'a>(it: &[Value<'a>], holds: fn(&List<'a>, &List<'a>) -> bool) -> Result<Value<'a>, Error> {

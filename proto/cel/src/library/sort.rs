@@ -46,7 +46,9 @@ fn sorted<'a>(list: Vec<Value<'a>>, keys: &[Value<'a>]) -> Result<Value<'a>, Err
             keys.len()
         )));
     }
-    let Some(first) = keys.first() else { return Ok(Value::list(list)) };
+    let Some(first) = keys.first() else {
+        return Ok(Value::list(list));
+    };
     if compare(first, first) == Err(Error::NoOverload) {
         return Err(Error::text("list elements must be comparable"));
     }
@@ -56,5 +58,7 @@ fn sorted<'a>(list: Vec<Value<'a>>, keys: &[Value<'a>]) -> Result<Value<'a>, Err
     let mut pairs: Vec<(&Value<'a>, Value<'a>)> = keys.iter().zip(list).collect();
     // What has no order, as NaN has none, stays where it is.
     pairs.sort_by(|(one, _), (other, _)| compare(one, other).unwrap_or(Ordering::Equal));
-    Ok(Value::list(pairs.into_iter().map(|(_, item)| item).collect()))
+    Ok(Value::list(
+        pairs.into_iter().map(|(_, item)| item).collect(),
+    ))
 }

@@ -22,17 +22,27 @@ pub(super) const TABLE: &[Row] = &[
             ("string_size", ".string -> int"),
         ],
     ),
-    ("type", |it| Ok(Value::Type(Arc::new(it[0].type_of()))), &[("type", "A -> type(A)")]),
+    (
+        "type",
+        |it| Ok(Value::Type(Arc::new(it[0].type_of()))),
+        &[("type", "A -> type(A)")],
+    ),
     ("dyn", |it| Ok(it[0].clone()), &[("to_dyn", "A -> dyn")]),
     (
         "bool",
         |it| convert(&it[0], &Type::Bool),
-        &[("bool_to_bool", "bool -> bool"), ("string_to_bool", "string -> bool")],
+        &[
+            ("bool_to_bool", "bool -> bool"),
+            ("string_to_bool", "string -> bool"),
+        ],
     ),
     (
         "bytes",
         |it| convert(&it[0], &Type::Bytes),
-        &[("bytes_to_bytes", "bytes -> bytes"), ("string_to_bytes", "string -> bytes")],
+        &[
+            ("bytes_to_bytes", "bytes -> bytes"),
+            ("string_to_bytes", "string -> bytes"),
+        ],
     ),
     (
         "double",
@@ -100,14 +110,29 @@ pub(super) const TABLE: &[Row] = &[
             ("string_to_uint64", "string -> uint"),
         ],
     ),
-    ("contains", |it| tested(it, |text, part| text.contains(part)), &[("contains_string", ".string string -> bool")]),
-    ("endsWith", |it| tested(it, |text, part| text.ends_with(part)), &[("ends_with_string", ".string string -> bool")]),
+    (
+        "contains",
+        |it| tested(it, |text, part| text.contains(part)),
+        &[("contains_string", ".string string -> bool")],
+    ),
+    (
+        "endsWith",
+        |it| tested(it, |text, part| text.ends_with(part)),
+        &[("ends_with_string", ".string string -> bool")],
+    ),
     (
         "startsWith",
         |it| tested(it, |text, part| text.starts_with(part)),
         &[("starts_with_string", ".string string -> bool")],
     ),
-    ("matches", matches, &[("matches", "string string -> bool"), ("matches_string", ".string string -> bool")]),
+    (
+        "matches",
+        matches,
+        &[
+            ("matches", "string string -> bool"),
+            ("matches_string", ".string string -> bool"),
+        ],
+    ),
     (
         "cel.@mapInsert",
         insert,
@@ -118,16 +143,29 @@ pub(super) const TABLE: &[Row] = &[
     ),
 ];
 
-/// The functions that make a value of a type from another: called with a constant, they are constants too.
-pub(crate) const CONVERSIONS: [&str; 9] =
-    ["bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "uint"];
+/// The functions that make a value of a type from another: called with a constant, they are
+/// constants too.
+pub(crate) const CONVERSIONS: [&str; 9] = [
+    "bool",
+    "bytes",
+    "double",
+    "duration",
+    "dyn",
+    "int",
+    "string",
+    "timestamp",
+    "uint",
+];
 
 type Result<'a> = std::result::Result<Value<'a>, Error>;
 
 fn size<'a>(it: &[Value<'a>]) -> Result<'a> {
     match &it[0] {
         Value::Ip(_) | Value::Cidr(_) => Err(Error::NoOverload),
-        value => value.size().map(|size| Value::Int(size as i64)).ok_or(Error::NoOverload),
+        value => value
+            .size()
+            .map(|size| Value::Int(size as i64))
+            .ok_or(Error::NoOverload),
     }
 }
 
@@ -142,7 +180,9 @@ fn matches<'a>(it: &[Value<'a>]) -> Result<'a> {
 
 /// The map with more entries, each under a key that it did not have.
 fn insert<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let [Value::Map(map), rest @ ..] = it else { return Err(Error::NoOverload) };
+    let [Value::Map(map), rest @ ..] = it else {
+        return Err(Error::NoOverload);
+    };
     let mut entries = match map {
         Map::Made(entries) => Entries::clone(entries),
         map => {
@@ -159,19 +199,27 @@ fn insert<'a>(it: &[Value<'a>]) -> Result<'a> {
 }
 
 /// Puts in a key and its value, or all entries of a map.
-pub(crate) fn insert_into<'a>(entries: &mut Entries<'a>, new: &[Value<'a>]) -> std::result::Result<(), Error> {
+pub(crate) fn insert_into<'a>(
+    entries: &mut Entries<'a>,
+    new: &[Value<'a>],
+) -> std::result::Result<(), Error> {
     let more: Vec<(Value<'a>, Value<'a>)> = match new {
         [key, value] => vec![(key.clone(), value.clone())],
         [Value::Map(map)] => {
             let entry = |key: Value<'a>| Ok((key.clone(), map.get(&key)?.unwrap_or(Value::Null)));
-            map.keys().into_iter().map(entry).collect::<std::result::Result<_, Error>>()?
+            map.keys()
+                .into_iter()
+                .map(entry)
+                .collect::<std::result::Result<_, Error>>()?
         }
         _ => return Err(Error::NoOverload),
     };
     for (key, value) in more {
         let shown = key.clone();
         if !entries.insert(key, value)? {
-            return Err(Error::new(format!("insert failed: key {shown} already exists")));
+            return Err(Error::new(format!(
+                "insert failed: key {shown} already exists"
+            )));
         }
     }
     Ok(())

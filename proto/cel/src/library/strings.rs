@@ -7,7 +7,11 @@ use crate::error::Error;
 use crate::value::{List, Value};
 
 pub(super) const TABLE: &[Row] = &[
-    ("charAt", char_at, &[("string_char_at_int", ".string int -> string")]),
+    (
+        "charAt",
+        char_at,
+        &[("string_char_at_int", ".string int -> string")],
+    ),
     (
         "indexOf",
         index_of,
@@ -21,7 +25,10 @@ pub(super) const TABLE: &[Row] = &[
         last_index_of,
         &[
             ("string_last_index_of_string", ".string string -> int"),
-            ("string_last_index_of_string_int", ".string string int -> int"),
+            (
+                "string_last_index_of_string_int",
+                ".string string int -> int",
+            ),
         ],
     ),
     (
@@ -38,8 +45,14 @@ pub(super) const TABLE: &[Row] = &[
         "replace",
         replace,
         &[
-            ("string_replace_string_string", ".string string string -> string"),
-            ("string_replace_string_string_int", ".string string string int -> string"),
+            (
+                "string_replace_string_string",
+                ".string string string -> string",
+            ),
+            (
+                "string_replace_string_string_int",
+                ".string string string int -> string",
+            ),
         ],
     ),
     (
@@ -47,19 +60,48 @@ pub(super) const TABLE: &[Row] = &[
         split,
         &[
             ("string_split_string", ".string string -> list(string)"),
-            ("string_split_string_int", ".string string int -> list(string)"),
+            (
+                "string_split_string_int",
+                ".string string int -> list(string)",
+            ),
         ],
     ),
     (
         "substring",
         substring,
-        &[("string_substring_int", ".string int -> string"), ("string_substring_int_int", ".string int int -> string")],
+        &[
+            ("string_substring_int", ".string int -> string"),
+            ("string_substring_int_int", ".string int int -> string"),
+        ],
     ),
-    ("trim", |it| Ok(Value::text(text(&it[0])?.trim())), &[("string_trim", ".string -> string")]),
-    ("format", format_string::format, &[("string_format", ".string list(dyn) -> string")]),
-    ("strings.quote", |it| Ok(Value::text(quote(text(&it[0])?))), &[("strings_quote", "string -> string")]),
-    ("join", join, &[("list_join", ".list(string) -> string"), ("list_join_string", ".list(string) string -> string")]),
-    ("jsonpatch.escapeKey", escape_key, &[("string_jsonpatch_escapeKey_string", "string -> string")]),
+    (
+        "trim",
+        |it| Ok(Value::text(text(&it[0])?.trim())),
+        &[("string_trim", ".string -> string")],
+    ),
+    (
+        "format",
+        format_string::format,
+        &[("string_format", ".string list(dyn) -> string")],
+    ),
+    (
+        "strings.quote",
+        |it| Ok(Value::text(quote(text(&it[0])?))),
+        &[("strings_quote", "string -> string")],
+    ),
+    (
+        "join",
+        join,
+        &[
+            ("list_join", ".list(string) -> string"),
+            ("list_join_string", ".list(string) string -> string"),
+        ],
+    ),
+    (
+        "jsonpatch.escapeKey",
+        escape_key,
+        &[("string_jsonpatch_escapeKey_string", "string -> string")],
+    ),
 ];
 
 type Result<'a> = std::result::Result<Value<'a>, Error>;
@@ -78,7 +120,10 @@ fn out_of_range(index: i64) -> Error {
 /// Where the character of this number begins; the end counts as one.
 fn byte_of(text: &str, index: i64) -> Option<usize> {
     let index = usize::try_from(index).ok()?;
-    text.char_indices().map(|(at, _)| at).chain([text.len()]).nth(index)
+    text.char_indices()
+        .map(|(at, _)| at)
+        .chain([text.len()])
+        .nth(index)
 }
 
 fn char_at<'a>(it: &[Value<'a>]) -> Result<'a> {
@@ -101,8 +146,13 @@ fn index_of<'a>(it: &[Value<'a>]) -> Result<'a> {
     if from < 0 {
         return Err(out_of_range(from));
     }
-    let Some(start) = byte_of(whole, from) else { return Ok(Value::Int(-1)) };
-    Ok(position(whole, whole[start..].find(part).map(|at| start + at)))
+    let Some(start) = byte_of(whole, from) else {
+        return Ok(Value::Int(-1));
+    };
+    Ok(position(
+        whole,
+        whole[start..].find(part).map(|at| start + at),
+    ))
 }
 
 fn last_index_of<'a>(it: &[Value<'a>]) -> Result<'a> {
@@ -120,7 +170,9 @@ fn last_index_of<'a>(it: &[Value<'a>]) -> Result<'a> {
     if upto < 0 {
         return Err(out_of_range(upto));
     }
-    let Some(last) = byte_of(whole, upto).filter(|at| *at < whole.len()) else { return Ok(Value::Int(-1)) };
+    let Some(last) = byte_of(whole, upto).filter(|at| *at < whole.len()) else {
+        return Ok(Value::Int(-1));
+    };
     // The part may begin at that character and reach beyond it.
     let end = whole.floor_char_boundary(last + part.len());
     Ok(position(whole, whole[..end].rfind(part)))
@@ -128,13 +180,21 @@ fn last_index_of<'a>(it: &[Value<'a>]) -> Result<'a> {
 
 /// A count that is negative means all.
 fn limit(value: Option<&Value<'_>>) -> std::result::Result<Option<usize>, Error> {
-    Ok(value.map(integer).transpose()?.and_then(|count| usize::try_from(count).ok()))
+    Ok(value
+        .map(integer)
+        .transpose()?
+        .and_then(|count| usize::try_from(count).ok()))
 }
 
 fn replace<'a>(it: &[Value<'a>]) -> Result<'a> {
     let (whole, old, new) = (text(&it[0])?, text(&it[1])?, text(&it[2])?);
     let most = limit(it.get(3))?.unwrap_or(usize::MAX);
-    let times = if old.is_empty() { whole.chars().count() + 1 } else { whole.matches(old).count() }.min(most);
+    let times = if old.is_empty() {
+        whole.chars().count() + 1
+    } else {
+        whole.matches(old).count()
+    }
+    .min(most);
     fits(whole.len() + times * new.len())?;
     Ok(Value::text(whole.replacen(old, new, most)))
 }
@@ -148,7 +208,11 @@ fn split<'a>(it: &[Value<'a>]) -> Result<'a> {
         let mut rest = whole;
         let mut parts = Vec::new();
         while let Some(first) = rest.chars().next() {
-            let length = if parts.len() + 1 == most { rest.len() } else { first.len_utf8() };
+            let length = if parts.len() + 1 == most {
+                rest.len()
+            } else {
+                first.len_utf8()
+            };
             parts.push(Value::text(&rest[..length]));
             rest = &rest[length..];
         }
@@ -163,7 +227,9 @@ fn substring<'a>(it: &[Value<'a>]) -> Result<'a> {
     let (whole, start) = (text(&it[0])?, integer(&it[1])?);
     let end = it.get(2).map(integer).transpose()?;
     if let Some(end) = end.filter(|end| start > *end) {
-        return Err(Error::new(format!("invalid substring range. start: {start}, end: {end}")));
+        return Err(Error::new(format!(
+            "invalid substring range. start: {start}, end: {end}"
+        )));
     }
     let from = byte_of(whole, start).ok_or_else(|| out_of_range(start))?;
     let to = match end {
@@ -194,7 +260,9 @@ fn quote(text: &str) -> String {
 }
 
 fn join<'a>(it: &[Value<'a>]) -> Result<'a> {
-    let Value::List(list) = &it[0] else { return Err(Error::NoOverload) };
+    let Value::List(list) = &it[0] else {
+        return Err(Error::NoOverload);
+    };
     let separator = it.get(1).map_or(Ok(""), text)?;
     joined(list, separator).map(Value::text)
 }
@@ -203,7 +271,9 @@ fn joined(list: &List<'_>, separator: &str) -> std::result::Result<String, Error
     let mut joined = String::new();
     for (at, item) in list.iter().enumerate() {
         let item = item?;
-        let part = item.as_str().ok_or_else(|| Error::new(format!("join: invalid input: {item}")))?;
+        let part = item
+            .as_str()
+            .ok_or_else(|| Error::new(format!("join: invalid input: {item}")))?;
         if at > 0 {
             joined.push_str(separator);
         }
@@ -214,5 +284,7 @@ fn joined(list: &List<'_>, separator: &str) -> std::result::Result<String, Error
 }
 
 fn escape_key<'a>(it: &[Value<'a>]) -> Result<'a> {
-    Ok(Value::text(text(&it[0])?.replace('~', "~0").replace('/', "~1")))
+    Ok(Value::text(
+        text(&it[0])?.replace('~', "~0").replace('/', "~1"),
+    ))
 }

@@ -11,9 +11,21 @@ pub(super) const TABLE: &[Row] = &[
         |it| Url::parse(text(&it[0])?).map(|url| Value::Url(url.into())),
         &[("string_to_url", "string -> kubernetes.URL")],
     ),
-    ("isURL", |it| Ok(Value::Bool(Url::parse(text(&it[0])?).is_ok())), &[("is_url_string", "string -> bool")]),
-    ("getScheme", |it| part(it, |url| Value::text(&*url.scheme)), &[("url_get_scheme", ".kubernetes.URL -> string")]),
-    ("getHost", |it| part(it, |url| Value::text(&*url.host)), &[("url_get_host", ".kubernetes.URL -> string")]),
+    (
+        "isURL",
+        |it| Ok(Value::Bool(Url::parse(text(&it[0])?).is_ok())),
+        &[("is_url_string", "string -> bool")],
+    ),
+    (
+        "getScheme",
+        |it| part(it, |url| Value::text(&*url.scheme)),
+        &[("url_get_scheme", ".kubernetes.URL -> string")],
+    ),
+    (
+        "getHost",
+        |it| part(it, |url| Value::text(&*url.host)),
+        &[("url_get_host", ".kubernetes.URL -> string")],
+    ),
     (
         "getHostname",
         |it| part(it, |url| Value::text(url.name_and_port().0)),
@@ -29,7 +41,14 @@ pub(super) const TABLE: &[Row] = &[
         |it| part(it, |url| Value::text(escape(&url.path))),
         &[("url_get_escaped_path", ".kubernetes.URL -> string")],
     ),
-    ("getQuery", |it| part(it, Url::parameters), &[("url_get_query", ".kubernetes.URL -> map(string,list(string))")]),
+    (
+        "getQuery",
+        |it| part(it, Url::parameters),
+        &[(
+            "url_get_query",
+            ".kubernetes.URL -> map(string,list(string))",
+        )],
+    ),
 ];
 
 fn part<'a>(it: &[Value<'a>], part: fn(&Url) -> Value<'static>) -> Result<Value<'a>, Error> {

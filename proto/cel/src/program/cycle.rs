@@ -21,12 +21,19 @@ impl<'a> Run<'a, '_> {
             }
             Value::Map(map) => {
                 let entries = map.keys().into_iter().map(|key| {
-                    let value = if it.pairs { map.get(&key)?.unwrap_or(Value::Null) } else { Value::Null };
+                    let value = if it.pairs {
+                        map.get(&key)?.unwrap_or(Value::Null)
+                    } else {
+                        Value::Null
+                    };
                     Ok([key, value])
                 });
                 self.steps(it, accumulator, entries)
             }
-            other => Err(Error::new(format!("got '{}', expected iterable type", other.type_of()))),
+            other => Err(Error::new(format!(
+                "got '{}', expected iterable type",
+                other.type_of()
+            ))),
         };
         self.locals.truncate(accumulator + 1);
         let result = done.and_then(|()| self.node(&it.result));

@@ -16,7 +16,10 @@ use crate::value::Value;
 /// # Errors
 /// A constant part of the expression fails.
 pub(super) fn lower(checked: &Checked, text: &str) -> Result<Node, Issues> {
-    let mut lowering = Lowering { checked, issues: Issues::new(text) };
+    let mut lowering = Lowering {
+        checked,
+        issues: Issues::new(text),
+    };
     let node = lowering.node(&checked.root);
     lowering.issues.into_result()?;
     Ok(node)
@@ -39,11 +42,18 @@ impl Lowering<'_> {
     fn node(&mut self, expression: &Expression) -> Node {
         match self.checked.references.get(&expression.id) {
             Some(Reference::Variable(slot)) => {
-                let points = expression.qualified_name().map_or(0, |name| name.matches('.').count());
-                return Node::Variable { slot: *slot, cost: 1 + points as u8 };
+                let points = expression
+                    .qualified_name()
+                    .map_or(0, |name| name.matches('.').count());
+                return Node::Variable {
+                    slot: *slot,
+                    cost: 1 + points as u8,
+                };
             }
             Some(Reference::Local(slot)) => return Node::Local(*slot),
-            Some(Reference::Type(found)) => return Node::Constant(Value::Type(Arc::new(found.clone()))),
+            Some(Reference::Type(found)) => {
+                return Node::Constant(Value::Type(Arc::new(found.clone())));
+            }
             _ => (),
         }
         match &expression.kind {
@@ -62,13 +72,19 @@ impl Lowering<'_> {
             }
             Kind::Map(entries) => {
                 let optional = entries.iter().map(|entry| entry.optional).collect();
-                let entries = self.nodes(entries.iter().flat_map(|entry| [&entry.key, &entry.value]));
+                let entries =
+                    self.nodes(entries.iter().flat_map(|entry| [&entry.key, &entry.value]));
                 self.folded(expression, Node::Map { entries, optional })
             }
             Kind::Struct(name, fields) => {
-                let field = |field: &tree::Field| (field.name.clone(), self.node(&field.value), field.optional);
+                let field = |field: &tree::Field| {
+                    (field.name.clone(), self.node(&field.value), field.optional)
+                };
                 let fields = fields.iter().map(field).collect();
-                Node::Message(Box::new(Message { name: name.trim_start_matches('.').into(), fields }))
+                Node::Message(Box::new(Message {
+                    name: name.trim_start_matches('.').into(),
+                    fields,
+                }))
             }
             Kind::Comprehension(it) if &*it.accumulator != ACCUMULATOR => {
                 Node::Bind(Box::new([self.node(&it.start), self.node(&it.result)]))
@@ -86,7 +102,12 @@ impl Lowering<'_> {
 
     fn select(&mut self, operand: Node, field: &str, how: How) -> Node {
         let cost = 1 + u8::from(!is_attribute(&operand));
-        Node::Select(Box::new(Select { operand, field: field.into(), how, cost }))
+        Node::Select(Box::new(Select {
+            operand,
+            field: field.into(),
+            how,
+            cost,
+        }))
     }
 
     fn call(&mut self, expression: &Expression, call: &tree::Call) -> Node {
@@ -104,13 +125,21 @@ impl Lowering<'_> {
                     (node, less)
                 };
                 let branches = [branch(1), branch(2)];
-                Node::Conditional(Box::new(Conditional { condition: self.node(&arguments[0]), branches }))
+                Node::Conditional(Box::new(Conditional {
+                    condition: self.node(&arguments[0]),
+                    branches,
+                }))
             }
             operator::INDEX | operator::OPTIONAL_INDEX => {
                 let [operand, index] = *self.pair(arguments);
                 let cost = 1 + i8::from(!is_attribute(&operand)) - i8::from(is_name(&index));
                 let optional = &*call.function == operator::OPTIONAL_INDEX;
-                Node::Index(Box::new(Index { operand, index, optional, cost }))
+                Node::Index(Box::new(Index {
+                    operand,
+                    index,
+                    optional,
+                    cost,
+                }))
             }
             operator::OPTIONAL_SELECT => {
                 let Kind::Literal(Literal::String(field)) = &arguments[1].kind else {
@@ -129,7 +158,10 @@ impl Lowering<'_> {
         let target = call.target.as_ref().filter(|_| member);
         if let (Some(target), "or" | "orValue") = (target, &*call.function) {
             let parts = Box::new([self.node(target), self.node(&call.arguments[0])]);
-            return Node::OrElse { parts, value: &*call.function == "orValue" };
+            return Node::OrElse {
+                parts,
+                value: &*call.function == "orValue",
+            };
         }
         if let Some(changed) = self.in_place(call) {
             return changed;
@@ -137,34 +169,59 @@ impl Lowering<'_> {
         let arguments = self.nodes(target.into_iter().chain(&call.arguments));
         let mut functions: Vec<Run> = Vec::new();
         for overload in overloads {
-            if !functions.iter().any(|known| std::ptr::fn_addr_eq(*known, overload.run)) {
+            if !functions
+                .iter()
+                .any(|known| std::ptr::fn_addr_eq(*known, overload.run))
+            {
                 functions.push(overload.run);
             }
         }
-        let only = if let [overload] = overloads { Some(overload.id) } else { None };
+        let only = if let [overload] = overloads {
+            Some(overload.id)
+        } else {
+            None
+        };
         // A value of a constant list is looked up, which upstream does not count.
         let known = only == Some("in_list") && matches!(arguments[1], Node::Constant(_));
-        let price = if known { Price::Fixed(0) } else { Price::of(overloads[0].name, only) };
+        let price = if known {
+            Price::Fixed(0)
+        } else {
+            Price::of(overloads[0].name, only)
+        };
         let constant = CONVERSIONS.contains(&&*call.function);
-        let node = Node::Call(Box::new(Call { functions: functions.into(), arguments, price }));
-        if constant { self.folded(expression, node) } else { node }
+        let node = Node::Call(Box::new(Call {
+            functions: functions.into(),
+            arguments,
+            price,
+        }));
+        if constant {
+            self.folded(expression, node)
+        } else {
+            node
+        }
     }
 
     /// `@result + [element]` and its like, which change the accumulator where it is.
     fn in_place(&mut self, call: &tree::Call) -> Option<Node> {
         let accumulator = call.arguments.first()?;
-        let Kind::Ident(name) = &accumulator.kind else { return None };
-        let Some(Reference::Local(slot)) = self.checked.references.get(&accumulator.id) else { return None };
+        let Kind::Ident(name) = &accumulator.kind else {
+            return None;
+        };
+        let Some(Reference::Local(slot)) = self.checked.references.get(&accumulator.id) else {
+            return None;
+        };
         if &**name != ACCUMULATOR {
             return None;
         }
         match (&*call.function, &call.arguments.get(1)?.kind) {
-            (operator::ADD, Kind::List(elements)) => {
-                Some(Node::Append(Box::new(Append { slot: *slot, element: self.node(&elements[0].value) })))
-            }
-            (operator::MAP_INSERT, _) => {
-                Some(Node::Insert(Box::new(Insert { slot: *slot, entry: self.nodes(&call.arguments[1..]) })))
-            }
+            (operator::ADD, Kind::List(elements)) => Some(Node::Append(Box::new(Append {
+                slot: *slot,
+                element: self.node(&elements[0].value),
+            }))),
+            (operator::MAP_INSERT, _) => Some(Node::Insert(Box::new(Insert {
+                slot: *slot,
+                entry: self.nodes(&call.arguments[1..]),
+            }))),
             _ => None,
         }
     }
@@ -177,8 +234,16 @@ impl Lowering<'_> {
             Node::Call(call) => &call.arguments,
             _ => return node,
         };
-        let constant = |part: &Node| if let Node::Constant(value) = part { Some(value.clone()) } else { None };
-        let Some(values) = parts.iter().map(constant).collect::<Option<Vec<_>>>() else { return node };
+        let constant = |part: &Node| {
+            if let Node::Constant(value) = part {
+                Some(value.clone())
+            } else {
+                None
+            }
+        };
+        let Some(values) = parts.iter().map(constant).collect::<Option<Vec<_>>>() else {
+            return node;
+        };
         let value = match &node {
             Node::List { optional, .. } => list(values, optional),
             Node::Map { optional, .. } => map(values, optional),
@@ -188,7 +253,10 @@ impl Lowering<'_> {
         match value {
             Ok(value) => Node::Constant(value),
             Err(error) => {
-                self.issues.add(Some(self.checked.offsets[expression.id as usize]), error.to_string());
+                self.issues.add(
+                    Some(self.checked.offsets[expression.id as usize]),
+                    error.to_string(),
+                );
                 node
             }
         }
@@ -209,7 +277,9 @@ fn constant(literal: &Literal) -> Value<'static> {
 
 /// What upstream counts as one thing with the fields that are selected from it.
 fn is_attribute(node: &Node) -> bool {
-    is_name(node) || matches!(node, Node::Conditional(_)) || matches!(node, Node::Select(it) if it.how == How::Test)
+    is_name(node)
+        || matches!(node, Node::Conditional(_))
+        || matches!(node, Node::Select(it) if it.how == How::Test)
 }
 
 /// What costs less where it is an index or a branch.

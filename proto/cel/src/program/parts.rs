@@ -24,9 +24,11 @@ pub(super) fn apply<'a>(functions: &[Run], arguments: &[Value<'a>]) -> Result<'a
 pub(super) fn field<'a>(within: &Value<'a>, name: &str) -> Found<'a> {
     match within {
         Value::Map(map) => map.field(name),
-        Value::Struct(record) => {
-            Ok(record.fields.iter().find(|(known, _)| **known == *name).map(|(_, value)| value.clone()))
-        }
+        Value::Struct(record) => Ok(record
+            .fields
+            .iter()
+            .find(|(known, _)| **known == *name)
+            .map(|(_, value)| value.clone())),
         Value::List(_) => Err(Error::text("unsupported index type 'string' in list")),
         _ => Ok(None),
     }
@@ -40,11 +42,18 @@ pub(super) fn element<'a>(within: &Value<'a>, at: &Value<'a>) -> Found<'a> {
             let index = match at {
                 Value::Int(index) => usize::try_from(*index).ok(),
                 Value::Uint(index) => usize::try_from(*index).ok(),
-                Value::Double(index) if index.fract() == 0.0 => (*index >= 0.0).then_some(*index as usize),
-                Value::Double(_) => return Err(Error::new(format!("unsupported index value {at} in list"))),
+                Value::Double(index) if index.fract() == 0.0 => {
+                    (*index >= 0.0).then_some(*index as usize)
+                }
+                Value::Double(_) => {
+                    return Err(Error::new(format!("unsupported index value {at} in list")));
+                }
                 _ => {
                     let given = at.type_of();
-                    return Err(Error::new(format!("unsupported index type '{}' in list", given.runtime_name())));
+                    return Err(Error::new(format!(
+                        "unsupported index type '{}' in list",
+                        given.runtime_name()
+                    )));
                 }
             };
             index.and_then(|index| list.get(index)).transpose()
@@ -65,7 +74,9 @@ pub(super) fn list<'a>(values: Vec<Value<'a>>, optional: &[bool]) -> Result<'a> 
             value if !optional => there.push(value),
             Value::Optional(value) => there.extend(value.as_deref().cloned()),
             value => {
-                let text = format!("cannot initialize optional list element from non-optional value {value}");
+                let text = format!(
+                    "cannot initialize optional list element from non-optional value {value}"
+                );
                 return Err(Error::new(text));
             }
         }
@@ -78,7 +89,9 @@ pub(super) fn map<'a>(values: Vec<Value<'a>>, optional: &[bool]) -> Result<'a> {
     let mut entries = Entries::default();
     let mut values = values.into_iter();
     for optional in optional {
-        let (Some(key), Some(mut value)) = (values.next(), values.next()) else { break };
+        let (Some(key), Some(mut value)) = (values.next(), values.next()) else {
+            break;
+        };
         if *optional {
             value = match value {
                 Value::Optional(Some(value)) => Value::clone(&value),
@@ -87,7 +100,9 @@ pub(super) fn map<'a>(values: Vec<Value<'a>>, optional: &[bool]) -> Result<'a> {
                     continue;
                 }
                 value => {
-                    let text = format!("cannot initialize optional entry '{key}' from non-optional value {value}");
+                    let text = format!(
+                        "cannot initialize optional entry '{key}' from non-optional value {value}"
+                    );
                     return Err(Error::new(text));
                 }
             };

@@ -21,9 +21,16 @@ pub(super) type Result<T> = std::result::Result<T, Error>;
 impl Program {
     /// Runs the program.
     pub fn run<'a>(&'a self, scope: &Scope<'a>) -> Outcome<'a> {
-        let mut run = Run { scope, locals: Vec::new(), cost: 0 };
+        let mut run = Run {
+            scope,
+            locals: Vec::new(),
+            cost: 0,
+        };
         let result = run.node(&self.root);
-        Outcome { result, cost: run.cost }
+        Outcome {
+            result,
+            cost: run.cost,
+        }
     }
 }
 
@@ -45,7 +52,11 @@ pub(super) fn absorb<T>(result: Result<T>) -> Result<Result<T>> {
 impl<'a> Run<'a, '_> {
     fn pay(&mut self, cost: u64) -> Result<()> {
         self.cost = self.cost.saturating_add(cost);
-        if self.cost > PER_CALL_LIMIT { Err(Error::CostLimit) } else { Ok(()) }
+        if self.cost > PER_CALL_LIMIT {
+            Err(Error::CostLimit)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn node(&mut self, node: &'a Node) -> Result<Value<'a>> {
@@ -112,7 +123,9 @@ impl<'a> Run<'a, '_> {
         };
         if select.how == How::Test {
             self.pay(cost - 1)?;
-            return Ok(Value::Bool(field(&within, &select.field).ok().flatten().is_some()));
+            return Ok(Value::Bool(
+                field(&within, &select.field).ok().flatten().is_some(),
+            ));
         }
         let found = field(&within, &select.field)?;
         self.pay(cost - u64::from(optional && found.is_none()))?;
@@ -136,7 +149,9 @@ impl<'a> Run<'a, '_> {
         match element(&within, &at)? {
             found if optional => Ok(Value::Optional(found.map(Arc::new))),
             Some(value) => Ok(value),
-            None if matches!(within, Value::List(_)) => Err(Error::new(format!("index out of bounds: {at}"))),
+            None if matches!(within, Value::List(_)) => {
+                Err(Error::new(format!("index out of bounds: {at}")))
+            }
             None => Err(Error::no_such_key(&at)),
         }
     }
@@ -156,7 +171,9 @@ impl<'a> Run<'a, '_> {
     }
 
     fn conditional(&mut self, conditional: &'a Conditional) -> Result<Value<'a>> {
-        let Value::Bool(holds) = self.node(&conditional.condition)? else { return Err(Error::NoOverload) };
+        let Value::Bool(holds) = self.node(&conditional.condition)? else {
+            return Err(Error::NoOverload);
+        };
         let (branch, less) = &conditional.branches[usize::from(!holds)];
         let result = self.node(branch);
         self.cost = self.cost.saturating_sub((*less).into());
@@ -246,12 +263,17 @@ impl<'a> Run<'a, '_> {
                 Value::Optional(None) => (),
                 Value::Optional(Some(value)) => fields.push((name.clone(), Value::clone(&value))),
                 value => {
-                    let text = format!("cannot initialize optional entry '{name}' from non-optional value {value}");
+                    let text = format!(
+                        "cannot initialize optional entry '{name}' from non-optional value {value}"
+                    );
                     return Err(Error::new(text));
                 }
             }
         }
         self.pay(MESSAGE)?;
-        Ok(Value::Struct(Arc::new(Record { name: message.name.clone(), fields })))
+        Ok(Value::Struct(Arc::new(Record {
+            name: message.name.clone(),
+            fields,
+        })))
     }
 }

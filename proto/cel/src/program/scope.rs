@@ -6,8 +6,8 @@ use super::Program;
 use crate::error::Error;
 use crate::value::Value;
 
-/// Values of variables, in the order in which the environment declares them. A variable may be an expression itself: it
-/// runs when it is used first, once.
+/// Values of variables, in the order in which the environment declares them. A variable may be an
+/// expression itself: it runs when it is used first, once.
 #[derive(Debug, Default)]
 pub struct Scope<'a> {
     slots: Vec<Slot<'a>>,
@@ -44,7 +44,8 @@ impl<'a> Scope<'a> {
     /// The next variable is what a program gives. Errors call it by this name.
     #[must_use]
     pub fn with_program(mut self, name: &'a str, program: &'a Program) -> Self {
-        self.slots.push(Slot::Program(name, program, RefCell::new(State::New)));
+        self.slots
+            .push(Slot::Program(name, program, RefCell::new(State::New)));
         self
     }
 
@@ -72,10 +73,13 @@ impl<'a> Scope<'a> {
                 }
                 state.replace(State::Running);
                 let outcome = program.run(self);
-                self.spent.set(self.spent.get().saturating_add(outcome.cost));
-                let result = outcome
-                    .result
-                    .map_err(|error| Error::new(format!("composited variable {name:?} fails to evaluate: {error}")));
+                self.spent
+                    .set(self.spent.get().saturating_add(outcome.cost));
+                let result = outcome.result.map_err(|error| {
+                    Error::new(format!(
+                        "composited variable {name:?} fails to evaluate: {error}"
+                    ))
+                });
                 state.replace(State::Done(result.clone()));
                 result
             }

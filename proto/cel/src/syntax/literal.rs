@@ -20,7 +20,11 @@ fn unescape(text: &str, binary: bool) -> Result<Vec<u8>, &'static str> {
     };
     let triple = quoted.len() >= 6 && (quoted.starts_with("'''") || quoted.starts_with("\"\"\""));
     let quotes = if triple { 3 } else { 1 };
-    let inner = quoted.get(quotes..quoted.len() - quotes).ok_or(WRONG)?.replace("\r\n", "\n").replace('\r', "\n");
+    let inner = quoted
+        .get(quotes..quoted.len() - quotes)
+        .ok_or(WRONG)?
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
     if raw || !inner.contains('\\') {
         return Ok(inner.into_bytes());
     }

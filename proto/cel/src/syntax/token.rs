@@ -26,8 +26,8 @@ pub(super) struct Spot {
 
 /// The longer ones first, as each is tried in turn.
 const SIGNS: [&str; 25] = [
-    "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
-    "/", "%", "=",
+    "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!",
+    "?", ":", "+", "*", "/", "%", "=",
 ];
 const WORDS: [&str; 4] = ["in", "true", "false", "null"];
 
@@ -44,26 +44,38 @@ pub(super) fn tokens(text: &str, issues: &mut Issues) -> Vec<Spot> {
         } else {
             match one(rest, first) {
                 Ok((token, length)) => {
-                    found.push(Spot { token, start: at as u32, end: (at + length) as u32 });
+                    found.push(Spot {
+                        token,
+                        start: at as u32,
+                        end: (at + length) as u32,
+                    });
                     at += length;
                 }
                 Err(length) => {
                     let wrong = &rest[..length];
-                    issues.add(Some(at as u32), format!("Syntax error: token recognition error at: '{wrong}'"));
+                    issues.add(
+                        Some(at as u32),
+                        format!("Syntax error: token recognition error at: '{wrong}'"),
+                    );
                     at += length;
                 }
             }
         }
     }
     let end = text.len() as u32;
-    found.push(Spot { token: Token::End, start: end, end });
+    found.push(Spot {
+        token: Token::End,
+        start: end,
+        end,
+    });
     found
 }
 
 /// The token at the start of `rest` and its length; else the length of what cannot be one.
 fn one(rest: &str, first: char) -> Result<(Token, usize), usize> {
     let second = rest[first.len_utf8()..].chars().next();
-    if first.is_ascii_digit() || (first == '.' && second.is_some_and(|next| next.is_ascii_digit())) {
+    if first.is_ascii_digit() || (first == '.' && second.is_some_and(|next| next.is_ascii_digit()))
+    {
         return Ok(number(rest.as_bytes()));
     }
     if let Some(string) = string(rest) {
@@ -76,12 +88,20 @@ fn one(rest: &str, first: char) -> Result<(Token, usize), usize> {
     }
     if first == '`' {
         let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"_.-/ ".contains(byte);
-        let length = rest.as_bytes()[1..].iter().take_while(|byte| allowed(byte)).count();
+        let length = rest.as_bytes()[1..]
+            .iter()
+            .take_while(|byte| allowed(byte))
+            .count();
         let closed = length > 0 && rest.as_bytes().get(length + 1) == Some(&b'`');
-        return if closed { Ok((Token::Escaped, length + 2)) } else { Err(length + 1) };
+        return if closed {
+            Ok((Token::Escaped, length + 2))
+        } else {
+            Err(length + 1)
+        };
     }
     match SIGNS.into_iter().find(|sign| rest.starts_with(sign)) {
-        // The first of two characters that make a sign only together is reported with what stands behind it.
+        // The first of two characters that make a sign only together is reported with what stands
+        // behind it.
         None if matches!(first, '|' | '&') => Err(1 + second.map_or(0, char::len_utf8)),
         Some("=") => Err(1 + second.map_or(0, char::len_utf8)),
         None => Err(first.len_utf8()),
@@ -90,11 +110,16 @@ fn one(rest: &str, first: char) -> Result<(Token, usize), usize> {
 }
 
 fn word(rest: &str) -> usize {
-    rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count()
+    rest.bytes()
+        .take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
+        .count()
 }
 
 fn digits(bytes: &[u8]) -> usize {
-    bytes.iter().take_while(|byte| byte.is_ascii_digit()).count()
+    bytes
+        .iter()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count()
 }
 
 fn number(bytes: &[u8]) -> (Token, usize) {
@@ -103,7 +128,10 @@ fn number(bytes: &[u8]) -> (Token, usize) {
         _ => (token, length),
     };
     if bytes.starts_with(b"0x") {
-        let hex = bytes[2..].iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
+        let hex = bytes[2..]
+            .iter()
+            .take_while(|byte| byte.is_ascii_hexdigit())
+            .count();
         if hex > 0 {
             return suffixed(Token::Int, 2 + hex);
         }
@@ -123,7 +151,11 @@ fn number(bytes: &[u8]) -> (Token, usize) {
             return (Token::Float, length + 1 + sign + exponent);
         }
     }
-    if fraction > 0 { (Token::Float, length) } else { suffixed(Token::Int, length) }
+    if fraction > 0 {
+        (Token::Float, length)
+    } else {
+        suffixed(Token::Int, length)
+    }
 }
 
 /// The string or the bytes at the start of `rest`, if quotes stand there.
@@ -132,17 +164,29 @@ fn string(rest: &str) -> Option<Result<(Token, usize), usize>> {
     let binary = usize::from(matches!(bytes.first(), Some(b'b' | b'B')));
     let raw = usize::from(matches!(bytes.get(binary), Some(b'r' | b'R')));
     let open = binary + raw;
-    let quote = *bytes.get(open).filter(|byte| matches!(byte, b'"' | b'\''))?;
-    let token = if binary == 1 { Token::Bytes } else { Token::String };
+    let quote = *bytes
+        .get(open)
+        .filter(|byte| matches!(byte, b'"' | b'\''))?;
+    let token = if binary == 1 {
+        Token::Bytes
+    } else {
+        Token::String
+    };
     let triple = bytes[open..].starts_with(&[quote; 3]);
     let closing: &[u8] = if triple { &[quote; 3] } else { &[quote] };
     let mut at = open + closing.len();
     loop {
         match bytes.get(at) {
-            Some(_) if bytes[at..].starts_with(closing) => return Some(Ok((token, at + closing.len()))),
+            Some(_) if bytes[at..].starts_with(closing) => {
+                return Some(Ok((token, at + closing.len())));
+            }
             None | Some(b'\n' | b'\r') if !triple || at >= bytes.len() => {
                 // Three quotes that are never closed are an empty string and a quote.
-                return Some(if triple { Ok((token, open + 2)) } else { Err(at) });
+                return Some(if triple {
+                    Ok((token, open + 2))
+                } else {
+                    Err(at)
+                });
             }
             Some(b'\\') if raw == 0 => match escape(&bytes[at + 1..]) {
                 Some(length) => at += 1 + length,
@@ -159,10 +203,15 @@ fn string(rest: &str) -> Option<Result<(Token, usize), usize>> {
 /// The length of what follows a backslash, if it is an escape sequence.
 fn escape(after: &[u8]) -> Option<usize> {
     let all = |count: usize, fits: fn(&u8) -> bool| {
-        after.get(1..=count).is_some_and(|digits| digits.iter().all(fits)).then_some(count + 1)
+        after
+            .get(1..=count)
+            .is_some_and(|digits| digits.iter().all(fits))
+            .then_some(count + 1)
     };
     match after.first()? {
-        b'a' | b'b' | b'f' | b'n' | b'r' | b't' | b'v' | b'"' | b'\'' | b'\\' | b'?' | b'`' => Some(1),
+        b'a' | b'b' | b'f' | b'n' | b'r' | b't' | b'v' | b'"' | b'\'' | b'\\' | b'?' | b'`' => {
+            Some(1)
+        }
         b'x' | b'X' => all(2, u8::is_ascii_hexdigit),
         b'u' => all(4, u8::is_ascii_hexdigit),
         b'U' => all(8, u8::is_ascii_hexdigit),

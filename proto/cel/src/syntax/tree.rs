@@ -1,4 +1,5 @@
-//! The tree of an expression. Each node has a number, by which the checker keeps types and the parser keeps positions.
+//! The tree of an expression. Each node has a number, by which the checker keeps types and the
+//! parser keeps positions.
 
 use std::sync::Arc;
 
@@ -94,7 +95,8 @@ pub(crate) struct Field {
     pub optional: bool,
 }
 
-/// A loop over `range`: while `condition` holds, `step` gives the accumulator its next value; `result` is what comes out.
+/// A loop over `range`: while `condition` holds, `step` gives the accumulator its next value;
+/// `result` is what comes out.
 #[derive(Clone, Debug)]
 pub(crate) struct Comprehension {
     pub variable: Name,
@@ -140,7 +142,9 @@ impl Expression {
             }),
             Kind::Struct(_, fields) => fields.iter().for_each(|field| see(&field.value)),
             Kind::Comprehension(it) => {
-                [&it.range, &it.start, &it.condition, &it.step, &it.result].into_iter().for_each(see);
+                [&it.range, &it.start, &it.condition, &it.step, &it.result]
+                    .into_iter()
+                    .for_each(see);
             }
         }
     }

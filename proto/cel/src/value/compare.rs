@@ -7,7 +7,8 @@ use super::{Key, List, Map, Value};
 use crate::error::Error;
 use crate::schema::ListKind;
 
-/// Equality as CEL has it: numbers are equal whatever their types, and values of other different types are not.
+/// Equality as CEL has it: numbers are equal whatever their types, and values of other different
+/// types are not.
 pub fn equal(one: &Value<'_>, other: &Value<'_>) -> bool {
     match (one, other) {
         (Value::Null, Value::Null) => true,
@@ -23,9 +24,14 @@ pub fn equal(one: &Value<'_>, other: &Value<'_>) -> bool {
         (Value::Type(one), Value::Type(other)) => one.runtime_name() == other.runtime_name(),
         (Value::Struct(one), Value::Struct(other)) => {
             let same = |(name, value): &(std::sync::Arc<str>, Value<'_>)| {
-                other.fields.iter().any(|(other, found)| name == other && equal(value, found))
+                other
+                    .fields
+                    .iter()
+                    .any(|(other, found)| name == other && equal(value, found))
             };
-            one.name == other.name && one.fields.len() == other.fields.len() && one.fields.iter().all(same)
+            one.name == other.name
+                && one.fields.len() == other.fields.len()
+                && one.fields.iter().all(same)
         }
         (Value::Quantity(one), Value::Quantity(other)) => one == other,
         (Value::Url(one), Value::Url(other)) => one == other,
@@ -53,8 +59,11 @@ fn lists(one: &List<'_>, other: &List<'_>) -> bool {
         match &schema.kind {
             ListKind::Atomic => (),
             ListKind::Set => {
-                let keys =
-                    |list: &List<'_>| list.iter().map(|item| Key::of(&item.ok()?)).collect::<Option<HashSet<_>>>();
+                let keys = |list: &List<'_>| {
+                    list.iter()
+                        .map(|item| Key::of(&item.ok()?))
+                        .collect::<Option<HashSet<_>>>()
+                };
                 if let (Some(one), Some(other)) = (keys(one), keys(other)) {
                     return one == other;
                 }
@@ -62,7 +71,9 @@ fn lists(one: &List<'_>, other: &List<'_>) -> bool {
             ListKind::Map(names) => return by_keys(one, other, names),
         }
     }
-    one.iter().zip(other.iter()).all(|pair| matches!(pair, (Ok(one), Ok(other)) if equal(&one, &other)))
+    one.iter()
+        .zip(other.iter())
+        .all(|pair| matches!(pair, (Ok(one), Ok(other)) if equal(&one, &other)))
 }
 
 fn by_keys(one: &List<'_>, other: &List<'_>, names: &[Box<str>]) -> bool {
@@ -71,7 +82,11 @@ fn by_keys(one: &List<'_>, other: &List<'_>, names: &[Box<str>]) -> bool {
         found.insert(identity(&item, names), item);
     }
     other.iter().all(|item| {
-        item.is_ok_and(|item| found.remove(&identity(&item, names)).is_some_and(|same| equal(&same, &item)))
+        item.is_ok_and(|item| {
+            found
+                .remove(&identity(&item, names))
+                .is_some_and(|same| equal(&same, &item))
+        })
     })
 }
 
@@ -92,11 +107,14 @@ fn maps(one: &Map<'_>, other: &Map<'_>) -> bool {
         return true;
     }
     one.len() == other.len()
-        && one.keys().iter().all(|key| match (one.get(key), other.get(key)) {
-            (Ok(Some(one)), Ok(Some(other))) => equal(&one, &other),
-            (Ok(None), Ok(None)) => true,
-            _ => false,
-        })
+        && one
+            .keys()
+            .iter()
+            .all(|key| match (one.get(key), other.get(key)) {
+                (Ok(Some(one)), Ok(Some(other))) => equal(&one, &other),
+                (Ok(None), Ok(None)) => true,
+                _ => false,
+            })
 }
 
 /// Which of two values comes first.
@@ -110,7 +128,9 @@ pub fn compare(one: &Value<'_>, other: &Value<'_>) -> Result<Ordering, Error> {
         (Value::Bytes(one), Value::Bytes(other)) => one.cmp(other),
         (Value::Duration(one), Value::Duration(other)) => one.cmp(other),
         (Value::Timestamp(one), Value::Timestamp(other)) => one.cmp(other),
-        _ => numbers(one, other).ok_or(Error::NoOverload)?.ok_or(Error::text("NaN values cannot be ordered"))?,
+        _ => numbers(one, other)
+            .ok_or(Error::NoOverload)?
+            .ok_or(Error::text("NaN values cannot be ordered"))?,
     })
 }
 

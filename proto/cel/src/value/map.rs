@@ -24,7 +24,9 @@ impl Key {
             Value::Bool(value) => Self::Bool(*value),
             Value::Int(value) => Self::Whole((*value).into()),
             Value::Uint(value) => Self::Whole((*value).into()),
-            Value::Double(value) if value.fract() == 0.0 && value.abs() < 1e19 => Self::Whole(*value as i128),
+            Value::Double(value) if value.fract() == 0.0 && value.abs() < 1e19 => {
+                Self::Whole(*value as i128)
+            }
             Value::Double(value) => Self::Broken(value.to_bits()),
             Value::String(text) => Self::Text((**text).into()),
             _ => return None,
@@ -60,7 +62,8 @@ impl<'a> Entries<'a> {
     /// The key cannot be one.
     pub fn insert(&mut self, key: Value<'a>, value: Value<'a>) -> Result<bool, Error> {
         let found = Key::of(&key).filter(|_| !matches!(key, Value::Null | Value::Double(_)));
-        let found = found.ok_or_else(|| Error::new(format!("unsupported key type: {}", key.type_of())))?;
+        let found =
+            found.ok_or_else(|| Error::new(format!("unsupported key type: {}", key.type_of())))?;
         Ok(self.0.insert(found, (key, value)).is_none())
     }
 
@@ -112,24 +115,40 @@ impl<'a> Map<'a> {
     /// As above.
     pub fn field(&self, name: &str) -> Result<Option<Value<'a>>, Error> {
         match self {
-            Self::Json(entries, schema) => entries.get(name).map(|json| Value::read(json, schema)).transpose(),
+            Self::Json(entries, schema) => entries
+                .get(name)
+                .map(|json| Value::read(json, schema))
+                .transpose(),
             Self::Object(entries, object) => {
-                let Some(field) = object.field(name) else { return Ok(None) };
+                let Some(field) = object.field(name) else {
+                    return Ok(None);
+                };
                 match entries.get(&*field.key) {
                     None | Some(serde_json::Value::Null) => Ok(None),
                     Some(json) => Value::read(json, &field.schema).map(Some),
                 }
             }
-            Self::Made(entries) => Ok(entries.0.get(&Key::Text(name.into())).map(|(_, value)| value.clone())),
+            Self::Made(entries) => Ok(entries
+                .0
+                .get(&Key::Text(name.into()))
+                .map(|(_, value)| value.clone())),
         }
     }
 
     pub fn keys(&self) -> Vec<Value<'a>> {
         match self {
-            Self::Json(entries, _) => entries.keys().map(|key| Value::String(Text::Borrowed(key))).collect(),
+            Self::Json(entries, _) => entries
+                .keys()
+                .map(|key| Value::String(Text::Borrowed(key)))
+                .collect(),
             Self::Object(entries, object) => {
-                let there = object.fields.iter().filter(|(_, field)| entries.contains_key(&*field.key));
-                there.map(|(name, _)| Value::String(Text::Borrowed(name))).collect()
+                let there = object
+                    .fields
+                    .iter()
+                    .filter(|(_, field)| entries.contains_key(&*field.key));
+                there
+                    .map(|(name, _)| Value::String(Text::Borrowed(name)))
+                    .collect()
             }
             Self::Made(entries) => entries.iter().map(|(key, _)| key.clone()).collect(),
         }

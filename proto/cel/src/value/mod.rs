@@ -1,5 +1,5 @@
-//! Values as expressions handle them. What comes from JSON stays where it is: a value points to it and to the schema by
-//! which it is read.
+//! Values as expressions handle them. What comes from JSON stays where it is: a value points to it
+//! and to the schema by which it is read.
 
 mod compare;
 mod convert;
@@ -115,7 +115,9 @@ impl<'a> List<'a> {
 
     pub fn get(&self, index: usize) -> Option<Result<Value<'a>, Error>> {
         match self {
-            Self::Json(items, schema) => items.get(index).map(|item| Value::read(item, &schema.element)),
+            Self::Json(items, schema) => items
+                .get(index)
+                .map(|item| Value::read(item, &schema.element)),
             Self::Made(items) => items.get(index).cloned().map(Ok),
         }
     }

@@ -19,7 +19,9 @@ impl Ip {
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let wrong = |why: String| Err(Error::new(why));
         if text.contains('%') {
-            return wrong(format!("IP address {text:?} with zone value is not allowed"));
+            return wrong(format!(
+                "IP address {text:?} with zone value is not allowed"
+            ));
         }
         match text.parse() {
             Ok(IpAddr::V6(address)) if address.to_ipv4_mapped().is_some() => {
@@ -58,7 +60,10 @@ impl Ip {
     }
 
     pub(crate) fn is_global_unicast(self) -> bool {
-        let other = self.0.is_unspecified() || self.0.is_loopback() || self.0.is_multicast() || self.is_link_local();
+        let other = self.0.is_unspecified()
+            || self.0.is_loopback()
+            || self.0.is_multicast()
+            || self.is_link_local();
         !other && self.0 != IpAddr::V4(Ipv4Addr::BROADCAST)
     }
 }
@@ -67,22 +72,32 @@ impl Cidr {
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let wrong = |why: &str| {
             let twice = "network address parse error during conversion from string";
-            Error::new(format!("{twice}: {twice}: netip.ParsePrefix({text:?}): {why}"))
+            Error::new(format!(
+                "{twice}: {twice}: netip.ParsePrefix({text:?}): {why}"
+            ))
         };
         let (address, length) = text.split_once('/').ok_or_else(|| wrong("no '/'"))?;
         let address: IpAddr = address.parse().map_err(|_| wrong("unable to parse IP"))?;
         if matches!(address, IpAddr::V6(address) if address.to_ipv4_mapped().is_some()) {
             let why = format!("IPv4-mapped IPv6 address {text:?} is not allowed");
-            return Err(Error::new(format!("network address parse error during conversion from string: {why}")));
+            return Err(Error::new(format!(
+                "network address parse error during conversion from string: {why}"
+            )));
         }
         let plain = !length.is_empty() && length.bytes().all(|byte| byte.is_ascii_digit());
         let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits: u8 =
-            length.parse().ok().filter(|_| plain).ok_or_else(|| wrong(&format!("bad bits after slash: {length:?}")))?;
+        let bits: u8 = length
+            .parse()
+            .ok()
+            .filter(|_| plain)
+            .ok_or_else(|| wrong(&format!("bad bits after slash: {length:?}")))?;
         if bits > most || (length.len() > 1 && length.starts_with('0')) {
             return Err(wrong("prefix length out of range"));
         }
-        Ok(Self { address: Ip(address), length: bits })
+        Ok(Self {
+            address: Ip(address),
+            length: bits,
+        })
     }
 
     pub fn size(self) -> usize {
@@ -90,11 +105,14 @@ impl Cidr {
     }
 
     pub(crate) fn mask(self) -> u128 {
-        u128::MAX.checked_shl(128 - u32::from(self.length)).unwrap_or_default()
+        u128::MAX
+            .checked_shl(128 - u32::from(self.length))
+            .unwrap_or_default()
     }
 
     pub(crate) fn contains(self, ip: Ip) -> bool {
-        self.address.0.is_ipv4() == ip.0.is_ipv4() && (self.address.bits() ^ ip.bits()) & self.mask() == 0
+        self.address.0.is_ipv4() == ip.0.is_ipv4()
+            && (self.address.bits() ^ ip.bits()) & self.mask() == 0
     }
 
     pub(crate) fn masked(self) -> Self {
@@ -103,7 +121,10 @@ impl Cidr {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::from_bits((bits >> 96) as u32)),
             IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::from_bits(bits)),
         };
-        Self { address: Ip(address), ..self }
+        Self {
+            address: Ip(address),
+            ..self
+        }
     }
 }
 

@@ -8,8 +8,9 @@ use crate::error::Error;
 
 pub(crate) const UNIT: i128 = 1_000_000_000;
 
-const SHAPE: Error =
-    Error::text("quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'");
+const SHAPE: Error = Error::text(
+    "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'",
+);
 
 const SUFFIX: Error = Error::text("unable to parse quantity's suffix");
 
@@ -27,7 +28,9 @@ impl Quantity {
     }
 
     pub(crate) fn whole(self) -> Option<i64> {
-        i64::try_from(self.0 / UNIT).ok().filter(|_| self.0 % UNIT == 0)
+        i64::try_from(self.0 / UNIT)
+            .ok()
+            .filter(|_| self.0 % UNIT == 0)
     }
 }
 

@@ -13,10 +13,16 @@ impl Semver {
         if text.is_empty() {
             return Err("Version string empty");
         }
-        let (text, build) = text.split_once('+').map_or((text, None), |(text, build)| (text, Some(build)));
-        let (numbers, before) = text.split_once('-').map_or((text, None), |(text, before)| (text, Some(before)));
+        let (text, build) = text
+            .split_once('+')
+            .map_or((text, None), |(text, build)| (text, Some(build)));
+        let (numbers, before) = text
+            .split_once('-')
+            .map_or((text, None), |(text, before)| (text, Some(before)));
         let parts: Vec<&str> = numbers.splitn(3, '.').collect();
-        let [major, minor, patch] = parts[..] else { return Err("No Major.Minor.Patch elements found") };
+        let [major, minor, patch] = parts[..] else {
+            return Err("No Major.Minor.Patch elements found");
+        };
         let number = |text: &str| -> Result<u64, &'static str> {
             if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
                 return Err("Invalid character(s) found in version number");
@@ -26,12 +32,22 @@ impl Semver {
             }
             text.parse().map_err(|_| "Version number is too large")
         };
-        let identifier =
-            |text: &&str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        let before: Vec<&str> = before.map(|before| before.split('.').collect()).unwrap_or_default();
-        let numeric =
-            |text: &&str| text.len() > 1 && text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
-        if !before.iter().all(identifier) || build.is_some_and(|build| !build.split('.').all(|part| identifier(&part)))
+        let identifier = |text: &&str| {
+            !text.is_empty()
+                && text
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        let before: Vec<&str> = before
+            .map(|before| before.split('.').collect())
+            .unwrap_or_default();
+        let numeric = |text: &&str| {
+            text.len() > 1
+                && text.starts_with('0')
+                && text.bytes().all(|byte| byte.is_ascii_digit())
+        };
+        if !before.iter().all(identifier)
+            || build.is_some_and(|build| !build.split('.').all(|part| identifier(&part)))
         {
             return Err("Invalid character(s) found in prerelease or build metadata");
         }
@@ -39,7 +55,10 @@ impl Semver {
             return Err("Numeric PreRelease version must not contain leading zeroes");
         }
         let numbers = [number(major)?, number(minor)?, number(patch)?];
-        Ok(Self { numbers, before: before.into_iter().map(Into::into).collect() })
+        Ok(Self {
+            numbers,
+            before: before.into_iter().map(Into::into).collect(),
+        })
     }
 
     /// Reads `v1.2` as `1.2.0`, and numbers with zeros in front.

@@ -52,5 +52,9 @@ pub(crate) fn double(value: f64) -> String {
     if (-4..6).contains(&exponent) {
         return value.to_string();
     }
-    format!("{digits}e{}{:02}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
+    format!(
+        "{digits}e{}{:02}",
+        if exponent < 0 { '-' } else { '+' },
+        exponent.abs()
+    )
 }

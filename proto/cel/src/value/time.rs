@@ -30,11 +30,17 @@ impl Duration {
     }
 
     pub fn add(self, other: Self) -> Result<Self, Error> {
-        self.0.checked_add(other.0).map(Self).ok_or(Error::text("duration overflow"))
+        self.0
+            .checked_add(other.0)
+            .map(Self)
+            .ok_or(Error::text("duration overflow"))
     }
 
     pub fn subtract(self, other: Self) -> Result<Self, Error> {
-        self.0.checked_sub(other.0).map(Self).ok_or(Error::text("duration overflow"))
+        self.0
+            .checked_sub(other.0)
+            .map(Self)
+            .ok_or(Error::text("duration overflow"))
     }
 }
 
@@ -48,7 +54,10 @@ impl Timestamp {
     fn checked(since_epoch: i128) -> Result<Self, Error> {
         let seconds = since_epoch.div_euclid(SECOND.into());
         let nanos = since_epoch.rem_euclid(SECOND.into()) as u32;
-        let seconds = i64::try_from(seconds).ok().filter(|seconds| (FIRST..=LAST).contains(seconds)).ok_or(OVERFLOW)?;
+        let seconds = i64::try_from(seconds)
+            .ok()
+            .filter(|seconds| (FIRST..=LAST).contains(seconds))
+            .ok_or(OVERFLOW)?;
         Ok(Self { seconds, nanos })
     }
 
@@ -65,7 +74,10 @@ impl Timestamp {
         let bytes = text.as_bytes();
         let number = |from: usize, to: usize| -> Option<i16> {
             let digits = bytes.get(from..to)?;
-            digits.iter().try_fold(0, |sum: i16, byte| byte.is_ascii_digit().then(|| sum * 10 + i16::from(byte - b'0')))
+            digits.iter().try_fold(0, |sum: i16, byte| {
+                byte.is_ascii_digit()
+                    .then(|| sum * 10 + i16::from(byte - b'0'))
+            })
         };
         let at = |index: usize, sign: u8| bytes.get(index) == Some(&sign);
         if !(at(4, b'-') && at(7, b'-') && at(10, b'T') && at(13, b':') && at(16, b':')) {
@@ -74,17 +86,25 @@ impl Timestamp {
         let mut end = 19;
         let mut nanos: i32 = 0;
         if at(end, b'.') || at(end, b',') {
-            let digits = bytes[end + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+            let digits = bytes[end + 1..]
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit())
+                .count();
             if digits == 0 {
                 return None;
             }
-            nanos = format!("{:0<9}", &text[end + 1..end + 1 + digits.min(9)]).parse().ok()?;
+            nanos = format!("{:0<9}", &text[end + 1..end + 1 + digits.min(9)])
+                .parse()
+                .ok()?;
             end += 1 + digits;
         }
         let offset = match bytes.get(end)? {
             b'Z' if bytes.len() == end + 1 => 0,
             sign @ (b'+' | b'-') if bytes.len() == end + 6 && at(end + 3, b':') => {
-                let (hours, minutes) = (i64::from(number(end + 1, end + 3)?), i64::from(number(end + 4, end + 6)?));
+                let (hours, minutes) = (
+                    i64::from(number(end + 1, end + 3)?),
+                    i64::from(number(end + 4, end + 6)?),
+                );
                 if hours > 24 || minutes > 60 {
                     return None;
                 }
@@ -94,8 +114,16 @@ impl Timestamp {
         };
         let small = |from| number(from, from + 2).and_then(|value| i8::try_from(value).ok());
         let date = civil::Date::new(number(0, 4)?, small(5)?, small(8)?).ok()?;
-        let time = civil::Time::new(small(11)?, small(14)?, small(17).filter(|second| *second < 60)?, nanos).ok()?;
-        let local = civil::DateTime::from_parts(date, time).duration_since(EPOCH).as_nanos();
+        let time = civil::Time::new(
+            small(11)?,
+            small(14)?,
+            small(17).filter(|second| *second < 60)?,
+            nanos,
+        )
+        .ok()?;
+        let local = civil::DateTime::from_parts(date, time)
+            .duration_since(EPOCH)
+            .as_nanos();
         Some(Self::checked(local - i128::from(offset * SECOND)))
     }
 
@@ -125,16 +153,21 @@ impl Timestamp {
 
     pub fn since(self, earlier: Self) -> Result<Duration, Error> {
         let nanos = self.since_epoch() - earlier.since_epoch();
-        i64::try_from(nanos).map(Duration).map_err(|_| Error::text("duration overflow"))
+        i64::try_from(nanos)
+            .map(Duration)
+            .map_err(|_| Error::text("duration overflow"))
     }
 
-    /// Date and time where the zone's clocks show them: a name such as `Europe/Berlin`, or an offset such as `-08:00`.
+    /// Date and time where the zone's clocks show them: a name such as `Europe/Berlin`, or an
+    /// offset such as `-08:00`.
     pub fn in_zone(self, zone: Option<&str>) -> Result<civil::DateTime, Error> {
         let seconds = match zone {
             None | Some("" | "UTC") => 0,
-            Some(name) => offset(name, self.seconds).ok_or_else(|| Error::new(format!("unknown time zone {name}")))?,
+            Some(name) => offset(name, self.seconds)
+                .ok_or_else(|| Error::new(format!("unknown time zone {name}")))?,
         };
-        let local = jiff::SignedDuration::new(self.seconds.saturating_add(seconds), self.nanos as i32);
+        let local =
+            jiff::SignedDuration::new(self.seconds.saturating_add(seconds), self.nanos as i32);
         EPOCH.checked_add(local).map_err(|_| OVERFLOW)
     }
 }
@@ -146,7 +179,11 @@ fn offset(zone: &str, at: i64) -> Option<i64> {
         return Some(TimeZone::get(zone).ok()?.to_offset(moment).seconds().into());
     };
     let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
-    let minutes = if zone.starts_with('-') { -minutes } else { minutes };
+    let minutes = if zone.starts_with('-') {
+        -minutes
+    } else {
+        minutes
+    };
     Some(i64::from(hours) * 3600 + i64::from(minutes) * 60)
 }
 

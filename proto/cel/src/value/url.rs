@@ -15,8 +15,11 @@ pub struct Url {
 impl Url {
     /// Reads what can stand in a request: an absolute URL, or a path that begins with `/`.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let wrong =
-            |why: &str| Error::new(format!("URL parse error during conversion from string: parse {text:?}: {why}"));
+        let wrong = |why: &str| {
+            Error::new(format!(
+                "URL parse error during conversion from string: parse {text:?}: {why}"
+            ))
+        };
         if text.is_empty() {
             return Err(wrong("empty url"));
         }
@@ -24,7 +27,9 @@ impl Url {
             return Err(wrong("net/url: invalid control character in URL"));
         }
         let (scheme, rest) = scheme(text).map_err(wrong)?;
-        let (rest, query) = rest.split_once('?').map_or((rest, None), |(rest, query)| (rest, Some(query)));
+        let (rest, query) = rest
+            .split_once('?')
+            .map_or((rest, None), |(rest, query)| (rest, Some(query)));
         if !rest.starts_with('/') {
             if scheme.is_empty() {
                 return Err(wrong("invalid URI for request"));
@@ -37,12 +42,16 @@ impl Url {
                 query: query.map(Into::into),
             });
         }
-        let authority = rest.strip_prefix("//").filter(|_| !scheme.is_empty() || !rest.starts_with("///"));
+        let authority = rest
+            .strip_prefix("//")
+            .filter(|_| !scheme.is_empty() || !rest.starts_with("///"));
         let (authority, path) = match authority {
             Some(rest) => rest.split_at(rest.find('/').unwrap_or(rest.len())),
             None => ("", rest),
         };
-        let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
+        let (user, host) = authority
+            .rsplit_once('@')
+            .map_or((None, authority), |(user, host)| (Some(user), host));
         check_host(host).map_err(|why| wrong(&why))?;
         check_escapes(path).map_err(|why| wrong(&why))?;
         Ok(Self {
@@ -82,7 +91,9 @@ impl Url {
         let mut found: Vec<(String, Vec<Value<'static>>)> = Vec::new();
         for pair in self.query.as_deref().unwrap_or_default().split('&') {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (Some(key), Some(value)) = (unescape(key), unescape(value)) else { continue };
+            let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
+                continue;
+            };
             if pair.is_empty() || pair.contains(';') {
                 continue;
             }
@@ -93,14 +104,18 @@ impl Url {
         }
         let mut entries = Entries::default();
         for (key, values) in found {
-            entries.insert(Value::text(key), Value::list(values)).expect("text is a key");
+            entries
+                .insert(Value::text(key), Value::list(values))
+                .expect("text is a key");
         }
         Value::Map(Map::Made(entries.into()))
     }
 }
 
 fn scheme(text: &str) -> Result<(&str, &str), &'static str> {
-    match text.find(|character: char| !character.is_ascii_alphanumeric() && !"+-.".contains(character)) {
+    match text
+        .find(|character: char| !character.is_ascii_alphanumeric() && !"+-.".contains(character))
+    {
         Some(0) if text.starts_with(':') => Err("missing protocol scheme"),
         Some(end) if text[end..].starts_with(':') => {
             if text.as_bytes()[0].is_ascii_alphabetic() {
@@ -122,8 +137,14 @@ fn check_host(host: &str) -> Result<(), String> {
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("invalid port {port:?} after host"));
     }
-    match host.chars().find(|character| " \"<>\\^`{|}".contains(*character)) {
-        Some(character) => Err(format!("invalid character {:?} in host name", character.to_string())),
+    match host
+        .chars()
+        .find(|character| " \"<>\\^`{|}".contains(*character))
+    {
+        Some(character) => Err(format!(
+            "invalid character {:?} in host name",
+            character.to_string()
+        )),
         None => Ok(()),
     }
 }

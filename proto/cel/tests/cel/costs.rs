@@ -1,12 +1,25 @@
-//! Costs are counted as upstream counts them: a rule that is accepted there is accepted here, and runs as long.
+//! Costs are counted as upstream counts them: a rule that is accepted there is accepted here, and
+//! runs as long.
 
 use keelson_cel::{Environment, Error, PER_CALL_LIMIT, Range, Schema, Scope, Shape, Value};
 
 fn environment() -> Environment {
-    let name = Schema { most: 40, ..Schema::string() };
-    let names = Schema { most: 10, ..Schema::list(name.clone()) };
-    let fields = [("name".into(), name), ("names".into(), names), ("count".into(), Schema::new(Shape::Integer))];
-    Environment::new().json("self", Schema::object("object", fields)).json("any", Schema::DYN)
+    let name = Schema {
+        most: 40,
+        ..Schema::string()
+    };
+    let names = Schema {
+        most: 10,
+        ..Schema::list(name.clone())
+    };
+    let fields = [
+        ("name".into(), name),
+        ("names".into(), names),
+        ("count".into(), Schema::new(Shape::Integer)),
+    ];
+    Environment::new()
+        .json("self", Schema::object("object", fields))
+        .json("any", Schema::DYN)
 }
 
 #[test]
@@ -26,7 +39,9 @@ fn estimates_and_runs_cost_what_they_cost_upstream() {
     ];
     let mut found = Vec::new();
     for (expression, ..) in cases {
-        let program = environment().compile(expression).unwrap_or_else(|issues| panic!("{issues}"));
+        let program = environment()
+            .compile(expression)
+            .unwrap_or_else(|issues| panic!("{issues}"));
         let outcome = program.run(&Scope::new().with(Value::json(&object)).with(Value::Null));
         let Range { min, max } = program.estimate();
         found.push((expression, (min, max), outcome.cost));
@@ -39,11 +54,20 @@ fn types_and_items_of_computed_lists_are_not_of_unknown_size() {
     let cases = [
         ("type(self.count) == int", 4),
         ("type(self.name) == google.protobuf.Duration", 4),
-        ("(has(self.names) ? self.names : []).exists(n, n.contains('/'))", 100),
+        (
+            "(has(self.names) ? self.names : []).exists(n, n.contains('/'))",
+            100,
+        ),
     ];
     for (expression, most) in cases {
-        let program = environment().compile(expression).unwrap_or_else(|issues| panic!("{issues}"));
-        assert!(program.estimate().max <= most, "{expression}: {:?}", program.estimate());
+        let program = environment()
+            .compile(expression)
+            .unwrap_or_else(|issues| panic!("{issues}"));
+        assert!(
+            program.estimate().max <= most,
+            "{expression}: {:?}",
+            program.estimate()
+        );
     }
 }
 
@@ -56,9 +80,15 @@ fn what_costs_too_much_is_stopped_and_nothing_absorbs_it() {
         "lists.range(100000).distinct().size() > 0",
         "any.map(x, any).flatten().map(y, any).size() > 0",
     ] {
-        let program = environment().compile(expression).unwrap_or_else(|issues| panic!("{issues}"));
+        let program = environment()
+            .compile(expression)
+            .unwrap_or_else(|issues| panic!("{issues}"));
         let outcome = program.run(&Scope::new().with(Value::Null).with(Value::json(&list)));
-        assert!(matches!(outcome.result, Err(Error::CostLimit)), "{expression}: {:?}", outcome.result.is_ok());
+        assert!(
+            matches!(outcome.result, Err(Error::CostLimit)),
+            "{expression}: {:?}",
+            outcome.result.is_ok()
+        );
         assert!(outcome.cost > PER_CALL_LIMIT);
     }
 }

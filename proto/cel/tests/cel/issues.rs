@@ -2,19 +2,26 @@
 
 use keelson_cel::{Environment, Schema, Shape, Type};
 
-const OPERAND: &str =
-    "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
+const OPERAND: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
 fn environment() -> Environment {
     let spec = Schema::object(
         "object.spec",
-        [("replicas".into(), Schema::new(Shape::Integer)), ("a-b".into(), Schema::string())],
+        [
+            ("replicas".into(), Schema::new(Shape::Integer)),
+            ("a-b".into(), Schema::string()),
+        ],
     );
-    Environment::new().json("self", Schema::object("object", [("spec".into(), spec)])).variable("any", Type::Dyn)
+    Environment::new()
+        .json("self", Schema::object("object", [("spec".into(), spec)]))
+        .variable("any", Type::Dyn)
 }
 
 fn issues(expression: &str) -> String {
-    environment().compile(expression).map(|_| String::new()).unwrap_or_else(|issues| issues.to_string())
+    environment()
+        .compile(expression)
+        .map(|_| String::new())
+        .unwrap_or_else(|issues| issues.to_string())
 }
 
 #[test]
@@ -41,14 +48,20 @@ fn issues_read_as_upstreams_do() {
     ];
     for (expression, wanted) in cases {
         let found = issues(expression);
-        assert!(found.starts_with(&wanted), "{expression}:\n{found}\nwanted\n{wanted}");
+        assert!(
+            found.starts_with(&wanted),
+            "{expression}:\n{found}\nwanted\n{wanted}"
+        );
     }
 }
 
 #[test]
 fn what_is_too_large_is_refused() {
     let long = format!("'{}'", "a".repeat(100_000));
-    assert!(issues(&long).contains("expression code point size exceeds limit: size: 100002, limit 100000"));
+    assert!(
+        issues(&long)
+            .contains("expression code point size exceeds limit: size: 100002, limit 100000")
+    );
     let deep = format!("{}1{}", "(".repeat(300), ")".repeat(300));
     assert!(issues(&deep).contains("expression recursion limit exceeded: 250"));
     assert!(issues(&["1"; 300].join("+")).contains("expression recursion limit exceeded: 250"));

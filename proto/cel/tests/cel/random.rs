@@ -157,11 +157,14 @@ fn expression() -> impl Strategy<Value = String> {
             "({}).or({})",
         ];
         let filled = |template: &str, parts: &[String]| {
-            parts.iter().fold(template.to_owned(), |text, part| text.replacen("{}", part, 1))
+            parts.iter().fold(template.to_owned(), |text, part| {
+                text.replacen("{}", part, 1)
+            })
         };
         prop_oneof![
             (0..ONE.len(), inner.clone()).prop_map(move |(at, one)| filled(ONE[at], &[one])),
-            (0..TWO.len(), inner.clone(), inner.clone()).prop_map(move |(at, one, two)| filled(TWO[at], &[one, two])),
+            (0..TWO.len(), inner.clone(), inner.clone())
+                .prop_map(move |(at, one, two)| filled(TWO[at], &[one, two])),
             (inner.clone(), inner.clone(), inner)
                 .prop_map(|(one, two, three)| format!("({one}) ? ({two}) : ({three})")),
         ]
@@ -169,9 +172,10 @@ fn expression() -> impl Strategy<Value = String> {
 }
 
 fn run(expression: &str) {
-    let object =
-        serde_json::json!({"a": 1, "list": [1, 2.5, "three", null], "map": {"a": [true]}, "text": "a,b%é 2026"});
-    let environment = Environment::new().json("object", Schema::DYN).with_patches();
+    let object = serde_json::json!({"a": 1, "list": [1, 2.5, "three", null], "map": {"a": [true]}, "text": "a,b%é 2026"});
+    let environment = Environment::new()
+        .json("object", Schema::DYN)
+        .with_patches();
     if let Ok(program) = environment.compile(expression) {
         let outcome = program.run(&Scope::new().with(Value::json(&object)));
         assert!(outcome.result.is_err() || outcome.cost <= PER_CALL_LIMIT);
@@ -202,7 +206,9 @@ proptest! {
 
 #[test]
 fn the_deepest_expressions_fit_the_smallest_stack() {
-    let nested = |start: &str, end: &str, times: usize| format!("{}object{}", start.repeat(times), end.repeat(times));
+    let nested = |start: &str, end: &str, times: usize| {
+        format!("{}object{}", start.repeat(times), end.repeat(times))
+    };
     let deepest = [
         nested("[1].map(x, ", ")", 240),
         nested("[1].all(x, true || ", ")", 240),
@@ -214,8 +220,18 @@ fn the_deepest_expressions_fit_the_smallest_stack() {
         format!("object{}", ".sortBy(x, x)".repeat(240)),
         format!("1{}", "+1".repeat(240)),
     ];
-    // A thread of the API server has two megabytes. Without optimization, frames are several times as large.
-    let stack = if cfg!(debug_assertions) { 12 << 20 } else { 2 << 20 };
-    let thread = std::thread::Builder::new().stack_size(stack).spawn(move || deepest.iter().for_each(|it| run(it)));
-    thread.expect("a thread starts").join().expect("no expression is too deep");
+    // A thread of the API server has two megabytes. Without optimization, frames are several times
+    // as large.
+    let stack = if cfg!(debug_assertions) {
+        12 << 20
+    } else {
+        2 << 20
+    };
+    let thread = std::thread::Builder::new()
+        .stack_size(stack)
+        .spawn(move || deepest.iter().for_each(|it| run(it)));
+    thread
+        .expect("a thread starts")
+        .join()
+        .expect("no expression is too deep");
 }

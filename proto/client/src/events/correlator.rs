@@ -1,8 +1,8 @@
 //! Which events are sent, and as what: client-go's event correlator.
 //!
-//! The same event again becomes a higher count of the first. More than ten different messages of one kind within ten
-//! minutes become one combined event. One source says at most 25 things at once of one object, and then one in five
-//! minutes.
+//! The same event again becomes a higher count of the first. More than ten different messages of
+//! one kind within ten minutes become one combined event. One source says at most 25 things at once
+//! of one object, and then one in five minutes.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::sync::LazyLock;
@@ -63,10 +63,18 @@ impl Correlator {
     pub(super) fn correlate(&mut self, event: Event, now: Timestamp) -> Verdict {
         let event = self.combine(event, now);
         let (event, known) = self.count(event);
-        if !self.buckets.entry(object_key(&event)).take(BURST, TOKEN_EVERY, now) {
+        if !self
+            .buckets
+            .entry(object_key(&event))
+            .take(BURST, TOKEN_EVERY, now)
+        {
             return Verdict::Drop;
         }
-        if known { Verdict::Update(event) } else { Verdict::Create(event) }
+        if known {
+            Verdict::Update(event)
+        } else {
+            Verdict::Create(event)
+        }
     }
 
     /// Remembers under what name an event was stored.
@@ -81,7 +89,10 @@ impl Correlator {
     /// Too many similar events become one that stands for them.
     fn combine(&mut self, mut event: Event, now: Timestamp) -> Event {
         let similar = self.similar.entry(kind_key(&event));
-        if similar.last.is_some_and(|last| now.duration_since(last) > SIMILAR_WITHIN) {
+        if similar
+            .last
+            .is_some_and(|last| now.duration_since(last) > SIMILAR_WITHIN)
+        {
             similar.messages.clear();
         }
         similar.last = Some(now);
@@ -115,7 +126,8 @@ impl Correlator {
 
 const COMBINED: &str = "(combined from similar events): ";
 
-/// The texts themselves would take megabytes after some thousand pods. The seed is random, so nobody can choose two that collide.
+/// The texts themselves would take megabytes after some thousand pods. The seed is random, so
+/// nobody can choose two that collide.
 fn hash(texts: impl Hash) -> u64 {
     static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     SEED.hash_one(texts)
@@ -141,13 +153,21 @@ fn object_key(event: &Event) -> u64 {
 /// Source, object, type and reason.
 fn kind_key(event: &Event) -> u64 {
     let kind = event.type_.as_deref().unwrap_or_default();
-    hash((object_key(event), kind, event.reason.as_deref().unwrap_or_default()))
+    hash((
+        object_key(event),
+        kind,
+        event.reason.as_deref().unwrap_or_default(),
+    ))
 }
 
 /// All of the event but its time; combined events are one.
 fn event_key(event: &Event) -> u64 {
     let message = event.message.as_deref().unwrap_or_default();
-    let message = if message.starts_with(COMBINED) { COMBINED } else { message };
+    let message = if message.starts_with(COMBINED) {
+        COMBINED
+    } else {
+        message
+    };
     hash((kind_key(event), message))
 }
 
@@ -156,7 +176,11 @@ mod tests {
     use super::*;
 
     fn event(name: &str, object: &str, message: &str) -> Event {
-        let mut event = Event { message: Some(message.to_owned()), count: Some(1), ..Event::default() };
+        let mut event = Event {
+            message: Some(message.to_owned()),
+            count: Some(1),
+            ..Event::default()
+        };
         event.involved_object.name = Some(object.to_owned());
         event.reason = Some("Tested".to_owned());
         event.metadata.name = Some(name.to_owned());
@@ -170,10 +194,21 @@ mod tests {
     #[test]
     fn the_same_event_again_is_counted() {
         let mut correlator = Correlator::default();
-        assert!(matches!(correlator.correlate(event("e1", "a", "m"), at(0)), Verdict::Create(_)));
-        let Verdict::Update(second) = correlator.correlate(event("e2", "a", "m"), at(1)) else { panic!("an update") };
-        assert_eq!((second.metadata.name.as_deref(), second.count), (Some("e1"), Some(2)));
-        assert!(matches!(correlator.correlate(event("e3", "b", "m"), at(2)), Verdict::Create(_)));
+        assert!(matches!(
+            correlator.correlate(event("e1", "a", "m"), at(0)),
+            Verdict::Create(_)
+        ));
+        let Verdict::Update(second) = correlator.correlate(event("e2", "a", "m"), at(1)) else {
+            panic!("an update")
+        };
+        assert_eq!(
+            (second.metadata.name.as_deref(), second.count),
+            (Some("e1"), Some(2))
+        );
+        assert!(matches!(
+            correlator.correlate(event("e3", "b", "m"), at(2)),
+            Verdict::Create(_)
+        ));
     }
 
     #[test]
@@ -183,11 +218,21 @@ mod tests {
             let verdict = correlator.correlate(event("e", "a", &format!("m{number}")), at(number));
             assert!(matches!(verdict, Verdict::Create(_)));
         }
-        let Verdict::Create(combined) = correlator.correlate(event("c", "a", "m9"), at(9)) else { panic!("an event") };
-        assert_eq!(combined.message.as_deref(), Some("(combined from similar events): m9"));
-        let Verdict::Update(again) = correlator.correlate(event("d", "a", "m10"), at(10)) else { panic!("an update") };
+        let Verdict::Create(combined) = correlator.correlate(event("c", "a", "m9"), at(9)) else {
+            panic!("an event")
+        };
+        assert_eq!(
+            combined.message.as_deref(),
+            Some("(combined from similar events): m9")
+        );
+        let Verdict::Update(again) = correlator.correlate(event("d", "a", "m10"), at(10)) else {
+            panic!("an update")
+        };
         assert_eq!(again.metadata.name.as_deref(), Some("c"));
-        assert_eq!(again.message.as_deref(), Some("(combined from similar events): m10"));
+        assert_eq!(
+            again.message.as_deref(),
+            Some("(combined from similar events): m10")
+        );
         let later = correlator.correlate(event("l", "a", "m11"), at(1000));
         assert!(matches!(later, Verdict::Create(event) if event.message.as_deref() == Some("m11")));
     }
@@ -197,10 +242,19 @@ mod tests {
         let mut correlator = Correlator::default();
         let mut sent = 0;
         for _ in 0..100 {
-            sent += usize::from(!matches!(correlator.correlate(event("e", "a", "m"), at(0)), Verdict::Drop));
+            sent += usize::from(!matches!(
+                correlator.correlate(event("e", "a", "m"), at(0)),
+                Verdict::Drop
+            ));
         }
         assert_eq!(sent, 25);
-        assert!(!matches!(correlator.correlate(event("e", "a", "m"), at(301)), Verdict::Drop));
-        assert!(matches!(correlator.correlate(event("e", "a", "m"), at(302)), Verdict::Drop));
+        assert!(!matches!(
+            correlator.correlate(event("e", "a", "m"), at(301)),
+            Verdict::Drop
+        ));
+        assert!(matches!(
+            correlator.correlate(event("e", "a", "m"), at(302)),
+            Verdict::Drop
+        ));
     }
 }

@@ -1,4 +1,5 @@
-//! A bounded map that forgets what was not used lately: two generations, of which the older is dropped whole.
+//! A bounded map that forgets what was not used lately: two generations, of which the older is
+//! dropped whole.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -12,7 +13,11 @@ pub(super) struct Generations<K, V> {
 impl<K: Eq + Hash, V: Default> Generations<K, V> {
     /// Holds at most `capacity` entries, and all of the last half of that many that were used.
     pub(super) fn new(capacity: usize) -> Generations<K, V> {
-        Generations { young: HashMap::new(), old: HashMap::new(), half: (capacity / 2).max(1) }
+        Generations {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            half: (capacity / 2).max(1),
+        }
     }
 
     /// The entry, made if there is none.
@@ -21,7 +26,9 @@ impl<K: Eq + Hash, V: Default> Generations<K, V> {
             self.old = std::mem::take(&mut self.young);
         }
         let carried = self.old.remove(&key);
-        self.young.entry(key).or_insert_with(|| carried.unwrap_or_default())
+        self.young
+            .entry(key)
+            .or_insert_with(|| carried.unwrap_or_default())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Events: what a component says of an object, for people to read.
 //!
-//! Recording never waits and never fails: events go through a bounded queue to a task that joins what repeats, joins
-//! what is similar, and limits what one source says of one object, as client-go does.
+//! Recording never waits and never fails: events go through a bounded queue to a task that joins
+//! what repeats, joins what is similar, and limits what one source says of one object, as client-go
+//! does.
 
 mod correlator;
 mod generations;
@@ -20,7 +21,8 @@ use correlator::{Correlator, Verdict};
 
 /// Events that wait to be sent; more are dropped.
 const QUEUE: usize = 1000;
-/// A longer message is cut, which bounds the queue in bytes. Messages may quote what users and their containers wrote.
+/// A longer message is cut, which bounds the queue in bytes. Messages may quote what users and
+/// their containers wrote.
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
 const ATTEMPTS: u32 = 5;
 const FIRST_RETRY: Duration = Duration::from_millis(200);
@@ -57,25 +59,39 @@ pub struct EventRecorder {
 }
 
 impl EventRecorder {
-    /// Starts the sending task; it ends with the process, or when the last recorder is gone and all is sent. `host`
-    /// may be empty.
+    /// Starts the sending task; it ends with the process, or when the last recorder is gone and all
+    /// is sent. `host` may be empty.
     pub fn new(client: &Client, component: &str, host: &str, shutdown: &Shutdown) -> EventRecorder {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let source = EventSource {
             component: Some(component.to_owned()),
             host: Some(host.to_owned()).filter(|host| !host.is_empty()),
         };
-        let sink = Sink { client: client.clone(), source, correlator: Correlator::default() };
+        let sink = Sink {
+            client: client.clone(),
+            source,
+            correlator: Correlator::default(),
+        };
         keelson_process::spawn(sink.run(receiver, shutdown.clone()));
-        EventRecorder { sender, component: component.into() }
+        EventRecorder {
+            sender,
+            component: component.into(),
+        }
     }
 
     /// Says something of an object ([`crate::reference`]).
-    pub fn event(&self, about: &ObjectReference, event_type: EventType, reason: &str, message: impl Into<String>) {
+    pub fn event(
+        &self,
+        about: &ObjectReference,
+        event_type: EventType,
+        reason: &str,
+        message: impl Into<String>,
+    ) {
         self.record(about, event_type, reason, None, message.into());
     }
 
-    /// With an `action`, the event also has the fields of one that was written through events.k8s.io.
+    /// With an `action`, the event also has the fields of one that was written through
+    /// events.k8s.io.
     pub fn record(
         &self,
         about: &ObjectReference,
@@ -85,12 +101,26 @@ impl EventRecorder {
         mut message: String,
     ) {
         if message.len() > MAX_MESSAGE_BYTES {
-            message = format!("{}...", &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES - 3)]);
+            message = format!(
+                "{}...",
+                &message[..message.floor_char_boundary(MAX_MESSAGE_BYTES - 3)]
+            );
         }
         let at = jiff::Timestamp::now();
-        let recorded = Recorded { about: about.clone(), event_type, reason: reason.to_owned(), message, action, at };
+        let recorded = Recorded {
+            about: about.clone(),
+            event_type,
+            reason: reason.to_owned(),
+            message,
+            action,
+            at,
+        };
         if self.sender.try_send(recorded).is_err() {
-            tracing::warn!(component = &*self.component, reason, "too many events wait, dropping one");
+            tracing::warn!(
+                component = &*self.component,
+                reason,
+                "too many events wait, dropping one"
+            );
         }
     }
 
@@ -111,7 +141,8 @@ struct Sink {
 
 impl Sink {
     async fn run(mut self, mut receiver: mpsc::Receiver<Recorded>, shutdown: Shutdown) {
-        keelson_process::supervised!("event-recorder", self.send_all(&mut receiver, &shutdown)).await
+        keelson_process::supervised!("event-recorder", self.send_all(&mut receiver, &shutdown))
+            .await
     }
 
     async fn send_all(&mut self, receiver: &mut mpsc::Receiver<Recorded>, shutdown: &Shutdown) {
@@ -137,7 +168,10 @@ impl Sink {
 
     fn event(&self, recorded: Recorded) -> Event {
         let about = recorded.about;
-        let namespace = about.namespace.clone().filter(|namespace| !namespace.is_empty());
+        let namespace = about
+            .namespace
+            .clone()
+            .filter(|namespace| !namespace.is_empty());
         let namespace = namespace.unwrap_or_else(|| "default".to_owned());
         let name = about.name.clone().unwrap_or_default();
         let time = Time(recorded.at);
@@ -157,7 +191,11 @@ impl Sink {
         if let Some(action) = recorded.action {
             event.action = Some(action.to_owned());
             event.event_time = Some(MicroTime(recorded.at));
-            event.reporting_instance = self.source.host.clone().or_else(|| self.source.component.clone());
+            event.reporting_instance = self
+                .source
+                .host
+                .clone()
+                .or_else(|| self.source.component.clone());
         }
         event.metadata.name = Some(format!("{name}.{:x}", recorded.at.as_nanosecond()));
         event.metadata.namespace = Some(namespace);
@@ -189,7 +227,9 @@ impl Sink {
     }
 
     async fn try_send(&self, event: &Event, known: bool) -> Result<Event, Error> {
-        let api = self.client.namespaced::<Event>(event.metadata.namespace.as_deref().unwrap_or_default());
+        let api = self
+            .client
+            .namespaced::<Event>(event.metadata.namespace.as_deref().unwrap_or_default());
         if !known {
             return api.create(event).await;
         }
@@ -198,6 +238,10 @@ impl Sink {
             "lastTimestamp": event.last_timestamp,
             "message": event.message,
         });
-        api.patch(event.metadata.name.as_deref().unwrap_or_default(), &Patch::Strategic(patch)).await
+        api.patch(
+            event.metadata.name.as_deref().unwrap_or_default(),
+            &Patch::Strategic(patch),
+        )
+        .await
     }
 }

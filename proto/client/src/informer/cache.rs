@@ -1,6 +1,7 @@
 //! The objects, their indexes and their subscribers, changed together under one lock.
 //!
-//! The maps are persistent: a snapshot is a few pointers, and a change copies only the path to what it changes.
+//! The maps are persistent: a snapshot is a few pointers, and a change copies only the path to what
+//! it changes.
 
 use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
@@ -33,7 +34,10 @@ pub struct Snapshot<K> {
 
 impl<K> Clone for Snapshot<K> {
     fn clone(&self) -> Self {
-        Snapshot { contents: self.contents.clone(), kind: PhantomData }
+        Snapshot {
+            contents: self.contents.clone(),
+            kind: PhantomData,
+        }
     }
 }
 
@@ -46,7 +50,8 @@ impl<K: 'static> Snapshot<K> {
         self.contents.objects.is_empty()
     }
 
-    /// How often the cache has changed. Two snapshots of one cache with the same number are the same.
+    /// How often the cache has changed. Two snapshots of one cache with the same number are the
+    /// same.
     pub fn changes(&self) -> u64 {
         self.contents.changes
     }
@@ -61,7 +66,10 @@ impl<K: 'static> Snapshot<K> {
 
     /// Iterates over all objects, ordered by namespace and name.
     pub fn iter(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<K>)> {
-        self.contents.objects.iter().map(|(key, object)| (key, typed(object)))
+        self.contents
+            .objects
+            .iter()
+            .map(|(key, object)| (key, typed(object)))
     }
 
     pub fn values(&self) -> impl Iterator<Item = &Arc<K>> {
@@ -72,12 +80,18 @@ impl<K: 'static> Snapshot<K> {
     pub fn namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
         let first = ObjectKey::new(namespace, "");
         let range = self.contents.objects.range(first..);
-        range.take_while(move |(key, _)| &*key.namespace == namespace).map(|(_, object)| typed(object))
+        range
+            .take_while(move |(key, _)| &*key.namespace == namespace)
+            .map(|(_, object)| typed(object))
     }
 
     /// Iterates over the objects that the index `name` lists under `value`.
     pub fn by_index(&self, name: &str, value: &str) -> impl Iterator<Item = &Arc<K>> {
-        let index = self.contents.indexes.iter().find(|(index, _)| *index == name);
+        let index = self
+            .contents
+            .indexes
+            .iter()
+            .find(|(index, _)| *index == name);
         let found = index.and_then(|(_, values)| values.get(value));
         found.into_iter().flat_map(OrdMap::values).map(typed)
     }
@@ -96,7 +110,8 @@ pub(super) enum Change {
     Deleted(Held),
 }
 
-/// An informer's type-erased object store, which maintains the indexes and notifies the subscribers.
+/// An informer's type-erased object store, which maintains the indexes and notifies the
+/// subscribers.
 pub(super) struct Cache {
     functions: Vec<AnyIndex>,
     state: RwLock<State>,
@@ -111,20 +126,41 @@ impl Drop for Cache {
 /// Marks the cache as closed, and ends every subscription.
 fn close(state: &mut State) {
     state.closed = true;
-    for mailbox in state.subscribers.drain(..).filter_map(|mailbox| mailbox.upgrade()) {
+    for mailbox in state
+        .subscribers
+        .drain(..)
+        .filter_map(|mailbox| mailbox.upgrade())
+    {
         mailbox.close();
     }
 }
 
 impl Cache {
     pub(super) fn new(functions: Vec<AnyIndex>) -> Cache {
-        let indexes = functions.iter().map(|index| (index.name, IndexMap::new())).collect();
-        let contents = Contents { objects: Objects::new(), indexes, changes: 0 };
-        Cache { functions, state: RwLock::new(State { contents, subscribers: Vec::new(), closed: false }) }
+        let indexes = functions
+            .iter()
+            .map(|index| (index.name, IndexMap::new()))
+            .collect();
+        let contents = Contents {
+            objects: Objects::new(),
+            indexes,
+            changes: 0,
+        };
+        Cache {
+            functions,
+            state: RwLock::new(State {
+                contents,
+                subscribers: Vec::new(),
+                closed: false,
+            }),
+        }
     }
 
     pub(super) fn snapshot<K>(&self) -> Snapshot<K> {
-        Snapshot { contents: self.state.read().contents.clone(), kind: PhantomData }
+        Snapshot {
+            contents: self.state.read().contents.clone(),
+            kind: PhantomData,
+        }
     }
 
     pub(super) fn get(&self, key: &ObjectKey) -> Option<Held> {
@@ -179,7 +215,8 @@ impl Cache {
         for (key, object) in objects {
             let present = old.get(&key);
             let known = present.is_some_and(|present| {
-                present.resource_version() == object.resource_version() && present.uid() == object.uid()
+                present.resource_version() == object.resource_version()
+                    && present.uid() == object.uid()
             });
             if !known {
                 self.insert(&mut state, key, object);
@@ -205,7 +242,10 @@ impl Cache {
                 }
             }
             for value in after {
-                values.entry(value.as_str().into()).or_default().insert(key.clone(), object.clone());
+                values
+                    .entry(value.as_str().into())
+                    .or_default()
+                    .insert(key.clone(), object.clone());
             }
         }
         for mailbox in state.subscribers.iter().filter_map(Weak::upgrade) {
@@ -213,9 +253,12 @@ impl Cache {
         }
     }
 
-    /// Removes an object and its index entries, and queues a deletion with its `last` state for the subscribers.
+    /// Removes an object and its index entries, and queues a deletion with its `last` state for the
+    /// subscribers.
     fn remove(&self, state: &mut State, key: &ObjectKey, last: &Held) {
-        let Some(old) = state.contents.objects.remove(key) else { return };
+        let Some(old) = state.contents.objects.remove(key) else {
+            return;
+        };
         state.contents.changes += 1;
         for (function, (_, values)) in self.functions.iter().zip(&mut state.contents.indexes) {
             for value in (function.function)(&old) {
@@ -271,13 +314,22 @@ mod tests {
     }
 
     fn cache() -> Cache {
-        Cache::new(vec![Index { name: index::NODE, function: index::node_name }.into()])
+        Cache::new(vec![
+            Index {
+                name: index::NODE,
+                function: index::node_name,
+            }
+            .into(),
+        ])
     }
 
     fn describe(event: &Event<Pod>) -> String {
         match event {
             Event::Applied { old, new } => {
-                let old = old.as_ref().map(|old| old.resource_version().to_owned()).unwrap_or_default();
+                let old = old
+                    .as_ref()
+                    .map(|old| old.resource_version().to_owned())
+                    .unwrap_or_default();
                 format!("applied {} {old}->{}", new.key(), new.resource_version())
             }
             Event::Deleted(object) => format!("deleted {}", object.key()),
@@ -288,18 +340,30 @@ mod tests {
     #[test]
     fn indexes_follow_the_objects() {
         let cache = cache();
-        cache.apply(vec![Change::Applied(pod("a", "n1", "1")), Change::Applied(pod("b", "n1", "2"))]);
+        cache.apply(vec![
+            Change::Applied(pod("a", "n1", "1")),
+            Change::Applied(pod("b", "n1", "2")),
+        ]);
         let before = cache.snapshot::<Pod>();
-        cache.apply(vec![Change::Applied(pod("a", "n2", "3")), Change::Deleted(pod("b", "n1", "4"))]);
+        cache.apply(vec![
+            Change::Applied(pod("a", "n2", "3")),
+            Change::Deleted(pod("b", "n1", "4")),
+        ]);
         let names = |snapshot: &Snapshot<Pod>, node: &str| {
-            snapshot.by_index(index::NODE, node).map(|pod| pod.key().name.to_string()).collect::<Vec<_>>()
+            snapshot
+                .by_index(index::NODE, node)
+                .map(|pod| pod.key().name.to_string())
+                .collect::<Vec<_>>()
         };
         assert_eq!(names(&before, "n1"), ["a", "b"]);
         assert!(names(&cache.snapshot(), "n1").is_empty());
         assert_eq!(names(&cache.snapshot(), "n2"), ["a"]);
         assert_eq!(before.namespace("ns").count(), 2);
         assert_eq!(before.namespace("other").count(), 0);
-        assert_eq!(["n", "ns", "other"].map(|namespace| cache.has_any_in(namespace)), [false, true, false]);
+        assert_eq!(
+            ["n", "ns", "other"].map(|namespace| cache.has_any_in(namespace)),
+            [false, true, false]
+        );
     }
 
     #[test]
@@ -307,11 +371,25 @@ mod tests {
         let cache = cache();
         cache.apply(vec![Change::Applied(pod("a", "", "1"))]);
         let mut subscription = Subscription::new(cache.subscribe());
-        cache.apply(vec![Change::Applied(pod("a", "", "2")), Change::Applied(pod("b", "", "3"))]);
-        cache.apply(vec![Change::Applied(pod("b", "", "4")), Change::Applied(pod("c", "", "5"))]);
+        cache.apply(vec![
+            Change::Applied(pod("a", "", "2")),
+            Change::Applied(pod("b", "", "3")),
+        ]);
+        cache.apply(vec![
+            Change::Applied(pod("b", "", "4")),
+            Change::Applied(pod("c", "", "5")),
+        ]);
         cache.apply(vec![Change::Deleted(pod("c", "", "6"))]);
         let events: Vec<String> = subscription.take_ready().iter().map(describe).collect();
-        assert_eq!(events, ["applied ns/a ->2", "applied ns/b ->4", "applied ns/c ->6", "deleted ns/c"]);
+        assert_eq!(
+            events,
+            [
+                "applied ns/a ->2",
+                "applied ns/b ->4",
+                "applied ns/c ->6",
+                "deleted ns/c"
+            ]
+        );
         cache.apply(vec![Change::Applied(pod("a", "", "7"))]);
         cache.apply(vec![Change::Deleted(pod("a", "", "8"))]);
         let events: Vec<String> = subscription.take_ready().iter().map(describe).collect();
@@ -321,27 +399,52 @@ mod tests {
     #[test]
     fn a_subscriber_hears_only_of_what_concerns_it_or_did() {
         let cache = cache();
-        cache.apply(vec![Change::Applied(pod("a", "n1", "1")), Change::Applied(pod("b", "n2", "2"))]);
+        cache.apply(vec![
+            Change::Applied(pod("a", "n1", "1")),
+            Change::Applied(pod("b", "n2", "2")),
+        ]);
         let on_first = Mailbox::filtered(Box::new(|pod| index::node_name(typed(pod)) == ["n1"]));
         let mut subscription = Subscription::new(cache.attach(on_first));
         let mut after = |change| {
             cache.apply(vec![change]);
-            subscription.take_ready().iter().map(describe).collect::<Vec<_>>()
+            subscription
+                .take_ready()
+                .iter()
+                .map(describe)
+                .collect::<Vec<_>>()
         };
-        assert_eq!(after(Change::Applied(pod("b", "n3", "3"))), ["applied ns/a ->1"]);
-        assert_eq!(after(Change::Applied(pod("b", "n1", "4"))), ["applied ns/b 3->4"]);
-        assert_eq!(after(Change::Applied(pod("a", "n2", "5"))), ["applied ns/a 1->5"]);
+        assert_eq!(
+            after(Change::Applied(pod("b", "n3", "3"))),
+            ["applied ns/a ->1"]
+        );
+        assert_eq!(
+            after(Change::Applied(pod("b", "n1", "4"))),
+            ["applied ns/b 3->4"]
+        );
+        assert_eq!(
+            after(Change::Applied(pod("a", "n2", "5"))),
+            ["applied ns/a 1->5"]
+        );
         assert!(after(Change::Deleted(pod("a", "n2", "6"))).is_empty());
-        assert_eq!(after(Change::Deleted(pod("b", "n1", "7"))), ["deleted ns/b"]);
+        assert_eq!(
+            after(Change::Deleted(pod("b", "n1", "7"))),
+            ["deleted ns/b"]
+        );
     }
 
     #[test]
     fn a_replaced_state_reaches_subscribers_as_the_difference() {
         let cache = cache();
-        cache.apply(vec![Change::Applied(pod("a", "", "1")), Change::Applied(pod("b", "", "2"))]);
+        cache.apply(vec![
+            Change::Applied(pod("a", "", "1")),
+            Change::Applied(pod("b", "", "2")),
+        ]);
         let mut subscription = Subscription::new(cache.subscribe());
         subscription.take_ready();
-        let objects = [pod("b", "", "2"), pod("c", "", "9")].into_iter().map(|pod| (pod.key(), pod)).collect();
+        let objects = [pod("b", "", "2"), pod("c", "", "9")]
+            .into_iter()
+            .map(|pod| (pod.key(), pod))
+            .collect();
         cache.replace(objects);
         let events: Vec<String> = subscription.take_ready().iter().map(describe).collect();
         assert_eq!(events, ["deleted ns/a", "applied ns/c ->9"]);

@@ -1,7 +1,8 @@
 //! How far a cache has come, and waiting until it shows what a client has written.
 //!
-//! Whoever acts on a cache that lacks their own last write does the same again: it creates a second pod, or deletes another
-//! one. [`OwnWrites`] notes what a client writes to the kinds that it reads, and waits until the caches have seen it.
+//! Whoever acts on a cache that lacks their own last write does the same again: it creates a second
+//! pod, or deletes another one. [`OwnWrites`] notes what a client writes to the kinds that it
+//! reads, and waits until the caches have seen it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +18,11 @@ use super::cache::Cache;
 use crate::client::{Call, WriteObserver};
 use crate::{Client, Error, ObjectKey};
 
-/// After this long without progress the cache may simply have no events to receive, so the server is asked for its revision.
+/// After this long without progress the cache may simply have no events to receive, so the server
+/// is asked for its revision.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How many deletions are tracked individually. Beyond that, the wait asks the server for its current revision instead.
+/// How many deletions are tracked individually. Beyond that, the wait asks the server for its
+/// current revision instead.
 const MAX_REMOVED: usize = 1_024;
 
 /// The revision that a reflector has reached, and a signal by which waiters ask it for a bookmark.
@@ -40,7 +43,8 @@ pub struct Freshness {
     pub(super) target: wire::Target,
 }
 
-/// The fields of a response (an object, a list or a Status) that tell which revision or deletion to wait for.
+/// The fields of a response (an object, a list or a Status) that tell which revision or deletion to
+/// wait for.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Response {
@@ -63,9 +67,18 @@ impl Freshness {
     /// Returns when the cache shows everything that was written, by anybody, before the call.
     #[keelson_process::boxed]
     pub async fn catch_up(&self) -> Result<(), Error> {
-        let options = wire::Options { limit: 1, ..wire::Options::default() };
+        let options = wire::Options {
+            limit: 1,
+            ..wire::Options::default()
+        };
         let target = self.target.clone();
-        let list = Call { verb: Verb::List, target, options, body: bytes::Bytes::new(), content_type: "" };
+        let list = Call {
+            verb: Verb::List,
+            target,
+            options,
+            body: bytes::Bytes::new(),
+            content_type: "",
+        };
         let list: Response = crate::watch::object(&self.client.call(list).await?)?;
         let revision = list.metadata.resource_version.parse().unwrap_or_default();
         if *self.progress.revision.borrow() < revision {
@@ -82,8 +95,8 @@ impl Freshness {
         }
     }
 
-    /// Waits until `condition` is true of the cache's revision. Returns false if the cache is idle for [`IDLE_TIMEOUT`]
-    /// first.
+    /// Waits until `condition` is true of the cache's revision. Returns false if the cache is idle
+    /// for [`IDLE_TIMEOUT`] first.
     async fn advances_until(&self, condition: impl Fn(u64) -> bool) -> bool {
         let mut reached = self.progress.revision.subscribe();
         loop {
@@ -105,7 +118,8 @@ impl Freshness {
         self.wait_for_revision(unseen.revision).await;
         for (key, uid) in &unseen.removed {
             let is_gone = |_| self.cache.get(key).is_none_or(|object| object.uid() != uid);
-            // This needs its own timeout: a busy cache is never idle, and the object may not have been removed after all.
+            // This needs its own timeout: a busy cache is never idle, and the object may not have
+            // been removed after all.
             if timeout(IDLE_TIMEOUT * 4, self.advances_until(is_gone)).await != Ok(true) {
                 return self.catch_up().await;
             }
@@ -134,17 +148,25 @@ struct Unseen {
 }
 
 impl Unseen {
-    /// Records a write's revision or deleted object from its response. If there is no usable response, the write is in doubt.
+    /// Records a write's revision or deleted object from its response. If there is no usable
+    /// response, the write is in doubt.
     fn note(&mut self, verb: Verb, target: &wire::Target, response: Option<&CallResponse>) {
         self.count += 1;
-        let response = response.filter(|response| response.code < 400 && verb != Verb::DeleteCollection);
-        let Some(Ok(Response { kind, metadata, details })) = response.map(|one| serde_json::from_slice(&one.body))
+        let response =
+            response.filter(|response| response.code < 400 && verb != Verb::DeleteCollection);
+        let Some(Ok(Response {
+            kind,
+            metadata,
+            details,
+        })) = response.map(|one| serde_json::from_slice(&one.body))
         else {
             self.is_in_doubt = true;
             return;
         };
         let removed = match metadata.resource_version.parse::<u64>() {
-            Err(_) if kind == "Status" && verb == Verb::Delete && !details.uid.is_empty() => Some(details.uid),
+            Err(_) if kind == "Status" && verb == Verb::Delete && !details.uid.is_empty() => {
+                Some(details.uid)
+            }
             Err(_) => {
                 self.is_in_doubt = true;
                 None
@@ -152,14 +174,20 @@ impl Unseen {
             Ok(revision) => {
                 self.revision = self.revision.max(revision);
                 // A namespace has its finalizers in its spec.
-                let is_still_present = metadata.finalizers.is_some_and(|finalizers| !finalizers.is_empty())
-                    || metadata.deletion_grace_period_seconds.is_some_and(|seconds| seconds > 0)
+                let is_still_present = metadata
+                    .finalizers
+                    .is_some_and(|finalizers| !finalizers.is_empty())
+                    || metadata
+                        .deletion_grace_period_seconds
+                        .is_some_and(|seconds| seconds > 0)
                     || kind == "Namespace";
-                ((verb == Verb::Delete || metadata.deletion_timestamp.is_some()) && !is_still_present)
+                ((verb == Verb::Delete || metadata.deletion_timestamp.is_some())
+                    && !is_still_present)
                     .then_some(metadata.uid)
             }
         };
-        self.removed.extend(removed.map(|uid| (ObjectKey::new(&target.namespace, &target.name), uid)));
+        self.removed
+            .extend(removed.map(|uid| (ObjectKey::new(&target.namespace, &target.name), uid)));
         if self.removed.len() > MAX_REMOVED {
             (self.removed, self.is_in_doubt) = (Vec::new(), true);
         }
@@ -167,14 +195,19 @@ impl Unseen {
 
     /// Forgets the writes in `seen`, an earlier copy of `self` that the cache now reflects.
     fn forget(&mut self, seen: &Unseen) {
-        let known = self.removed.iter().zip(&seen.removed).take_while(|(one, other)| one == other).count();
+        let known = self
+            .removed
+            .iter()
+            .zip(&seen.removed)
+            .take_while(|(one, other)| one == other)
+            .count();
         self.removed.drain(..known);
         self.is_in_doubt &= self.count != seen.count;
     }
 }
 
-/// Tracks a client's writes ([`Client::noting_writes`]), so that a controller can wait until its caches reflect them.
-/// Cheap to clone.
+/// Tracks a client's writes ([`Client::noting_writes`]), so that a controller can wait until its
+/// caches reflect them. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct OwnWrites(Arc<Mutex<Vec<(Freshness, Unseen)>>>);
 
@@ -182,16 +215,22 @@ impl OwnWrites {
     /// Starts tracking writes to the resource that `cache` watches.
     pub fn follow(&self, cache: Freshness) {
         let mut followed = self.0.lock();
-        if followed.iter().all(|(known, _)| !Arc::ptr_eq(&known.progress, &cache.progress)) {
+        if followed
+            .iter()
+            .all(|(known, _)| !Arc::ptr_eq(&known.progress, &cache.progress))
+        {
             followed.push((cache, Unseen::default()));
         }
     }
 
-    /// Returns when the caches show every write that had ended before the call, and every one whose response was lost.
+    /// Returns when the caches show every write that had ended before the call, and every one whose
+    /// response was lost.
     #[keelson_process::boxed]
     pub async fn visible(&self) -> Result<(), Error> {
         let is_behind = |cache: &Freshness, unseen: &Unseen| {
-            unseen.is_in_doubt || !unseen.removed.is_empty() || *cache.progress.revision.borrow() < unseen.revision
+            unseen.is_in_doubt
+                || !unseen.removed.is_empty()
+                || *cache.progress.revision.borrow() < unseen.revision
         };
         let behind: Vec<_> = (self.0.lock().iter().enumerate())
             .filter(|(_, (cache, unseen))| is_behind(cache, unseen))
@@ -206,7 +245,8 @@ impl OwnWrites {
 }
 
 impl Client {
-    /// Returns a client that records its writes in `writes`, so that the caller can wait until the caches reflect them.
+    /// Returns a client that records its writes in `writes`, so that the caller can wait until the
+    /// caches reflect them.
     #[must_use]
     pub fn noting_writes(&self, writes: &OwnWrites) -> Client {
         let mut client = self.clone();
@@ -216,13 +256,19 @@ impl Client {
 }
 
 impl WriteObserver for OwnWrites {
-    /// Records a write for every cache that covers its target, unless the server rejected it with a 4xx status.
+    /// Records a write for every cache that covers its target, unless the server rejected it with a
+    /// 4xx status.
     fn note(&self, verb: Verb, target: &wire::Target, response: Option<&CallResponse>) {
         let was_rejected = response.is_some_and(|response| (400..500).contains(&response.code));
         if was_rejected {
             return;
         }
-        for (_, unseen) in self.0.lock().iter_mut().filter(|(cache, _)| cache.covers(target)) {
+        for (_, unseen) in self
+            .0
+            .lock()
+            .iter_mut()
+            .filter(|(cache, _)| cache.covers(target))
+        {
             unseen.note(verb, target, response);
         }
     }
@@ -239,18 +285,32 @@ mod tests {
     use crate::ClientOptions;
 
     fn target(resource: &str, name: &str) -> wire::Target {
-        wire::Target { resource: resource.into(), name: name.into(), ..wire::Target::default() }
+        wire::Target {
+            resource: resource.into(),
+            name: name.into(),
+            ..wire::Target::default()
+        }
     }
 
     fn response(code: i32, body: Value) -> CallResponse {
-        CallResponse { code, body: body.to_string().into(), warnings: Vec::new() }
+        CallResponse {
+            code,
+            body: body.to_string().into(),
+            warnings: Vec::new(),
+        }
     }
 
     #[tokio::test]
     async fn a_writer_waits_until_its_cache_shows_what_it_wrote() {
         // Nobody listens there.
-        let options = ClientOptions { endpoints: vec!["http://127.0.0.1:1".into()], ..ClientOptions::default() };
-        let (cache, client) = (Arc::new(Cache::new(Vec::new())), Client::new(options).expect("a client"));
+        let options = ClientOptions {
+            endpoints: vec!["http://127.0.0.1:1".into()],
+            ..ClientOptions::default()
+        };
+        let (cache, client) = (
+            Arc::new(Cache::new(Vec::new())),
+            Client::new(options).expect("a client"),
+        );
         let (progress, writes) = (Arc::<Progress>::default(), OwnWrites::default());
         writes.follow(Freshness {
             cache: cache.clone(),
@@ -258,17 +318,36 @@ mod tests {
             client,
             target: target("configmaps", ""),
         });
-        let is_visible = async || matches!(timeout(Duration::ZERO, writes.visible()).await, Ok(Ok(())));
+        let is_visible =
+            async || matches!(timeout(Duration::ZERO, writes.visible()).await, Ok(Ok(())));
         let created = json!({"metadata": {"name": "a", "uid": "1", "resourceVersion": "7"}});
 
-        writes.note(Verb::Create, &target("secrets", ""), Some(&response(201, created.clone())));
-        writes.note(Verb::Create, &target("configmaps", ""), Some(&response(409, json!({}))));
-        assert!(is_visible().await, "another kind, and a write that was rejected");
+        writes.note(
+            Verb::Create,
+            &target("secrets", ""),
+            Some(&response(201, created.clone())),
+        );
+        writes.note(
+            Verb::Create,
+            &target("configmaps", ""),
+            Some(&response(409, json!({}))),
+        );
+        assert!(
+            is_visible().await,
+            "another kind, and a write that was rejected"
+        );
 
-        writes.note(Verb::Create, &target("configmaps", ""), Some(&response(201, created.clone())));
+        writes.note(
+            Verb::Create,
+            &target("configmaps", ""),
+            Some(&response(201, created.clone())),
+        );
         progress.revision.send_replace(6);
         assert!(!is_visible().await);
-        let object = hold(serde_json::from_value::<ConfigMap>(created).expect("a ConfigMap"), 0);
+        let object = hold(
+            serde_json::from_value::<ConfigMap>(created).expect("a ConfigMap"),
+            0,
+        );
         cache.apply(vec![Change::Applied(object.clone())]);
         progress.revision.send_replace(7);
         assert!(is_visible().await);
@@ -280,6 +359,9 @@ mod tests {
         assert!(is_visible().await);
 
         writes.note(Verb::Create, &target("configmaps", ""), None);
-        assert!(writes.visible().await.is_err(), "after a lost response, only the server can tell");
+        assert!(
+            writes.visible().await.is_err(),
+            "after a lost response, only the server can tell"
+        );
     }
 }

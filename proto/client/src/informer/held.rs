@@ -1,4 +1,5 @@
-//! Objects whose type only their readers know: what keeps, indexes and delivers them is compiled once, and not for each kind.
+//! Objects whose type only their readers know: what keeps, indexes and delivers them is compiled
+//! once, and not for each kind.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,11 +14,13 @@ pub(super) trait AnyObject: Any + Send + Sync {
 
     fn resource_version(&self) -> &str;
 
-    /// Returns the length of the JSON from which the object was decoded, which stands for its size in memory.
+    /// Returns the length of the JSON from which the object was decoded, which stands for its size
+    /// in memory.
     fn json_bytes(&self) -> usize;
 }
 
-/// A decoded object. It has an `Arc` of its own, so that one downcast gives readers an `Arc` that they can clone.
+/// A decoded object. It has an `Arc` of its own, so that one downcast gives readers an `Arc` that
+/// they can clone.
 struct Decoded<K> {
     object: Arc<K>,
     json_bytes: usize,
@@ -46,11 +49,17 @@ pub(super) type Held = Arc<dyn AnyObject>;
 
 /// Erases an object's type, so that the cache can hold it.
 pub(super) fn hold<K: Cached>(object: K, json_bytes: usize) -> Held {
-    Arc::new(Decoded { object: Arc::new(object), json_bytes })
+    Arc::new(Decoded {
+        object: Arc::new(object),
+        json_bytes,
+    })
 }
 
 /// Downcasts a cached object to its type. Panics if it is not a `K`.
 pub(super) fn typed<K: 'static>(held: &Held) -> &Arc<K> {
     let object: &dyn Any = &**held;
-    &object.downcast_ref::<Decoded<K>>().expect("a cache holds objects of one type").object
+    &object
+        .downcast_ref::<Decoded<K>>()
+        .expect("a cache holds objects of one type")
+        .object
 }

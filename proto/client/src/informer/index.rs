@@ -25,7 +25,10 @@ pub(super) struct AnyIndex {
 
 impl<K: 'static> From<Index<K>> for AnyIndex {
     fn from(Index { name, function }: Index<K>) -> AnyIndex {
-        AnyIndex { name, function: Box::new(move |object| function(typed(object))) }
+        AnyIndex {
+            name,
+            function: Box::new(move |object| function(typed(object))),
+        }
     }
 }
 
@@ -37,10 +40,17 @@ pub const NODE: &str = "node";
 /// Indexes an object by the UID of its controlling owner.
 pub fn controller_uid<K: Object>(object: &K) -> Vec<String> {
     let owners = object.metadata().owner_references.iter().flatten();
-    owners.filter(|owner| owner.controller == Some(true)).map(|owner| owner.uid.clone()).collect()
+    owners
+        .filter(|owner| owner.controller == Some(true))
+        .map(|owner| owner.uid.clone())
+        .collect()
 }
 
 /// Indexes a pod by the node that it is bound to, if any.
 pub fn node_name(pod: &Pod) -> Vec<String> {
-    pod.spec.iter().filter_map(|spec| spec.node_name.clone()).filter(|node| !node.is_empty()).collect()
+    pod.spec
+        .iter()
+        .filter_map(|spec| spec.node_name.clone())
+        .filter(|node| !node.is_empty())
+        .collect()
 }

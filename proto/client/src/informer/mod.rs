@@ -1,9 +1,10 @@
 //! A cache of one resource that one watch keeps current.
 //!
-//! The present state arrives as a watch-list (KEP-3157) and is swapped in at once when it is complete; after that the
-//! cache follows the stream, resumes after a break where it was, and starts over only when the server has forgotten
-//! that place. Readers get [`Snapshot`]s, which share their objects and never wait for the writer; subscribers get
-//! every change of state, joined per object if they are slow, and never silently less.
+//! The present state arrives as a watch-list (KEP-3157) and is swapped in at once when it is
+//! complete; after that the cache follows the stream, resumes after a break where it was, and
+//! starts over only when the server has forgotten that place. Readers get [`Snapshot`]s, which
+//! share their objects and never wait for the writer; subscribers get every change of state, joined
+//! per object if they are slow, and never silently less.
 
 mod cache;
 mod freshness;
@@ -101,8 +102,8 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// A local cache of one resource, which a watch keeps current. Cheap to clone; the watch ends with the last clone or at
-/// shutdown.
+/// A local cache of one resource, which a watch keeps current. Cheap to clone; the watch ends with
+/// the last clone or at shutdown.
 pub struct Informer<K> {
     cache: Arc<cache::Cache>,
     freshness: Arc<Freshness>,
@@ -134,10 +135,13 @@ impl<K: Object> Informer<K> {
 }
 
 impl<K: Cached> Informer<K> {
-    /// Starts watching and caching the resource of `api`, in `api`'s namespace. `options.namespace` is ignored.
+    /// Starts watching and caching the resource of `api`, in `api`'s namespace. `options.namespace`
+    /// is ignored.
     pub fn start_on(api: Api<K>, options: InformerOptions<K>, shutdown: &Shutdown) -> Informer<K> {
         let shutdown = shutdown.child();
-        let cache = Arc::new(cache::Cache::new(options.indexes.into_iter().map(Into::into).collect()));
+        let cache = Arc::new(cache::Cache::new(
+            options.indexes.into_iter().map(Into::into).collect(),
+        ));
         let (sender, synced) = watch::channel(false);
         let freshness = Arc::new(Freshness {
             cache: cache.clone(),
@@ -160,7 +164,14 @@ impl<K: Cached> Informer<K> {
             shutdown: shutdown.clone(),
         };
         reflector.start();
-        Informer { cache, freshness, synced, unreadable, _stop: Arc::new(StopOnDrop(shutdown)), kind: PhantomData }
+        Informer {
+            cache,
+            freshness,
+            synced,
+            unreadable,
+            _stop: Arc::new(StopOnDrop(shutdown)),
+            kind: PhantomData,
+        }
     }
 
     /// Waits until the initial list is cached. Returns false if the informer stopped before that.
@@ -168,13 +179,15 @@ impl<K: Cached> Informer<K> {
         until_synced(self.synced.clone()).await
     }
 
-    /// Resolves when the cache shows a state of this object, or that there is none. Unlike [`synced`](Self::synced) it also waits while
-    /// the object exists and has never been readable.
+    /// Resolves when the cache shows a state of this object, or that there is none. Unlike
+    /// [`synced`](Self::synced) it also waits while the object exists and has never been readable.
     pub async fn known(&self, key: &ObjectKey) {
         if self.synced().await {
             let mut keys = self.unreadable.keys.subscribe();
             // The wait cannot fail, because `self` owns the sender.
-            let _ = keys.wait_for(|keys| !keys.contains(key) || self.cache.get(key).is_some()).await;
+            let _ = keys
+                .wait_for(|keys| !keys.contains(key) || self.cache.get(key).is_some())
+                .await;
         }
     }
 
@@ -182,7 +195,8 @@ impl<K: Cached> Informer<K> {
         *self.synced.borrow()
     }
 
-    /// Returns a handle for waiting until the cache is up to date. The handle does not keep the watch running.
+    /// Returns a handle for waiting until the cache is up to date. The handle does not keep the
+    /// watch running.
     pub fn freshness(&self) -> Freshness {
         Freshness::clone(&self.freshness)
     }
@@ -197,10 +211,13 @@ impl<K: Cached> Informer<K> {
     }
 
     pub fn get_key(&self, key: &ObjectKey) -> Option<Arc<K>> {
-        self.cache.get(key).map(|object| typed::<K>(&object).clone())
+        self.cache
+            .get(key)
+            .map(|object| typed::<K>(&object).clone())
     }
 
-    /// Returns the objects that the index `name` lists under `value`, or none if there is no such index.
+    /// Returns the objects that the index `name` lists under `value`, or none if there is no such
+    /// index.
     pub fn by_index(&self, name: &str, value: &str) -> Vec<Arc<K>> {
         self.store().by_index(name, value).cloned().collect()
     }
@@ -210,12 +227,17 @@ impl<K: Cached> Informer<K> {
         Subscription::new(self.cache.subscribe())
     }
 
-    /// Subscribes only to the changes for which `concerns` is true of the old or the new object. Other changes cause no
-    /// wake-up.
+    /// Subscribes only to the changes for which `concerns` is true of the old or the new object.
+    /// Other changes cause no wake-up.
     ///
-    /// `concerns` runs under this cache's lock, so it must not read a cache whose own filters read this one.
-    pub fn subscribe_to(&self, concerns: impl Fn(&K) -> bool + Send + Sync + 'static) -> Subscription<K> {
-        let mailbox = subscription::Mailbox::filtered(Box::new(move |object| concerns(typed(object))));
+    /// `concerns` runs under this cache's lock, so it must not read a cache whose own filters read
+    /// this one.
+    pub fn subscribe_to(
+        &self,
+        concerns: impl Fn(&K) -> bool + Send + Sync + 'static,
+    ) -> Subscription<K> {
+        let mailbox =
+            subscription::Mailbox::filtered(Box::new(move |object| concerns(typed(object))));
         Subscription::new(self.cache.attach(mailbox))
     }
 

@@ -24,15 +24,18 @@ use crate::{Cached, Client, Error, ObjectKey, WatchEvent, WatchOptions};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 /// A stream that delivers nothing for this long, not even a bookmark, is considered dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
-/// The timeout of a watch that is opened to get a bookmark. Such a short watch gets one as soon as it has caught up.
+/// The timeout of a watch that is opened to get a bookmark. Such a short watch gets one as soon as
+/// it has caught up.
 const BOOKMARK_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// A stream's receive buffer keeps the size of its largest message. After a larger one than this, the watch is opened again at its next
-/// bookmark, which frees the buffer. A process may have hundreds of watches.
+/// A stream's receive buffer keeps the size of its largest message. After a larger one than this,
+/// the watch is opened again at its next bookmark, which frees the buffer. A process may have
+/// hundreds of watches.
 const MAX_KEPT_BUFFER_BYTES: usize = 64 << 10;
 
 /// Where the next watch starts.
 enum Position {
-    /// The watch must begin with the full state: the cache is new, or its resourceVersion has expired.
+    /// The watch must begin with the full state: the cache is new, or its resourceVersion has
+    /// expired.
     Start,
     /// Everything up to this version is in the cache.
     After(String),
@@ -106,7 +109,8 @@ pub(super) struct Reflector {
 }
 
 impl Reflector {
-    /// Spawns the reflector, which runs until shutdown. After a panic, for instance in an index function, it lists again.
+    /// Spawns the reflector, which runs until shutdown. After a panic, for instance in an index
+    /// function, it lists again.
     pub(super) fn start(self) {
         keelson_process::spawn(async move {
             supervised!(format!("informer/{}", self.resource()), self.run()).await;
@@ -118,11 +122,28 @@ impl Reflector {
         &self.target.resource
     }
 
-    /// Follows the server until shutdown, and keeps a copy in the offline cache if the client has one.
+    /// Follows the server until shutdown, and keeps a copy in the offline cache if the client has
+    /// one.
     async fn run(&self) {
-        let wire::Target { group, version, resource, namespace, .. } = &self.target;
-        let identity = [group, version, namespace, &self.label_selector, &self.field_selector, self.view];
-        let saved = self.client.offline_folder(resource, &identity).map(|folder| Box::new(Saved::new(folder)));
+        let wire::Target {
+            group,
+            version,
+            resource,
+            namespace,
+            ..
+        } = &self.target;
+        let identity = [
+            group,
+            version,
+            namespace,
+            &self.label_selector,
+            &self.field_selector,
+            self.view,
+        ];
+        let saved = self
+            .client
+            .offline_folder(resource, &identity)
+            .map(|folder| Box::new(Saved::new(folder)));
         let copying = async {
             let saved = saved.as_deref()?;
             Some(Box::pin(async { tokio::join!(saved.write(), self.restore(saved)) }).await)
@@ -134,7 +155,8 @@ impl Reflector {
         }
     }
 
-    /// Fills the cache from the saved copy, if the process is offline before the first list has arrived.
+    /// Fills the cache from the saved copy, if the process is offline before the first list has
+    /// arrived.
     async fn restore(&self, saved: &Saved) {
         let mut synced = self.synced.subscribe();
         let loaded = tokio::select! {
@@ -157,21 +179,28 @@ impl Reflector {
     }
 
     fn finish_list(&self, initial: &mut Option<Initial>) {
-        if let Some(Initial { objects, unreadable }) = initial.take() {
+        if let Some(Initial {
+            objects,
+            unreadable,
+        }) = initial.take()
+        {
             self.cache.replace(objects);
             self.unreadable.keys.send_replace(unreadable);
             self.synced.send_replace(true);
         }
     }
 
-    /// Opens one watch after another until shutdown, with back-off after failures and a new list after expiry.
+    /// Opens one watch after another until shutdown, with back-off after failures and a new list
+    /// after expiry.
     async fn follow(&self, saved: Option<&Saved>) {
         let mut position = Position::Start;
         let mut backoff = BACKOFF;
         let mut timeout = None;
         loop {
             let mut progressed = false;
-            let ending = self.watch_once(&mut position, timeout.take(), saved, &mut progressed).await;
+            let ending = self
+                .watch_once(&mut position, timeout.take(), saved, &mut progressed)
+                .await;
             if progressed {
                 backoff.reset();
             }
@@ -184,7 +213,10 @@ impl Reflector {
                 Ending::Closed if progressed => continue,
                 Ending::Closed | Ending::Silent => {}
                 Ending::Expired => {
-                    tracing::info!(resource = self.resource(), "watch expired, reading the present state again");
+                    tracing::info!(
+                        resource = self.resource(),
+                        "watch expired, reading the present state again"
+                    );
                     position = Position::Start;
                 }
                 Ending::Failed(error) => {
@@ -199,7 +231,8 @@ impl Reflector {
         }
     }
 
-    /// Runs one watch from `position`, which it advances, and returns why it ended. Sets `progressed` if any event arrived.
+    /// Runs one watch from `position`, which it advances, and returns why it ended. Sets
+    /// `progressed` if any event arrived.
     async fn watch_once(
         &self,
         position: &mut Position,
@@ -231,11 +264,16 @@ impl Reflector {
         if let Some(saved) = saved.filter(|_| send_initial_events) {
             saved.begin_list();
         }
-        // These futures are reused across batches, because registering them again costs more than decoding a small object.
-        let (mut silence, mut stopped) = (pin!(tokio::time::sleep(SILENCE_TIMEOUT)), pin!(self.shutdown.begun()));
+        // These futures are reused across batches, because registering them again costs more than
+        // decoding a small object.
+        let (mut silence, mut stopped) = (
+            pin!(tokio::time::sleep(SILENCE_TIMEOUT)),
+            pin!(self.shutdown.begun()),
+        );
         let mut has_large_buffer = false;
         loop {
-            // A watch that was opened to get a bookmark is not reopened before it has delivered something.
+            // A watch that was opened to get a bookmark is not reopened before it has delivered
+            // something.
             let may_reopen = initial.is_none() && (timeout.is_none() || *progressed);
             let batch = tokio::select! {
                 batch = stream.batch() => batch,
@@ -248,19 +286,27 @@ impl Reflector {
                 Err(error) => return Ending::Failed(error),
                 Ok(Some(batch)) => batch,
             };
-            silence.as_mut().reset(tokio::time::Instant::now() + SILENCE_TIMEOUT);
+            silence
+                .as_mut()
+                .reset(tokio::time::Instant::now() + SILENCE_TIMEOUT);
             *progressed = true;
             if let Some(saved) = saved {
                 saved.record(&batch);
-                // A node selects its own pods and volumes, and must not forget at a power cut what it has done about them. The
-                // changes of the whole cluster are too many to wait for.
+                // A node selects its own pods and volumes, and must not forget at a power cut what
+                // it has done about them. The changes of the whole cluster are too many to wait
+                // for.
                 if !(self.label_selector.is_empty() && self.field_selector.is_empty()) {
                     saved.written().await;
                 }
             }
-            has_large_buffer |= batch.iter().map(|event| event.object.len()).sum::<usize>() > MAX_KEPT_BUFFER_BYTES;
-            // The bookmark that ends the initial list is as old as the list, and the server may not resume from there.
-            let is_current = initial.is_none() && batch.last().is_some_and(|event| event.r#type() == Type::Bookmark);
+            has_large_buffer |=
+                batch.iter().map(|event| event.object.len()).sum::<usize>() > MAX_KEPT_BUFFER_BYTES;
+            // The bookmark that ends the initial list is as old as the list, and the server may not
+            // resume from there.
+            let is_current = initial.is_none()
+                && batch
+                    .last()
+                    .is_some_and(|event| event.r#type() == Type::Bookmark);
             if let Some(ending) = self.handle_batch(batch, position, &mut initial) {
                 return ending;
             }
@@ -270,8 +316,8 @@ impl Reflector {
         }
     }
 
-    /// Applies events to the cache, or collects them in `initial` during the initial list, and advances `position`.
-    /// Returns why the watch ends if the batch has an ERROR event.
+    /// Applies events to the cache, or collects them in `initial` during the initial list, and
+    /// advances `position`. Returns why the watch ends if the batch has an ERROR event.
     fn handle_batch(
         &self,
         batch: Vec<wire::WatchEvent>,
@@ -283,9 +329,14 @@ impl Reflector {
         for event in batch {
             let change = match decode(&event, &*self.read).transpose() {
                 None => continue,
-                Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => Change::Applied(object),
+                Some(Ok(WatchEvent::Added(object) | WatchEvent::Modified(object))) => {
+                    Change::Applied(object)
+                }
                 Some(Ok(WatchEvent::Deleted(object))) => Change::Deleted(object),
-                Some(Ok(WatchEvent::Bookmark { resource_version, initial_end })) => {
+                Some(Ok(WatchEvent::Bookmark {
+                    resource_version,
+                    initial_end,
+                })) => {
                     if initial_end {
                         self.finish_list(initial);
                     }
@@ -296,7 +347,11 @@ impl Reflector {
                 }
                 Some(Ok(WatchEvent::Error(status))) => {
                     let error = Error::Api(status);
-                    ending = Some(if error.is_expired() { Ending::Expired } else { Ending::Failed(error) });
+                    ending = Some(if error.is_expired() {
+                        Ending::Expired
+                    } else {
+                        Ending::Failed(error)
+                    });
                     break;
                 }
                 Some(Err(error)) => {
@@ -324,7 +379,9 @@ impl Reflector {
         }
         self.apply(changes);
         if let Position::After(version) = position {
-            self.progress.revision.send_replace(version.parse().unwrap_or_default());
+            self.progress
+                .revision
+                .send_replace(version.parse().unwrap_or_default());
         }
         ending
     }
@@ -336,15 +393,25 @@ impl Reflector {
         }
         let mut readable = Vec::new();
         if !self.unreadable.is_empty() {
-            readable.extend(changes.iter().map(|(Change::Applied(object) | Change::Deleted(object))| object.key()));
+            readable.extend(
+                changes
+                    .iter()
+                    .map(|(Change::Applied(object) | Change::Deleted(object))| object.key()),
+            );
         }
         self.cache.apply(changes);
         readable.iter().for_each(|key| self.unreadable.forget(key));
     }
 
-    /// Handles an event whose object cannot be decoded. A deletion removes the object. Any other event is reported, and
-    /// the object's last readable state stays in the cache.
-    fn handle_unreadable(&self, object: &Identity, change: Type, error: &Error, initial: Option<&mut Initial>) {
+    /// Handles an event whose object cannot be decoded. A deletion removes the object. Any other
+    /// event is reported, and the object's last readable state stays in the cache.
+    fn handle_unreadable(
+        &self,
+        object: &Identity,
+        change: Type,
+        error: &Error,
+        initial: Option<&mut Initial>,
+    ) {
         let (key, last) = (&object.key, self.cache.get(&object.key));
         if change == Type::Deleted {
             match initial {
@@ -352,12 +419,15 @@ impl Reflector {
                     initial.objects.remove(key);
                     initial.unreadable.remove(key);
                 }
-                None => self.cache.apply(last.map(Change::Deleted).into_iter().collect()),
+                None => self
+                    .cache
+                    .apply(last.map(Change::Deleted).into_iter().collect()),
             }
             return self.unreadable.forget(key);
         }
         tracing::error!(resource = self.resource(), %key, %error, "an object cannot be read; its last state stays in use");
-        self.unreadable.note(object, error, &self.client, &self.shutdown);
+        self.unreadable
+            .note(object, error, &self.client, &self.shutdown);
         if let Some(initial) = initial {
             initial.unreadable.insert(key.clone());
             let last = last.filter(|last| object.reference.uid.as_deref() == Some(last.uid()));

@@ -1,7 +1,8 @@
 //! Changes on their way to one subscriber.
 //!
-//! A slow subscriber costs one entry for each object that changed since it last read: changes of one object join.
-//! The entries are limited in number and in bytes; past a limit they are dropped and the subscriber is told to read the store.
+//! A slow subscriber costs one entry for each object that changed since it last read: changes of
+//! one object join. The entries are limited in number and in bytes; past a limit they are dropped
+//! and the subscriber is told to read the store.
 
 use std::collections::{HashMap, VecDeque};
 use std::marker::PhantomData;
@@ -14,9 +15,11 @@ use super::held::{Held, typed};
 use crate::ObjectKey;
 use crate::workqueue::ROOM_AT_REST;
 
-/// How many objects may have undelivered changes. Beyond that, the subscriber gets [`Event::Resync`] instead.
+/// How many objects may have undelivered changes. Beyond that, the subscriber gets
+/// [`Event::Resync`] instead.
 const MAX_PENDING: usize = 100_000;
-/// The same limit for the size of the outdated states that only a subscriber's queue keeps in memory, by the length of their JSON.
+/// The same limit for the size of the outdated states that only a subscriber's queue keeps in
+/// memory, by the length of their JSON.
 const MAX_PENDING_BYTES: usize = 64 << 20;
 
 /// A change in an informer's cache, as a subscriber receives it.
@@ -34,7 +37,10 @@ impl<K: 'static> Event<K> {
     fn of(event: AnyEvent) -> Event<K> {
         let object = |held: Held| typed::<K>(&held).clone();
         match event {
-            AnyEvent::Applied { old, new } => Event::Applied { old: old.map(object), new: object(new) },
+            AnyEvent::Applied { old, new } => Event::Applied {
+                old: old.map(object),
+                new: object(new),
+            },
             AnyEvent::Deleted(last) => Event::Deleted(object(last)),
             AnyEvent::Resync => Event::Resync,
         }
@@ -48,7 +54,8 @@ enum AnyEvent {
     Resync,
 }
 
-/// The undelivered changes of one object, merged: the state that the subscriber saw last, and the current state.
+/// The undelivered changes of one object, merged: the state that the subscriber saw last, and the
+/// current state.
 struct Pending {
     before: Option<Held>,
     now: Option<Held>,
@@ -60,11 +67,16 @@ impl Pending {
     /// Returns the size of the states that the cache no longer has.
     fn outdated_bytes(&self) -> usize {
         let deleted = self.now.is_none().then_some(&self.last);
-        self.before.iter().chain(deleted).map(|object| object.json_bytes()).sum()
+        self.before
+            .iter()
+            .chain(deleted)
+            .map(|object| object.json_bytes())
+            .sum()
     }
 }
 
-/// A subscriber's undelivered changes: one entry for each object, in the order of their first change.
+/// A subscriber's undelivered changes: one entry for each object, in the order of their first
+/// change.
 #[derive(Default)]
 struct Queue {
     order: VecDeque<ObjectKey>,
@@ -101,16 +113,25 @@ impl Mailbox {
     }
 
     pub(super) fn new() -> Mailbox {
-        Mailbox { filter: None, queue: Mutex::default(), notify: Notify::new() }
+        Mailbox {
+            filter: None,
+            queue: Mutex::default(),
+            notify: Notify::new(),
+        }
     }
 
     pub(super) fn filtered(filter: Filter) -> Mailbox {
-        Mailbox { filter: Some(filter), ..Mailbox::new() }
+        Mailbox {
+            filter: Some(filter),
+            ..Mailbox::new()
+        }
     }
 
     /// Returns true if the old or the new state passes the subscriber's filter.
     fn is_concerned(&self, old: Option<&Held>, new: &Held) -> bool {
-        self.filter.as_ref().is_none_or(|concerns| concerns(new) || old.is_some_and(concerns))
+        self.filter
+            .as_ref()
+            .is_none_or(|concerns| concerns(new) || old.is_some_and(concerns))
     }
 
     /// Queues the creation or modification of an object, if it passes the filter.
@@ -129,10 +150,15 @@ impl Mailbox {
 }
 
 impl Queue {
-    /// Queues a change, or merges it with the object's pending one. A full queue is cleared and marked for a resync.
+    /// Queues a change, or merges it with the object's pending one. A full queue is cleared and
+    /// marked for a resync.
     fn put(&mut self, key: &ObjectKey, old: Option<&Held>, now: Option<&Held>, last: &Held) {
         if self.pending.len() >= MAX_PENDING || self.outdated_bytes > MAX_PENDING_BYTES {
-            *self = Queue { resync: true, closed: self.closed, ..Queue::default() };
+            *self = Queue {
+                resync: true,
+                closed: self.closed,
+                ..Queue::default()
+            };
         }
         if let Some(pending) = self.pending.get_mut(key) {
             self.outdated_bytes -= pending.outdated_bytes();
@@ -142,7 +168,11 @@ impl Queue {
             return;
         }
         self.order.push_back(key.clone());
-        let pending = Pending { before: old.cloned(), now: now.cloned(), last: last.clone() };
+        let pending = Pending {
+            before: old.cloned(),
+            now: now.cloned(),
+            last: last.clone(),
+        };
         self.outdated_bytes += pending.outdated_bytes();
         self.pending.insert(key.clone(), pending);
     }
@@ -153,21 +183,36 @@ impl Queue {
             events.push_back(AnyEvent::Resync);
         }
         for key in self.order.drain(..) {
-            let Some(Pending { before, now, last }) = self.pending.remove(&key) else { continue };
+            let Some(Pending { before, now, last }) = self.pending.remove(&key) else {
+                continue;
+            };
             match (before, now) {
                 (Some(before), Some(now)) if before.uid() == now.uid() => {
-                    events.push_back(AnyEvent::Applied { old: Some(before), new: now });
+                    events.push_back(AnyEvent::Applied {
+                        old: Some(before),
+                        new: now,
+                    });
                 }
                 // Another object of the same name took its place.
                 (Some(before), Some(now)) => {
                     events.push_back(AnyEvent::Deleted(before));
-                    events.push_back(AnyEvent::Applied { old: None, new: now });
+                    events.push_back(AnyEvent::Applied {
+                        old: None,
+                        new: now,
+                    });
                 }
-                (None, Some(now)) => events.push_back(AnyEvent::Applied { old: None, new: now }),
+                (None, Some(now)) => events.push_back(AnyEvent::Applied {
+                    old: None,
+                    new: now,
+                }),
                 (Some(_), None) => events.push_back(AnyEvent::Deleted(last)),
-                // The object was created and deleted between two reads. A subscriber may be waiting for its creation.
+                // The object was created and deleted between two reads. A subscriber may be waiting
+                // for its creation.
                 (None, None) => {
-                    events.push_back(AnyEvent::Applied { old: None, new: last.clone() });
+                    events.push_back(AnyEvent::Applied {
+                        old: None,
+                        new: last.clone(),
+                    });
                     events.push_back(AnyEvent::Deleted(last));
                 }
             }
@@ -187,17 +232,28 @@ pub struct Subscription<K> {
 
 impl<K: 'static> Subscription<K> {
     pub(super) fn new(mailbox: Arc<Mailbox>) -> Subscription<K> {
-        Subscription { mailbox, ready: VecDeque::new(), kind: PhantomData }
+        Subscription {
+            mailbox,
+            ready: VecDeque::new(),
+            kind: PhantomData,
+        }
     }
 
     /// Waits for the next change. Returns `None` when the informer has stopped. It is cancel-safe.
     pub async fn next(&mut self) -> Option<Event<K>> {
-        fill(&self.mailbox, &mut self.ready).await.then(|| self.ready.pop_front()).flatten().map(Event::of)
+        fill(&self.mailbox, &mut self.ready)
+            .await
+            .then(|| self.ready.pop_front())
+            .flatten()
+            .map(Event::of)
     }
 
-    /// Waits for a change, and returns all that are queued. Returns `None` when the informer has stopped.
+    /// Waits for a change, and returns all that are queued. Returns `None` when the informer has
+    /// stopped.
     pub async fn batch(&mut self) -> Option<Vec<Event<K>>> {
-        fill(&self.mailbox, &mut self.ready).await.then(|| self.ready.drain(..).map(Event::of).collect())
+        fill(&self.mailbox, &mut self.ready)
+            .await
+            .then(|| self.ready.drain(..).map(Event::of).collect())
     }
 
     /// Returns the queued changes without waiting.
@@ -207,7 +263,8 @@ impl<K: 'static> Subscription<K> {
     }
 }
 
-/// Waits until `ready` has an event, refilling it from the mailbox. Returns false if the mailbox is closed and empty.
+/// Waits until `ready` has an event, refilling it from the mailbox. Returns false if the mailbox is
+/// closed and empty.
 async fn fill(mailbox: &Mailbox, ready: &mut VecDeque<AnyEvent>) -> bool {
     loop {
         if !ready.is_empty() {
@@ -251,8 +308,10 @@ mod tests {
         mailbox.applied(&second.key(), None, &second);
         let mut subscription = Subscription::<ConfigMap>::new(mailbox);
         let events = subscription.take_ready();
-        assert!(matches!(&events[..], [Event::Deleted(gone), Event::Applied { old: None, new }]
-            if gone.uid() == "1" && new.uid() == "2"));
+        assert!(
+            matches!(&events[..], [Event::Deleted(gone), Event::Applied { old: None, new }]
+            if gone.uid() == "1" && new.uid() == "2")
+        );
     }
 
     #[test]
@@ -264,7 +323,10 @@ mod tests {
         }
         let mut subscription = Subscription::<ConfigMap>::new(mailbox);
         let events = subscription.take_ready();
-        assert!(matches!(&events[..], [Event::Resync, Event::Applied { .. }]));
+        assert!(matches!(
+            &events[..],
+            [Event::Resync, Event::Applied { .. }]
+        ));
     }
 
     #[test]
@@ -277,9 +339,15 @@ mod tests {
             mailbox.deleted(&large.key(), &large, &large);
             deleted.push(Arc::downgrade(&large));
         }
-        let kept_bytes: usize = deleted.iter().filter_map(|object| Some(object.upgrade()?.json_bytes())).sum();
+        let kept_bytes: usize = deleted
+            .iter()
+            .filter_map(|object| Some(object.upgrade()?.json_bytes()))
+            .sum();
         assert!(kept_bytes <= MAX_PENDING_BYTES + (1 << 20), "{kept_bytes}");
-        assert!(matches!(Subscription::<ConfigMap>::new(mailbox).take_ready()[0], Event::Resync));
+        assert!(matches!(
+            Subscription::<ConfigMap>::new(mailbox).take_ready()[0],
+            Event::Resync
+        ));
     }
 
     #[tokio::test]
@@ -293,8 +361,15 @@ mod tests {
         let mut subscription = Subscription::<ConfigMap>::new(mailbox.clone());
         while subscription.next().await.is_some() {}
         let queue = mailbox.queue.lock();
-        let rooms = [queue.order.capacity(), queue.pending.capacity(), subscription.ready.capacity()];
-        assert!(rooms.iter().all(|room| *room < 2 * ROOM_AT_REST), "{rooms:?}");
+        let rooms = [
+            queue.order.capacity(),
+            queue.pending.capacity(),
+            subscription.ready.capacity(),
+        ];
+        assert!(
+            rooms.iter().all(|room| *room < 2 * ROOM_AT_REST),
+            "{rooms:?}"
+        );
     }
 
     #[tokio::test]

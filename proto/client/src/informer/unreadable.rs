@@ -1,7 +1,8 @@
 //! Objects that the server sends and this component cannot decode.
 //!
-//! Such an object is not taken for absent: the cache keeps its last readable state, the log and a Warning event on the object say
-//! what is wrong, and whoever needs the object can wait for it with [`Informer::known`](super::Informer::known).
+//! Such an object is not taken for absent: the cache keeps its last readable state, the log and a
+//! Warning event on the object say what is wrong, and whoever needs the object can wait for it with
+//! [`Informer::known`](super::Informer::known).
 
 use std::collections::HashSet;
 use std::sync::OnceLock;
@@ -29,10 +30,16 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Reads an object's identity from its JSON. Returns `None` if the JSON is malformed or has no name.
+    /// Reads an object's identity from its JSON. Returns `None` if the JSON is malformed or has no
+    /// name.
     pub fn of(json: &[u8]) -> Option<Identity> {
         let object: Value = serde_json::from_slice(json).ok()?;
-        let text = |path| object.pointer(path).and_then(Value::as_str).map(str::to_owned);
+        let text = |path| {
+            object
+                .pointer(path)
+                .and_then(Value::as_str)
+                .map(str::to_owned)
+        };
         let reference = ObjectReference {
             api_version: text("/apiVersion"),
             kind: text("/kind"),
@@ -42,28 +49,40 @@ impl Identity {
             resource_version: text("/metadata/resourceVersion"),
             field_path: None,
         };
-        let key = ObjectKey::new(reference.namespace.as_deref().unwrap_or_default(), reference.name.as_deref()?);
+        let key = ObjectKey::new(
+            reference.namespace.as_deref().unwrap_or_default(),
+            reference.name.as_deref()?,
+        );
         Some(Identity { key, reference })
     }
 }
 
 impl Unreadable {
     pub fn new() -> Unreadable {
-        Unreadable { keys: watch::Sender::default(), recorder: OnceLock::new() }
+        Unreadable {
+            keys: watch::Sender::default(),
+            recorder: OnceLock::new(),
+        }
     }
 
     /// Marks an object as unreadable, and records a Warning event on it.
     pub fn note(&self, object: &Identity, error: &Error, client: &Client, shutdown: &Shutdown) {
-        self.keys.send_if_modified(|keys| keys.insert(object.key.clone()));
+        self.keys
+            .send_if_modified(|keys| keys.insert(object.key.clone()));
         // An event about an event could be unreadable in turn.
         if object.reference.kind.as_deref() == Some("Event") {
             return;
         }
         let component = client.component();
-        let recorder = self.recorder.get_or_init(|| EventRecorder::new(client, component, "", shutdown));
-        // The decoder's message may quote a Secret's data, and more people can read events than logs.
-        let location =
-            error.to_string().rsplit_once(" at line ").map(|(_, location)| format!(" (JSON line {location})"));
+        let recorder = self
+            .recorder
+            .get_or_init(|| EventRecorder::new(client, component, "", shutdown));
+        // The decoder's message may quote a Secret's data, and more people can read events than
+        // logs.
+        let location = error
+            .to_string()
+            .rsplit_once(" at line ")
+            .map(|(_, location)| format!(" (JSON line {location})"));
         let message = format!(
             "{component} cannot read this object{} and ignores its present state; correct or replace it",
             location.unwrap_or_default()

@@ -12,7 +12,8 @@ use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
-/// This file of a watch's folder has the number of its objects. Its name has the version of the format.
+/// This file of a watch's folder has the number of its objects. Its name has the version of the
+/// format.
 pub(crate) const MARKER: &str = "complete.v1";
 
 pub struct Folder {
@@ -25,11 +26,22 @@ pub struct Folder {
 
 impl Folder {
     pub(crate) fn new(path: PathBuf, node: Arc<str>, is_offline: watch::Receiver<bool>) -> Folder {
-        Folder { path, node, is_offline, expected: Mutex::default() }
+        Folder {
+            path,
+            node,
+            is_offline,
+            expected: Mutex::default(),
+        }
     }
 
     pub(crate) async fn until_offline(&self) {
-        if self.is_offline.clone().wait_for(|is_offline| *is_offline).await.is_err() {
+        if self
+            .is_offline
+            .clone()
+            .wait_for(|is_offline| *is_offline)
+            .await
+            .is_err()
+        {
             std::future::pending().await
         }
     }
@@ -38,7 +50,8 @@ impl Folder {
         Durable.create_directory(&self.path, 0o700)
     }
 
-    /// Saves and returns the response to `request`. While the process is offline, returns the last saved one instead, if there is one.
+    /// Saves and returns the response to `request`. While the process is offline, returns the last
+    /// saved one instead, if there is one.
     pub async fn remember<T: Serialize + DeserializeOwned, E>(
         self: &Arc<Self>,
         key: &[&str],
@@ -64,11 +77,18 @@ impl Folder {
         serde_json::from_slice(&keelson_files::read(&self.path.join(file_name(key))).ok()?).ok()
     }
 
-    /// A failure is only logged, because the pod can run without it. `keelson status` finds the file missing.
+    /// A failure is only logged, because the pod can run without it. `keelson status` finds the
+    /// file missing.
     pub async fn save(self: &Arc<Self>, key: &[&str], json: Vec<u8>) {
         let (folder, name) = (self.clone(), file_name(key));
         let file = self.path.join(&name);
-        if let Err(error) = blocking(move || folder.create().and_then(|()| Durable.write(&file, &json, 0o600))).await {
+        if let Err(error) = blocking(move || {
+            folder
+                .create()
+                .and_then(|()| Durable.write(&file, &json, 0o600))
+        })
+        .await
+        {
             tracing::warn!(%error, "cannot save a response in the offline cache");
         }
         self.expect(&name);
@@ -81,13 +101,22 @@ impl Folder {
     /// Returns the paths of the files that must be there, from the cache's directory.
     pub(super) fn expected(&self) -> Vec<PathBuf> {
         let name = Path::new(self.path.file_name().unwrap_or_default());
-        self.expected.lock().iter().map(|file| name.join(file)).collect()
+        self.expected
+            .lock()
+            .iter()
+            .map(|file| name.join(file))
+            .collect()
     }
 
     /// Returns the names of a watch's files.
     pub(crate) fn object_files(path: &Path) -> io::Result<Vec<String>> {
-        let names = std::fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-        names.filter(|name| !matches!(name, Ok(name) if name == MARKER || keelson_files::is_draft(name))).collect()
+        let names = std::fs::read_dir(path)?
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names
+            .filter(
+                |name| !matches!(name, Ok(name) if name == MARKER || keelson_files::is_draft(name)),
+            )
+            .collect()
     }
 
     /// The same, but fails unless all are there that the marker counts.
@@ -95,7 +124,10 @@ impl Folder {
         let expected: usize = serde_json::from_slice(&keelson_files::read(&path.join(MARKER))?)?;
         let names = Folder::object_files(path)?;
         if names.len() < expected {
-            return Err(io::Error::other(format!("{} has lost files", path.display())));
+            return Err(io::Error::other(format!(
+                "{} has lost files",
+                path.display()
+            )));
         }
         Ok(names)
     }
@@ -107,7 +139,10 @@ pub(crate) fn file_name(identity: &[&str]) -> String {
 }
 
 pub(super) fn has_hashed_name(path: &Path) -> bool {
-    let hash = path.to_str().and_then(|path| path.rsplit('-').next()).unwrap_or_default();
+    let hash = path
+        .to_str()
+        .and_then(|path| path.rsplit('-').next())
+        .unwrap_or_default();
     hash.len() == 2 * Sha256::output_size() && hash.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 

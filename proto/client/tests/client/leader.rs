@@ -1,4 +1,5 @@
-//! Leader election over the wire: one leads at a time, each leadership has its own epoch, a lost Lease ends it.
+//! Leader election over the wire: one leads at a time, each leadership has its own epoch, a lost
+//! Lease ends it.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -16,7 +17,10 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-const LEASES: GroupResource<'static> = GroupResource { group: "coordination.k8s.io", resource: "leases" };
+const LEASES: GroupResource<'static> = GroupResource {
+    group: "coordination.k8s.io",
+    resource: "leases",
+};
 
 /// One Lease under optimistic concurrency.
 #[derive(Clone, Default)]
@@ -65,7 +69,11 @@ impl Api for OneLease {
             Ok(lease) => (200, lease.to_string().into_bytes()),
             Err(error) => (i32::from(error.code()), error.status().to_bytes()),
         };
-        Ok(Response::new(CallResponse { code, body: Bytes::from(body), warnings: Vec::new() }))
+        Ok(Response::new(CallResponse {
+            code,
+            body: Bytes::from(body),
+            warnings: Vec::new(),
+        }))
     }
 
     type WatchStream = tokio_stream::Empty<Result<WatchResponse, Status>>;
@@ -84,19 +92,30 @@ async fn serve(lease: OneLease) -> SocketAddr {
 }
 
 fn options(identity: &str) -> LeaderOptions {
-    LeaderOptions { retry_period: Duration::from_millis(10), ..LeaderOptions::new("kube-system", "x", identity) }
+    LeaderOptions {
+        retry_period: Duration::from_millis(10),
+        ..LeaderOptions::new("kube-system", "x", identity)
+    }
 }
 
 #[tokio::test]
 async fn one_leads_at_a_time_and_each_leadership_has_its_epoch() {
     let lease = OneLease::default();
     let address = serve(lease.clone()).await;
-    let connection = ClientOptions { endpoints: vec![format!("http://{address}")], ..ClientOptions::default() };
+    let connection = ClientOptions {
+        endpoints: vec![format!("http://{address}")],
+        ..ClientOptions::default()
+    };
     let client = Client::new(connection).unwrap();
     let shutdown = Shutdown::new();
 
-    let first = leader::acquire(&client, options("first"), &shutdown).await.unwrap();
-    assert_eq!((first.guard().holder.as_str(), first.guard().transitions), ("first", 0));
+    let first = leader::acquire(&client, options("first"), &shutdown)
+        .await
+        .unwrap();
+    assert_eq!(
+        (first.guard().holder.as_str(), first.guard().transitions),
+        ("first", 0)
+    );
 
     let waiting = Shutdown::new();
     let candidate = leader::acquire(&client, options("impatient"), &waiting);
@@ -104,22 +123,36 @@ async fn one_leads_at_a_time_and_each_leadership_has_its_epoch() {
     assert!(candidate.await.is_none(), "the lease is held");
 
     first.release().await;
-    let second = leader::acquire(&client, options("second"), &shutdown).await.unwrap();
-    assert_eq!((second.guard().holder.as_str(), second.guard().transitions), ("second", 1));
+    let second = leader::acquire(&client, options("second"), &shutdown)
+        .await
+        .unwrap();
+    assert_eq!(
+        (second.guard().holder.as_str(), second.guard().transitions),
+        ("second", 1)
+    );
 
     lease.seize();
     second.shutdown().begun().await;
-    assert!(!shutdown.has_begun(), "a lost leadership ends what leads, not the process");
+    assert!(
+        !shutdown.has_begun(),
+        "a lost leadership ends what leads, not the process"
+    );
 }
 
 #[tokio::test]
 async fn a_candidate_is_replaced_early_and_stands_again_but_other_holders_get_their_whole_lease() {
     let lease = OneLease::default();
     let address = serve(lease.clone()).await;
-    let connection = ClientOptions { endpoints: vec![format!("http://{address}")], ..ClientOptions::default() };
+    let connection = ClientOptions {
+        endpoints: vec![format!("http://{address}")],
+        ..ClientOptions::default()
+    };
     let (client, shutdown) = (Client::new(connection).unwrap(), Shutdown::new());
     let candidate = |identity| {
-        let options = LeaderOptions { lease_duration: Duration::from_secs(1), ..options(identity) };
+        let options = LeaderOptions {
+            lease_duration: Duration::from_secs(1),
+            ..options(identity)
+        };
         leader::Candidate::new(&client, options)
     };
     let hold_for_a_day = || {
@@ -137,11 +170,21 @@ async fn a_candidate_is_replaced_early_and_stands_again_but_other_holders_get_th
     drop(again);
     hold_for_a_day();
     let successor = second.lead(&shutdown).await.unwrap();
-    assert_eq!((successor.guard().holder.as_str(), successor.guard().transitions), ("second", 2));
+    assert_eq!(
+        (
+            successor.guard().holder.as_str(),
+            successor.guard().transitions
+        ),
+        ("second", 2)
+    );
 
     // A holder that does not know the annotation leaves it in place.
     lease.seize();
     successor.shutdown().begun().await;
     hold_for_a_day();
-    assert!(tokio::time::timeout(Duration::from_millis(800), first.lead(&shutdown)).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::from_millis(800), first.lead(&shutdown))
+            .await
+            .is_err()
+    );
 }

@@ -1,4 +1,5 @@
-//! What a YAML scalar stands for, by YAML 1.1 as `go.yaml.in/yaml/v2` resolves it: `yes` is true and `0440` is octal.
+//! What a YAML scalar stands for, by YAML 1.1 as `go.yaml.in/yaml/v2` resolves it: `yes` is true
+//! and `0440` is octal.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -6,8 +7,14 @@ use serde_json::Value;
 const CORE_TAGS: &str = "tag:yaml.org,2002:";
 
 /// None: it is the string that it spells.
-pub(super) fn resolve(text: &str, tag: Option<&str>, is_plain: bool) -> Result<Option<Value>, String> {
-    let Some(tag) = tag else { return if is_plain { typed(text) } else { Ok(None) } };
+pub(super) fn resolve(
+    text: &str,
+    tag: Option<&str>,
+    is_plain: bool,
+) -> Result<Option<Value>, String> {
+    let Some(tag) = tag else {
+        return if is_plain { typed(text) } else { Ok(None) };
+    };
     let name = tag.strip_prefix(CORE_TAGS).unwrap_or_default();
     let fits: fn(&Value) -> bool = match name {
         "null" => Value::is_null,
@@ -21,14 +28,21 @@ pub(super) fn resolve(text: &str, tag: Option<&str>, is_plain: bool) -> Result<O
         }
         _ => return Ok(None),
     };
-    typed(text)?.filter(fits).map(Some).ok_or_else(|| format!("cannot decode the value as a !!{name}"))
+    typed(text)?
+        .filter(fits)
+        .map(Some)
+        .ok_or_else(|| format!("cannot decode the value as a !!{name}"))
 }
 
 /// None: it is a string.
 fn typed(text: &str) -> Result<Option<Value>, String> {
     Ok(match text {
-        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Some(true.into()),
-        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => Some(false.into()),
+        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
+            Some(true.into())
+        }
+        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
+            Some(false.into())
+        }
         "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
         ".nan" | ".NaN" | ".NAN" => return Err("json: unsupported value: NaN".to_owned()),
         ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => {
@@ -36,7 +50,9 @@ fn typed(text: &str) -> Result<Option<Value>, String> {
         }
         "-.inf" | "-.Inf" | "-.INF" => return Err("json: unsupported value: -Inf".to_owned()),
         _ if text.starts_with('.') => float(text),
-        _ if text.starts_with(|first: char| first.is_ascii_digit() || first == '+' || first == '-') => {
+        _ if text
+            .starts_with(|first: char| first.is_ascii_digit() || first == '+' || first == '-') =>
+        {
             let digits = text.replace('_', "");
             integer(&digits).or_else(|| float(&digits))
         }
@@ -66,9 +82,16 @@ fn integer(text: &str) -> Option<Value> {
 
 /// Upstream goes through JSON text, in which `1.0` and `1e3` are integers.
 fn float(text: &str) -> Option<Value> {
-    let number = text.parse::<f64>().ok().filter(|number| number.is_finite())?;
+    let number = text
+        .parse::<f64>()
+        .ok()
+        .filter(|number| number.is_finite())?;
     let is_whole = number.fract() == 0.0 && number.abs() < i64::MAX as f64;
-    Some(if is_whole { Value::from(number as i64) } else { Value::from(number) })
+    Some(if is_whole {
+        Value::from(number as i64)
+    } else {
+        Value::from(number)
+    })
 }
 
 #[cfg(test)]
@@ -99,16 +122,33 @@ mod tests {
         ];
         for (text, expected) in table {
             assert_eq!(resolve(text.to_owned(), None, true), Ok(expected), "{text}");
-            assert_eq!(resolve(text.to_owned(), None, false), Ok(json!(text)), "quoted {text}");
+            assert_eq!(
+                resolve(text.to_owned(), None, false),
+                Ok(json!(text)),
+                "quoted {text}"
+            );
         }
-        for text in ["1:30", "2026-12-26", "1.2.3", "-inf", "+", "0x", "100m", "yES", "1e999", "-+1"] {
+        for text in [
+            "1:30",
+            "2026-12-26",
+            "1.2.3",
+            "-inf",
+            "+",
+            "0x",
+            "100m",
+            "yES",
+            "1e999",
+            "-+1",
+        ] {
             assert_eq!(resolve(text.to_owned(), None, true), Ok(json!(text)));
         }
     }
 
     #[test]
     fn tags_decide() {
-        let tagged = |tag: &str, text: &str| resolve(text.to_owned(), Some(&format!("{CORE_TAGS}{tag}")), false);
+        let tagged = |tag: &str, text: &str| {
+            resolve(text.to_owned(), Some(&format!("{CORE_TAGS}{tag}")), false)
+        };
         assert_eq!(tagged("str", "1"), Ok(json!("1")));
         assert_eq!(tagged("int", "1"), Ok(json!(1)));
         assert_eq!(tagged("binary", "YW\nJj"), Ok(json!("abc")));

@@ -1,8 +1,8 @@
-//! Hands a document to a type, which says where it wants a string. YAML alone does not: `60` is a number in one field and an
-//! argument in the next.
+//! Hands a document to a type, which says where it wants a string. YAML alone does not: `60` is a
+//! number in one field and an argument in the next.
 //!
-//! A type's decoder is compiled for each type of map that it may be given, with those of all its fields. So there is only one, and
-//! scalars do not go through the deserializer of [`Value`].
+//! A type's decoder is compiled for each type of map that it may be given, with those of all its
+//! fields. So there is only one, and scalars do not go through the deserializer of [`Value`].
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, IntoDeserializer, Visitor};
@@ -19,12 +19,23 @@ impl<'de> Spelled<'de> {
     fn members(self, with_nulls: bool) -> impl Iterator<Item = (&'de str, Spelled<'de>)> {
         let members = self.value.as_object().into_iter().flatten();
         let members = members.filter(move |(_, value)| with_nulls || !value.is_null());
-        members.map(move |(name, value)| (name.as_str(), Spelled { value, spelled: &self.spelled[name] }))
+        members.map(move |(name, value)| {
+            (
+                name.as_str(),
+                Spelled {
+                    value,
+                    spelled: &self.spelled[name],
+                },
+            )
+        })
     }
 
     fn items(self) -> impl ExactSizeIterator<Item = Spelled<'de>> {
         let items = self.value.as_array().map_or(&[][..], Vec::as_slice);
-        items.iter().enumerate().map(move |(index, value)| Spelled { value, spelled: &self.spelled[index] })
+        items.iter().enumerate().map(move |(index, value)| Spelled {
+            value,
+            spelled: &self.spelled[index],
+        })
     }
 }
 
@@ -71,10 +82,18 @@ impl<'de> Deserializer<'de> for Spelled<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.value.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.value.is_null() {
+            visitor.visit_none()
+        } else {
+            visitor.visit_some(self)
+        }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _name: &'static str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 

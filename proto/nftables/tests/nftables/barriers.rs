@@ -1,5 +1,5 @@
-//! Hosts that forward nothing by themselves, in a network namespace of the test's own. Needs root, nft and iptables-nft
-//! (Debian: nftables, iptables).
+//! Hosts that forward nothing by themselves, in a network namespace of the test's own. Needs root,
+//! nft and iptables-nft (Debian: nftables, iptables).
 
 use std::net::UdpSocket;
 use std::process::Command;
@@ -11,8 +11,15 @@ use nix::sched::{CloneFlags, unshare};
 
 fn run(line: &str) -> String {
     let mut words = line.split(' ');
-    let output = Command::new(words.next().expect("a program")).args(words).output().expect(line);
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(words.next().expect("a program"))
+        .args(words)
+        .output()
+        .expect(line);
+    assert!(
+        output.status.success(),
+        "{line}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -24,9 +31,18 @@ fn pods_are_let_through_where_a_host_drops_and_again_after_a_flush() {
         run("iptables-nft -P FORWARD DROP");
         run("iptables-nft -A FORWARD -s 192.0.2.0/24 -j ACCEPT");
         run("nft add table inet host");
-        run("nft add chain inet host forward { type filter hook forward priority 0 ; policy drop ; }");
-        run("nft add chain inet host open { type filter hook forward priority 1 ; policy accept ; }");
-        let own = || run("iptables-nft -S FORWARD").lines().filter(|line| line.contains("10.244.0.0/16")).count();
+        run(
+            "nft add chain inet host forward { type filter hook forward priority 0 ; policy drop ; }",
+        );
+        run(
+            "nft add chain inet host open { type filter hook forward priority 1 ; policy accept ; }",
+        );
+        let own = || {
+            run("iptables-nft -S FORWARD")
+                .lines()
+                .filter(|line| line.contains("10.244.0.0/16"))
+                .count()
+        };
 
         for denied in ["wan0", "wan1"] {
             run(&format!("iptables-nft -A FORWARD -i {denied} -j DROP"));
@@ -34,7 +50,13 @@ fn pods_are_let_through_where_a_host_drops_and_again_after_a_flush() {
             // iptables still understands its table.
             let rules = run("iptables-nft -S FORWARD");
             assert_eq!(own(), 2, "{rules}");
-            assert!(rules.lines().nth_back(2).is_some_and(|line| line.contains(denied)), "it comes first: {rules}");
+            assert!(
+                rules
+                    .lines()
+                    .nth_back(2)
+                    .is_some_and(|line| line.contains(denied)),
+                "it comes first: {rules}"
+            );
             let host = run("nft list table inet host");
             assert_eq!(host.matches("10.244.0.0/16 accept").count(), 2, "{host}");
         }
@@ -61,8 +83,14 @@ fn one_port_is_opened_to_pods_and_nothing_else_to_anybody() {
         run("nft add table inet host");
         run("nft add chain inet host in { type filter hook input priority 0 ; policy drop ; }");
         run("nft add rule inet host in ip saddr 127.0.0.0/8 accept");
-        let [from, address] = ["10.244.0.0/16", "10.96.0.10/32"].map(|text| text.parse::<IpNet>().expect("a network"));
-        let opening = Opening { from, address: address.addr(), protocol: libc::IPPROTO_UDP as u8, port: 53 };
+        let [from, address] = ["10.244.0.0/16", "10.96.0.10/32"]
+            .map(|text| text.parse::<IpNet>().expect("a network"));
+        let opening = Opening {
+            from,
+            address: address.addr(),
+            protocol: libc::IPPROTO_UDP as u8,
+            port: 53,
+        };
         let arrives = |from: &str, to: &str| {
             let server = UdpSocket::bind(to).expect("a socket");
             server.set_nonblocking(true).expect("not blocking");

@@ -1,4 +1,5 @@
-//! What is written by netlink, against the kernel and as `nft` reads it. Needs root; each test has a network of its own.
+//! What is written by netlink, against the kernel and as `nft` reads it. Needs root; each test has
+//! a network of its own.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
@@ -7,8 +8,8 @@ use std::time::Duration;
 
 use keelson_nftables::fields::{ct, ether, fib, ip, ip6, meta, random, th};
 use keelson_nftables::{
-    Batch, Chain, Comparison, Connection, Data, DataType, Element, Error, Family, Field, Hook, Limit, Monitor, Reject,
-    Rule, Set, Table, Verdict, dump, priority,
+    Batch, Chain, Comparison, Connection, Data, DataType, Element, Error, Family, Field, Hook,
+    Limit, Monitor, Reject, Rule, Set, Table, Verdict, dump, priority,
 };
 use nix::sched::{CloneFlags, unshare};
 use serde_json::Value;
@@ -33,9 +34,18 @@ fn nft(arguments: &[&str], input: &str) -> String {
         .stderr(Stdio::piped())
         .spawn()
         .expect("nft is installed");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("nft reads");
+    child
+        .stdin
+        .take()
+        .expect("piped")
+        .write_all(input.as_bytes())
+        .expect("nft reads");
     let output = child.wait_with_output().expect("nft ends");
-    assert!(output.status.success(), "{}\n{input}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}\n{input}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -57,11 +67,20 @@ fn address(last: u8) -> Ipv4Addr {
 const TCP: u8 = libc::IPPROTO_TCP as u8;
 
 fn service_map() -> Set {
-    Set::new("services", &[DataType::Ipv4Address, DataType::Protocol, DataType::Port]).to_verdicts()
+    Set::new(
+        "services",
+        &[DataType::Ipv4Address, DataType::Protocol, DataType::Port],
+    )
+    .to_verdicts()
 }
 
 fn endpoint_map() -> Set {
-    let key = [DataType::Ipv4Address, DataType::Protocol, DataType::Port, DataType::Random];
+    let key = [
+        DataType::Ipv4Address,
+        DataType::Protocol,
+        DataType::Port,
+        DataType::Random,
+    ];
     Set::new("endpoints", &key).to_data(&[DataType::Ipv4Address, DataType::Port])
 }
 
@@ -76,13 +95,23 @@ fn what_a_service_needs_is_read_by_nft() {
         batch.add_set(&table, &services);
         batch.add_set(&table, &endpoints);
         batch.add_chain(&table, &Chain::regular("pick-2").comment("one of two"));
-        let pick = Rule::new().dnat_by(&[ip::DADDR, meta::L4PROTO, th::DPORT, random(2)], &endpoints);
+        let pick = Rule::new().dnat_by(
+            &[ip::DADDR, meta::L4PROTO, th::DPORT, random(2)],
+            &endpoints,
+        );
         batch.add_rule(&table, "pick-2", &Rule::new().set_bits(meta::MARK, 0x4000));
         batch.add_rule(&table, "pick-2", &pick);
-        batch.add_chain(&table, &Chain::nat("in", Hook::Prerouting, priority::DESTINATION_NAT));
+        batch.add_chain(
+            &table,
+            &Chain::nat("in", Hook::Prerouting, priority::DESTINATION_NAT),
+        );
         batch.add_rule(&table, "in", &Rule::new().verdict_by(&service, &services));
         let opening = (address(1), TCP, 80u16);
-        batch.add_elements(&table, &services, [Element::new(opening).verdict(Verdict::goto("pick-2"))]);
+        batch.add_elements(
+            &table,
+            &services,
+            [Element::new(opening).verdict(Verdict::goto("pick-2"))],
+        );
         let endpoint = |number: u32| {
             let key = Data::from(opening).and(Data::number(number));
             Element::new(key).to((address(number as u8 + 10), 8080u16))
@@ -103,8 +132,20 @@ fn what_a_service_needs_is_read_by_nft() {
         }
         let json: Value = serde_json::from_str(&nft(&["-j", "list", "ruleset"], "")).expect("JSON");
         let objects = json["nftables"].as_array().expect("a list");
-        assert_eq!(objects.iter().filter(|object| object["chain"].is_object()).count(), 2);
-        assert_eq!(objects.iter().filter(|object| object["rule"].is_object()).count(), 3);
+        assert_eq!(
+            objects
+                .iter()
+                .filter(|object| object["chain"].is_object())
+                .count(),
+            2
+        );
+        assert_eq!(
+            objects
+                .iter()
+                .filter(|object| object["rule"].is_object())
+                .count(),
+            3
+        );
         assert_loads_again();
 
         assert_eq!(dump::tables(Family::Ipv4).expect("tables"), ["t"]);
@@ -122,10 +163,18 @@ fn what_a_service_needs_is_read_by_nft() {
 fn sets_of_every_kind_are_read_by_nft() {
     alone(|| {
         let table = Table::new(Family::Inet, "t");
-        let networks = Set::new("networks", &[DataType::Ipv4Address]).intervals().comment("where from");
-        let guarded = Set::new("guarded", &[DataType::Ipv4Address, DataType::Protocol, DataType::Port]).intervals();
+        let networks = Set::new("networks", &[DataType::Ipv4Address])
+            .intervals()
+            .comment("where from");
+        let guarded = Set::new(
+            "guarded",
+            &[DataType::Ipv4Address, DataType::Protocol, DataType::Port],
+        )
+        .intervals();
         let links = Set::new("links", &[DataType::Interface]);
-        let recent = Set::new("recent", &[DataType::Ipv4Address]).timeouts(Duration::from_secs(60)).dynamic(1000);
+        let recent = Set::new("recent", &[DataType::Ipv4Address])
+            .timeouts(Duration::from_secs(60))
+            .dynamic(1000);
         let wide = Set::new("wide", &[DataType::Ipv6Address, DataType::Port]);
         let marks = Set::new("marks", &[DataType::Ipv4Address]).to_data(&[DataType::Mark]);
         let mut batch = Batch::default();
@@ -134,13 +183,37 @@ fn sets_of_every_kind_are_read_by_nft() {
             batch.add_set(&table, set);
         }
         let network = |text: &str| Element::network(text.parse().expect("a network"));
-        batch.add_elements(&table, &networks, [network("10.0.0.0/8"), network("255.0.0.0/8"), network("11.0.0.0/8")]);
+        batch.add_elements(
+            &table,
+            &networks,
+            [
+                network("10.0.0.0/8"),
+                network("255.0.0.0/8"),
+                network("11.0.0.0/8"),
+            ],
+        );
         let range = Element::range((address(0), TCP, 80u16), (address(255), TCP, 90u16));
         batch.add_elements(&table, &guarded, [range.clone()]);
-        batch.add_elements(&table, &links, [Element::new(Data::interface("eth0")).comment("outside")]);
-        batch.add_elements(&table, &recent, [Element::new(address(9)).timeout(Duration::from_secs(3600))]);
-        batch.add_elements(&table, &wide, [Element::new((std::net::Ipv6Addr::LOCALHOST, 443u16))]);
-        batch.add_elements(&table, &marks, [Element::new(address(3)).to(Data::number(7))]);
+        batch.add_elements(
+            &table,
+            &links,
+            [Element::new(Data::interface("eth0")).comment("outside")],
+        );
+        batch.add_elements(
+            &table,
+            &recent,
+            [Element::new(address(9)).timeout(Duration::from_secs(3600))],
+        );
+        batch.add_elements(
+            &table,
+            &wide,
+            [Element::new((std::net::Ipv6Addr::LOCALHOST, 443u16))],
+        );
+        batch.add_elements(
+            &table,
+            &marks,
+            [Element::new(address(3)).to(Data::number(7))],
+        );
         batch.commit().expect("committed");
 
         let text = listed();
@@ -155,7 +228,10 @@ fn sets_of_every_kind_are_read_by_nft() {
         ] {
             assert!(text.contains(expected), "{expected} is not in\n{text}");
         }
-        assert_eq!(dump::elements(&table, &guarded).expect("elements"), std::slice::from_ref(&range));
+        assert_eq!(
+            dump::elements(&table, &guarded).expect("elements"),
+            std::slice::from_ref(&range)
+        );
 
         let mut batch = Batch::default();
         batch.delete_elements(&table, &networks, [network("11.0.0.0/8")]);
@@ -164,8 +240,14 @@ fn sets_of_every_kind_are_read_by_nft() {
         batch.flush_set(&table, "marks");
         batch.commit().expect("committed");
         let text = listed();
-        assert!(text.contains("10.0.0.0/8") && !text.contains("11.0.0.0/8") && !text.contains("80-90"), "{text}");
-        assert_eq!(dump::sets(&table).expect("sets"), ["networks", "guarded", "recent", "wide", "marks"]);
+        assert!(
+            text.contains("10.0.0.0/8") && !text.contains("11.0.0.0/8") && !text.contains("80-90"),
+            "{text}"
+        );
+        assert_eq!(
+            dump::sets(&table).expect("sets"),
+            ["networks", "guarded", "recent", "wide", "marks"]
+        );
     });
 }
 
@@ -177,32 +259,90 @@ fn rules_of_every_kind_are_read_by_nft() {
         let wide = "fd00::/8".parse().expect("a network");
         let v4 = || Rule::new().is(meta::NFPROTO, libc::NFPROTO_IPV4 as u8);
         let rules = [
-            (v4().within(ip::SADDR, network).verdict(Verdict::Accept), "ip saddr 10.0.0.0/8 accept"),
-            (v4().outside(ip::DADDR, network).verdict(Verdict::Drop), "ip daddr != 10.0.0.0/8 drop"),
             (
-                Rule::new().is(meta::NFPROTO, libc::NFPROTO_IPV6 as u8).within(ip6::SADDR, wide).counter(),
+                v4().within(ip::SADDR, network).verdict(Verdict::Accept),
+                "ip saddr 10.0.0.0/8 accept",
+            ),
+            (
+                v4().outside(ip::DADDR, network).verdict(Verdict::Drop),
+                "ip daddr != 10.0.0.0/8 drop",
+            ),
+            (
+                Rule::new()
+                    .is(meta::NFPROTO, libc::NFPROTO_IPV6 as u8)
+                    .within(ip6::SADDR, wide)
+                    .counter(),
                 "ip6 saddr fd00::/8 counter packets 0 bytes 0",
             ),
-            (Rule::new().has(ct::STATE, ct::ESTABLISHED | ct::RELATED), "ct state established,related"),
-            (Rule::new().is(meta::L4PROTO, TCP).between(th::DPORT, 80u16, 90u16), "tcp dport 80-90"),
-            (Rule::new().is(meta::L4PROTO, TCP).is_not(th::DPORT, 22u16), "tcp dport != 22"),
-            (Rule::new().begins(meta::IIFNAME, "veth"), "iifname \"veth*\""),
-            (Rule::new().is(meta::IIFNAME, Data::interface("eth0")), "iifname \"eth0\""),
-            (Rule::new().is(fib::DADDR_TYPE, Data::number(fib::LOCAL)), "fib daddr type local"),
-            (Rule::new().is(meta::MARK, Data::number(5)), "meta mark 0x00000005"),
-            (Rule::new().compare(meta::MARK, Comparison::NotEqual, Data::number(5)), "meta mark != 0x00000005"),
-            (Rule::new().set(meta::MARK, Data::number(6)), "meta mark set 0x00000006"),
+            (
+                Rule::new().has(ct::STATE, ct::ESTABLISHED | ct::RELATED),
+                "ct state established,related",
+            ),
+            (
+                Rule::new()
+                    .is(meta::L4PROTO, TCP)
+                    .between(th::DPORT, 80u16, 90u16),
+                "tcp dport 80-90",
+            ),
+            (
+                Rule::new().is(meta::L4PROTO, TCP).is_not(th::DPORT, 22u16),
+                "tcp dport != 22",
+            ),
+            (
+                Rule::new().begins(meta::IIFNAME, "veth"),
+                "iifname \"veth*\"",
+            ),
+            (
+                Rule::new().is(meta::IIFNAME, Data::interface("eth0")),
+                "iifname \"eth0\"",
+            ),
+            (
+                Rule::new().is(fib::DADDR_TYPE, Data::number(fib::LOCAL)),
+                "fib daddr type local",
+            ),
+            (
+                Rule::new().is(meta::MARK, Data::number(5)),
+                "meta mark 0x00000005",
+            ),
+            (
+                Rule::new().compare(meta::MARK, Comparison::NotEqual, Data::number(5)),
+                "meta mark != 0x00000005",
+            ),
+            (
+                Rule::new().set(meta::MARK, Data::number(6)),
+                "meta mark set 0x00000006",
+            ),
             (Rule::new().reject(Reject::PortUnreachable), "reject"),
-            (Rule::new().reject(Reject::Prohibited), "reject with icmpx admin-prohibited"),
-            (Rule::new().is(meta::L4PROTO, TCP).reject(Reject::TcpReset), "reject with tcp reset"),
+            (
+                Rule::new().reject(Reject::Prohibited),
+                "reject with icmpx admin-prohibited",
+            ),
+            (
+                Rule::new().is(meta::L4PROTO, TCP).reject(Reject::TcpReset),
+                "reject with tcp reset",
+            ),
             (Rule::new().log("seen: "), "log prefix \"seen: \""),
             (
-                Rule::new().limit(Limit { packets: 10, per: Duration::from_secs(60), burst: 7 }),
+                Rule::new().limit(Limit {
+                    packets: 10,
+                    per: Duration::from_secs(60),
+                    burst: 7,
+                }),
                 "limit rate 10/minute burst 7 packets",
             ),
-            (Rule::new().verdict(Verdict::Accept).comment("why"), "accept comment \"why\""),
             (
-                v4().is(Field::Hash { of: CLIENT, modulus: 2, seed: 7 }, Data::number(1)),
+                Rule::new().verdict(Verdict::Accept).comment("why"),
+                "accept comment \"why\"",
+            ),
+            (
+                v4().is(
+                    Field::Hash {
+                        of: CLIENT,
+                        modulus: 2,
+                        seed: 7,
+                    },
+                    Data::number(1),
+                ),
                 "jhash ip saddr mod 2 seed 0x7",
             ),
         ];
@@ -229,11 +369,21 @@ fn a_bridge_has_tables_too() {
         let mut batch = Batch::default();
         batch.add_table(&table);
         batch.add_chain(&table, &Chain::filter("f", Hook::Forward, priority::FILTER));
-        let frame = Rule::new().is(ether::DADDR, [2, 0, 0, 0, 0, 1]).is(meta::PROTOCOL, 0x0800u16);
-        batch.add_rule(&table, "f", &frame.is(ip::SADDR, address(1)).verdict(Verdict::Drop));
+        let frame = Rule::new()
+            .is(ether::DADDR, [2, 0, 0, 0, 0, 1])
+            .is(meta::PROTOCOL, 0x0800u16);
+        batch.add_rule(
+            &table,
+            "f",
+            &frame.is(ip::SADDR, address(1)).verdict(Verdict::Drop),
+        );
         batch.commit().expect("committed");
         let text = listed();
-        assert!(text.contains("ether daddr 02:00:00:00:00:01") && text.contains("ip saddr 10.0.0.1 drop"), "{text}");
+        assert!(
+            text.contains("ether daddr 02:00:00:00:00:01")
+                && text.contains("ip saddr 10.0.0.1 drop"),
+            "{text}"
+        );
     });
 }
 
@@ -252,7 +402,10 @@ fn a_batch_takes_effect_whole_or_not_at_all() {
             refused.to_string(),
             "cannot delete elements of set ports of table t: No such file or directory (os error 2)"
         );
-        assert_eq!(dump::tables(Family::Ipv4).expect("tables"), Vec::<String>::new());
+        assert_eq!(
+            dump::tables(Family::Ipv4).expect("tables"),
+            Vec::<String>::new()
+        );
 
         // An error leaves the connection usable.
         let mut connection = Connection::open().expect("a connection");
@@ -264,9 +417,14 @@ fn a_batch_takes_effect_whole_or_not_at_all() {
         let generation = dump::generation().expect("a generation");
         let mut batch = Batch::default();
         batch.add_set(&table, &ports);
-        connection.commit_at(&batch, generation).expect("nobody else wrote");
+        connection
+            .commit_at(&batch, generation)
+            .expect("nobody else wrote");
         assert_ne!(dump::generation().expect("a generation"), generation);
-        assert!(matches!(connection.commit_at(&batch, generation), Err(Error::Overtaken)));
+        assert!(matches!(
+            connection.commit_at(&batch, generation),
+            Err(Error::Overtaken)
+        ));
     });
 }
 
@@ -281,7 +439,10 @@ fn a_large_batch_is_one_change() {
         batch.add_set(&table, &addresses);
         batch.add_elements(&table, &addresses, many(50_000));
         batch.commit().expect("committed");
-        assert_eq!(dump::elements(&table, &addresses).expect("elements").len(), 50_000);
+        assert_eq!(
+            dump::elements(&table, &addresses).expect("elements").len(),
+            50_000
+        );
     });
 }
 

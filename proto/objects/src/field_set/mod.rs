@@ -44,7 +44,13 @@ impl FieldSet {
                     continue;
                 }
                 let (is_member, below) = read(below.as_object()?, depth.checked_sub(1)?)?;
-                set.put(PathElement::decode(text)?, Node { member: is_member, below });
+                set.put(
+                    PathElement::decode(text)?,
+                    Node {
+                        member: is_member,
+                        below,
+                    },
+                );
             }
             Some((member, set))
         }
@@ -78,7 +84,8 @@ impl FieldSet {
     /// Whether every field of `other` is in this set.
     pub fn covers(&self, other: &FieldSet) -> bool {
         other.nodes.iter().all(|(element, node)| {
-            self.get(element).is_some_and(|own| (own.member || !node.member) && own.below.covers(&node.below))
+            self.get(element)
+                .is_some_and(|own| (own.member || !node.member) && own.below.covers(&node.below))
         })
     }
 
@@ -94,7 +101,8 @@ impl FieldSet {
         }
     }
 
-    /// Takes out what the other set has. A field stays while something below it does, and the other way round.
+    /// Takes out what the other set has. A field stays while something below it does, and the other
+    /// way round.
     pub fn subtract(&mut self, other: &FieldSet) {
         if other.is_empty() {
             return;
@@ -110,21 +118,25 @@ impl FieldSet {
 
     /// Takes out what the other set has, with all that is below.
     pub fn exclude(&mut self, other: &FieldSet) {
-        self.nodes.retain(|element, node| match other.nodes.get(element) {
-            Some(other) if other.member => false,
-            Some(other) => {
-                node.below.exclude(&other.below);
-                !node.is_empty()
-            }
-            None => true,
-        });
+        self.nodes
+            .retain(|element, node| match other.nodes.get(element) {
+                Some(other) if other.member => false,
+                Some(other) => {
+                    node.below.exclude(&other.below);
+                    !node.is_empty()
+                }
+                None => true,
+            });
     }
 
     pub fn common(&self, other: &FieldSet) -> FieldSet {
         let mut common = FieldSet::default();
         for (element, node) in &self.nodes {
             if let Some(other) = other.nodes.get(element) {
-                let node = Node { member: node.member && other.member, below: node.below.common(&other.below) };
+                let node = Node {
+                    member: node.member && other.member,
+                    below: node.below.common(&other.below),
+                };
                 common.put(element.clone(), node);
             }
         }
@@ -135,7 +147,10 @@ impl FieldSet {
     pub fn paths(&self) -> Vec<String> {
         fn list(set: &FieldSet, above: &str, paths: &mut Vec<String>) {
             paths.extend(
-                set.nodes.iter().filter(|(_, node)| node.member).map(|(element, _)| format!("{above}{element}")),
+                set.nodes
+                    .iter()
+                    .filter(|(_, node)| node.member)
+                    .map(|(element, _)| format!("{above}{element}")),
             );
             for (element, node) in &set.nodes {
                 if !node.below.is_empty() {

@@ -31,7 +31,9 @@ impl PathElement {
             PathElement::Key(fields) => {
                 let mut text = b"k:".to_vec();
                 let fields = fields.iter().map(|(name, value)| (name, &value.0));
-                serde_json::Serializer::new(&mut text).collect_map(fields).expect("JSON values always serialize");
+                serde_json::Serializer::new(&mut text)
+                    .collect_map(fields)
+                    .expect("JSON values always serialize");
                 String::from_utf8(text).expect("JSON is UTF-8")
             }
             PathElement::Value(value) => format!("v:{}", value.0),
@@ -47,7 +49,10 @@ impl PathElement {
             "i" => rest.parse().ok().map(PathElement::Index),
             "k" => {
                 let fields: Map<String, Value> = serde_json::from_str(rest).ok()?;
-                let mut fields: Vec<_> = fields.into_iter().map(|(name, value)| (name, Scalar(value))).collect();
+                let mut fields: Vec<_> = fields
+                    .into_iter()
+                    .map(|(name, value)| (name, Scalar(value)))
+                    .collect();
                 fields.sort();
                 Some(PathElement::Key(fields))
             }
@@ -63,7 +68,12 @@ impl fmt::Display for PathElement {
             PathElement::Field(name) => write!(formatter, ".{name}"),
             PathElement::Key(fields) => {
                 for (position, (name, value)) in fields.iter().enumerate() {
-                    write!(formatter, "{}{name}={}", if position == 0 { "[" } else { "," }, value.0)?;
+                    write!(
+                        formatter,
+                        "{}{name}={}",
+                        if position == 0 { "[" } else { "," },
+                        value.0
+                    )?;
                 }
                 write!(formatter, "]")
             }
@@ -93,7 +103,10 @@ impl Ord for Scalar {
             (Value::Bool(own), Value::Bool(others)) => own.cmp(others),
             (Value::Number(own), Value::Number(others)) => match (own.as_i64(), others.as_i64()) {
                 (Some(own), Some(others)) => own.cmp(&others),
-                _ => own.as_f64().unwrap_or_default().total_cmp(&others.as_f64().unwrap_or_default()),
+                _ => own
+                    .as_f64()
+                    .unwrap_or_default()
+                    .total_cmp(&others.as_f64().unwrap_or_default()),
             },
             (Value::Array(_), Value::Array(_)) | (Value::Object(_), Value::Object(_)) => {
                 self.0.to_string().cmp(&other.0.to_string())
@@ -126,13 +139,19 @@ mod tests {
         let table = [
             ("f:spec", ".spec"),
             ("f:a:b", ".a:b"),
-            (r#"k:{"containerPort":80,"protocol":"TCP"}"#, r#"[containerPort=80,protocol="TCP"]"#),
+            (
+                r#"k:{"containerPort":80,"protocol":"TCP"}"#,
+                r#"[containerPort=80,protocol="TCP"]"#,
+            ),
             (r#"v:"a""#, r#"[="a"]"#),
             ("i:3", "[3]"),
         ];
         for (text, shown) in table {
             let element = PathElement::decode(text).unwrap();
-            assert_eq!((element.encode().as_str(), element.to_string().as_str()), (text, shown));
+            assert_eq!(
+                (element.encode().as_str(), element.to_string().as_str()),
+                (text, shown)
+            );
         }
         for wrong in ["", "f", "x:1", "i:x", "k:[]", "k:{", "v:"] {
             assert_eq!(PathElement::decode(wrong), None, "{wrong}");

@@ -1,4 +1,5 @@
-//! Field selectors: `metadata.name=x,spec.nodeName!=y`. Which fields a kind supports is the kind's matter.
+//! Field selectors: `metadata.name=x,spec.nodeName!=y`. Which fields a kind supports is the kind's
+//! matter.
 
 use std::fmt;
 
@@ -38,7 +39,13 @@ impl Selector {
 
     /// The field equals the value.
     pub fn equal(field: &str, value: &str) -> Selector {
-        Selector { terms: vec![Term { field: field.to_owned(), equal: true, value: value.to_owned() }] }
+        Selector {
+            terms: vec![Term {
+                field: field.to_owned(),
+                equal: true,
+                value: value.to_owned(),
+            }],
+        }
     }
 
     pub fn terms(&self) -> &[Term] {
@@ -51,12 +58,17 @@ impl Selector {
 
     /// `value_of` responds with a field's value; an absent field is the empty string.
     pub fn matches<'a>(&self, mut value_of: impl FnMut(&str) -> Option<&'a str>) -> bool {
-        self.terms.iter().all(|term| (value_of(&term.field).unwrap_or_default() == term.value) == term.equal)
+        self.terms
+            .iter()
+            .all(|term| (value_of(&term.field).unwrap_or_default() == term.value) == term.equal)
     }
 
     /// The value that the field must have, where the selector demands exactly one.
     pub fn required(&self, field: &str) -> Option<&str> {
-        let term = self.terms.iter().find(|term| term.equal && term.field == field)?;
+        let term = self
+            .terms
+            .iter()
+            .find(|term| term.equal && term.field == field)?;
         Some(&term.value)
     }
 }
@@ -76,7 +88,10 @@ impl fmt::Display for Selector {
 
 /// Makes a value safe to stand in a selector.
 pub fn escape(value: &str) -> String {
-    value.replace('\\', "\\\\").replace(',', "\\,").replace('=', "\\=")
+    value
+        .replace('\\', "\\\\")
+        .replace(',', "\\,")
+        .replace('=', "\\=")
 }
 
 fn unescape(value: &str) -> Result<String, Error> {
@@ -121,17 +136,31 @@ pub fn parse(text: &str) -> Result<Selector, Error> {
     parts.sort_unstable();
     let mut terms = Vec::new();
     for part in parts.into_iter().filter(|part| !part.is_empty()) {
-        let not_understood = || Error::Term { selector: text.to_owned(), term: part.to_owned() };
+        let not_understood = || Error::Term {
+            selector: text.to_owned(),
+            term: part.to_owned(),
+        };
         // The first operator splits; a '!' that no '=' follows belongs to the field's name.
-        let first = part.char_indices().find(|(at, _)| part[*at..].starts_with("!=") || part[*at..].starts_with('='));
+        let first = part
+            .char_indices()
+            .find(|(at, _)| part[*at..].starts_with("!=") || part[*at..].starts_with('='));
         let (at, _) = first.ok_or_else(not_understood)?;
         let (field, rest) = part.split_at(at);
         let (equal, value) = if let Some(value) = rest.strip_prefix("!=") {
             (false, value)
         } else {
-            (true, rest.strip_prefix("==").or_else(|| rest.strip_prefix('=')).ok_or_else(not_understood)?)
+            (
+                true,
+                rest.strip_prefix("==")
+                    .or_else(|| rest.strip_prefix('='))
+                    .ok_or_else(not_understood)?,
+            )
         };
-        terms.push(Term { field: field.to_owned(), equal, value: unescape(value)? });
+        terms.push(Term {
+            field: field.to_owned(),
+            equal,
+            value: unescape(value)?,
+        });
     }
     Ok(Selector { terms })
 }
@@ -161,15 +190,31 @@ mod tests {
             "metadata.name" => Some("x"),
             _ => None,
         };
-        assert!(parse("metadata.name=x,spec.nodeName=").unwrap().matches(value_of));
+        assert!(
+            parse("metadata.name=x,spec.nodeName=")
+                .unwrap()
+                .matches(value_of)
+        );
         assert!(!parse("metadata.name!=x").unwrap().matches(value_of));
-        assert_eq!(parse("metadata.name=x").unwrap().required("metadata.name"), Some("x"));
+        assert_eq!(
+            parse("metadata.name=x").unwrap().required("metadata.name"),
+            Some("x")
+        );
     }
 
     #[test]
     fn what_does_not_parse_is_said() {
-        assert_eq!(parse("a").unwrap_err().to_string(), "invalid selector: 'a'; can't understand 'a'");
-        assert_eq!(parse("a=b=c").unwrap_err().to_string(), "invalid field selector: unescaped character in value: 61");
-        assert_eq!(parse("a=\\x").unwrap_err().to_string(), "invalid field selector: invalid escape sequence: \\x");
+        assert_eq!(
+            parse("a").unwrap_err().to_string(),
+            "invalid selector: 'a'; can't understand 'a'"
+        );
+        assert_eq!(
+            parse("a=b=c").unwrap_err().to_string(),
+            "invalid field selector: unescaped character in value: 61"
+        );
+        assert_eq!(
+            parse("a=\\x").unwrap_err().to_string(),
+            "invalid field selector: invalid escape sequence: \\x"
+        );
     }
 }

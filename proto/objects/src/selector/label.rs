@@ -1,4 +1,5 @@
-//! Label selectors: the string form of queries (`app in (a,b),!canary`) and the object form of specs.
+//! Label selectors: the string form of queries (`app in (a,b),!canary`) and the object form of
+//! specs.
 //!
 //! A [`Selector`] is a conjunction of requirements. Parsing fails with upstream's texts.
 
@@ -78,18 +79,29 @@ pub struct Requirement {
 
 impl Requirement {
     /// Validates key, values and their number; `path` is what errors name.
-    pub fn new(key: String, operator: Operator, values: Vec<String>, path: &Path) -> Result<Requirement, Error> {
+    pub fn new(
+        key: String,
+        operator: Operator,
+        values: Vec<String>,
+        path: &Path,
+    ) -> Result<Requirement, Error> {
         let mut errors = Vec::new();
         let broken = names::qualified_name(&key);
         if !broken.is_empty() {
-            errors.push(FieldError::invalid(&path.child("key"), key.as_str(), broken.join("; ")));
+            errors.push(FieldError::invalid(
+                &path.child("key"),
+                key.as_str(),
+                broken.join("; "),
+            ));
         }
         let values_path = path.child("values");
         let complaint = match operator {
             Operator::In | Operator::NotIn if values.is_empty() => {
                 Some("for 'in', 'notin' operators, values set can't be empty")
             }
-            Operator::Equals | Operator::DoubleEquals | Operator::NotEquals if values.len() != 1 => {
+            Operator::Equals | Operator::DoubleEquals | Operator::NotEquals
+                if values.len() != 1 =>
+            {
                 Some("exact-match compatibility requires one single value")
             }
             Operator::Exists | Operator::DoesNotExist if !values.is_empty() => {
@@ -107,16 +119,28 @@ impl Requirement {
             let ordered = matches!(operator, Operator::GreaterThan | Operator::LessThan);
             if ordered && value.parse::<i64>().is_err() {
                 let text = "for 'Gt', 'Lt' operators, the value must be an integer";
-                errors.push(FieldError::invalid(&values_path.index(index), value.as_str(), text));
+                errors.push(FieldError::invalid(
+                    &values_path.index(index),
+                    value.as_str(),
+                    text,
+                ));
             }
             let broken = names::label_value(value);
             if !broken.is_empty() {
                 let value_path = values_path.index(index).key(&key);
-                errors.push(FieldError::invalid(&value_path, value.as_str(), broken.join("; ")));
+                errors.push(FieldError::invalid(
+                    &value_path,
+                    value.as_str(),
+                    broken.join("; "),
+                ));
             }
         }
         match errors.is_empty() {
-            true => Ok(Requirement { key, operator, values }),
+            true => Ok(Requirement {
+                key,
+                operator,
+                values,
+            }),
             false => Err(Error(aggregate(&errors))),
         }
     }
@@ -143,9 +167,14 @@ impl Requirement {
             Operator::DoesNotExist => label.is_none(),
             Operator::GreaterThan | Operator::LessThan => {
                 let present = label.and_then(|label| label.parse::<i64>().ok());
-                let limit = self.values.first().and_then(|value| value.parse::<i64>().ok());
+                let limit = self
+                    .values
+                    .first()
+                    .and_then(|value| value.parse::<i64>().ok());
                 match (present, limit) {
-                    (Some(present), Some(limit)) if self.operator == Operator::GreaterThan => present > limit,
+                    (Some(present), Some(limit)) if self.operator == Operator::GreaterThan => {
+                        present > limit
+                    }
                     (Some(present), Some(limit)) => present < limit,
                     _ => false,
                 }
@@ -183,18 +212,27 @@ pub struct Selector {
 
 impl Selector {
     pub fn everything() -> Selector {
-        Selector { requirements: Vec::new(), nothing: false }
+        Selector {
+            requirements: Vec::new(),
+            nothing: false,
+        }
     }
 
     /// What an absent LabelSelector means.
     pub fn nothing() -> Selector {
-        Selector { requirements: Vec::new(), nothing: true }
+        Selector {
+            requirements: Vec::new(),
+            nothing: true,
+        }
     }
 
     /// Sorted by key, so that equal selectors print alike.
     pub fn new(mut requirements: Vec<Requirement>) -> Selector {
         requirements.sort_by(|left, right| left.key.cmp(&right.key));
-        Selector { requirements, nothing: false }
+        Selector {
+            requirements,
+            nothing: false,
+        }
     }
 
     /// Exactly these labels, without validation.
@@ -207,7 +245,8 @@ impl Selector {
         Selector::new(labels.into_iter().map(exact).collect())
     }
 
-    /// The object form in JSON: `{matchLabels, matchExpressions}`; null selects nothing, an empty object everything.
+    /// The object form in JSON: `{matchLabels, matchExpressions}`; null selects nothing, an empty
+    /// object everything.
     pub fn from_value(selector: &Value) -> Result<Selector, Error> {
         if selector.is_null() {
             return Ok(Selector::nothing());
@@ -216,27 +255,51 @@ impl Selector {
         let match_labels = selector.get("matchLabels").and_then(Value::as_object);
         for (key, value) in match_labels.into_iter().flatten() {
             let value = value.as_str().unwrap_or_default().to_owned();
-            requirements.push(Requirement::new(key.clone(), Operator::Equals, vec![value], &Path::root())?);
+            requirements.push(Requirement::new(
+                key.clone(),
+                Operator::Equals,
+                vec![value],
+                &Path::root(),
+            )?);
         }
         let expressions = selector.get("matchExpressions").and_then(Value::as_array);
         for expression in expressions.into_iter().flatten() {
-            let text = |field: &str| expression.get(field).and_then(Value::as_str).unwrap_or_default();
+            let text = |field: &str| {
+                expression
+                    .get(field)
+                    .and_then(Value::as_str)
+                    .unwrap_or_default()
+            };
             let values = expression.get("values").and_then(Value::as_array);
-            let values: Vec<String> =
-                values.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect();
-            requirements.push(expression_requirement(text("key"), text("operator"), values)?);
+            let values: Vec<String> = values
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect();
+            requirements.push(expression_requirement(
+                text("key"),
+                text("operator"),
+                values,
+            )?);
         }
         Ok(Selector::new(requirements))
     }
 
-    /// The object form from its parts, as typed objects hold them: `(matchLabels, [(key, operator, values)])`.
+    /// The object form from its parts, as typed objects hold them:
+    /// `(matchLabels, [(key, operator, values)])`.
     pub fn from_parts<'a>(
         match_labels: impl IntoIterator<Item = (&'a String, &'a String)>,
         match_expressions: impl IntoIterator<Item = (&'a str, &'a str, &'a [String])>,
     ) -> Result<Selector, Error> {
         let mut requirements = Vec::new();
         for (key, value) in match_labels {
-            requirements.push(Requirement::new(key.clone(), Operator::Equals, vec![value.clone()], &Path::root())?);
+            requirements.push(Requirement::new(
+                key.clone(),
+                Operator::Equals,
+                vec![value.clone()],
+                &Path::root(),
+            )?);
         }
         for (key, operator, values) in match_expressions {
             requirements.push(expression_requirement(key, operator, values.to_vec())?);
@@ -257,17 +320,30 @@ impl Selector {
     }
 
     pub fn matches(&self, labels: &(impl Labels + ?Sized)) -> bool {
-        !self.nothing && self.requirements.iter().all(|requirement| requirement.matches(labels))
+        !self.nothing
+            && self
+                .requirements
+                .iter()
+                .all(|requirement| requirement.matches(labels))
     }
 }
 
-fn expression_requirement(key: &str, operator: &str, values: Vec<String>) -> Result<Requirement, Error> {
+fn expression_requirement(
+    key: &str,
+    operator: &str,
+    values: Vec<String>,
+) -> Result<Requirement, Error> {
     let operator = match operator {
         "In" => Operator::In,
         "NotIn" => Operator::NotIn,
         "Exists" => Operator::Exists,
         "DoesNotExist" => Operator::DoesNotExist,
-        other => return Err(Error(format!("{} is not a valid label selector operator", quote(other)))),
+        other => {
+            return Err(Error(format!(
+                "{} is not a valid label selector operator",
+                quote(other)
+            )));
+        }
     };
     Requirement::new(key.to_owned(), operator, values, &Path::root())
 }
@@ -293,13 +369,25 @@ pub fn validate(selector: &Value, path: &Path) -> Vec<FieldError> {
         errors.extend(validate_key(key, &labels_path));
         let value = value.as_str().unwrap_or_default();
         let broken = names::label_value(value);
-        errors.extend(broken.into_iter().map(|text| FieldError::invalid(&labels_path, value, text)));
+        errors.extend(
+            broken
+                .into_iter()
+                .map(|text| FieldError::invalid(&labels_path, value, text)),
+        );
     }
     let expressions = selector.get("matchExpressions").and_then(Value::as_array);
     for (index, expression) in expressions.into_iter().flatten().enumerate() {
         let path = path.child("matchExpressions").index(index);
-        let text = |field: &str| expression.get(field).and_then(Value::as_str).unwrap_or_default();
-        let values = expression.get("values").and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let text = |field: &str| {
+            expression
+                .get(field)
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+        };
+        let values = expression
+            .get("values")
+            .and_then(Value::as_array)
+            .map_or(&[][..], Vec::as_slice);
         match text("operator") {
             "In" | "NotIn" if values.is_empty() => {
                 let detail = "must be specified when `operator` is 'In' or 'NotIn'";
@@ -311,20 +399,31 @@ pub fn validate(selector: &Value, path: &Path) -> Vec<FieldError> {
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             other => {
-                errors.push(FieldError::invalid(&path.child("operator"), other, "not a valid selector operator"));
+                errors.push(FieldError::invalid(
+                    &path.child("operator"),
+                    other,
+                    "not a valid selector operator",
+                ));
             }
         }
         errors.extend(validate_key(text("key"), &path.child("key")));
         for (index, value) in values.iter().filter_map(Value::as_str).enumerate() {
             let path = path.child("values").index(index);
-            errors.extend(names::label_value(value).into_iter().map(|text| FieldError::invalid(&path, value, text)));
+            errors.extend(
+                names::label_value(value)
+                    .into_iter()
+                    .map(|text| FieldError::invalid(&path, value, text)),
+            );
         }
     }
     errors
 }
 
 fn validate_key(key: &str, path: &Path) -> Vec<FieldError> {
-    names::qualified_name(key).into_iter().map(|text| FieldError::invalid(path, key, text)).collect()
+    names::qualified_name(key)
+        .into_iter()
+        .map(|text| FieldError::invalid(path, key, text))
+        .collect()
 }
 
 #[cfg(test)]
@@ -333,7 +432,10 @@ mod tests {
     use serde_json::json;
 
     fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+        pairs
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect()
     }
 
     #[test]
@@ -370,8 +472,16 @@ mod tests {
         assert!(selector.matches(&labels(&[("app", "web"), ("tier", "2")])));
         assert!(!selector.matches(&labels(&[("app", "web")])));
         assert_eq!(selector.to_string(), "app=web,tier in (1,2)");
-        assert!(!Selector::from_value(&Value::Null).unwrap().matches(&labels(&[])));
-        assert!(Selector::from_value(&json!({})).unwrap().matches(&labels(&[])));
+        assert!(
+            !Selector::from_value(&Value::Null)
+                .unwrap()
+                .matches(&labels(&[]))
+        );
+        assert!(
+            Selector::from_value(&json!({}))
+                .unwrap()
+                .matches(&labels(&[]))
+        );
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! TLS configurations that follow their files: a renewed certificate or another CA counts from the next handshake on, and
-//! connections that are open stay so.
+//! TLS configurations that follow their files: a renewed certificate or another CA counts from the
+//! next handshake on, and connections that are open stay so.
 //!
-//! Each handshake reads the files, which costs far less than its signature. Sessions are not resumed: that would let a peer in by
-//! what was trusted before. A component refuses a peer of another [incarnation](super::incarnation) than its own certificate's.
+//! Each handshake reads the files, which costs far less than its signature. Sessions are not
+//! resumed: that would let a peer in by what was trusted before. A component refuses a peer of
+//! another [incarnation](super::incarnation) than its own certificate's.
 
 use std::fmt::{self, Debug, Formatter};
 use std::path::{Path, PathBuf};
@@ -15,34 +16,50 @@ use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme,
+};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::files::{TlsFiles, read};
 use super::incarnation::{self, Component};
 
 impl TlsFiles {
-    /// Builds a TLS server configuration that rereads the files at each handshake. The caller sets the ALPN protocols.
+    /// Builds a TLS server configuration that rereads the files at each handshake. The caller sets
+    /// the ALPN protocols.
     pub fn server_config(&self, client_auth: ClientAuth) -> Result<ServerConfig, Error> {
         provider();
         let make = move |pem: &[Vec<u8>]| {
-            let (chains, own) = (client_verifier(&pem[0], client_auth)?, Component::of_pem(&pem[1]));
-            Ok(Arc::new(Clients { chains, own, client_auth }))
+            let (chains, own) = (
+                client_verifier(&pem[0], client_auth)?,
+                Component::of_pem(&pem[1]),
+            );
+            Ok(Arc::new(Clients {
+                chains,
+                own,
+                client_auth,
+            }))
         };
         let verifier = Live::new(&[&self.ca, &self.certificate], Box::new(make))?;
-        let mut config =
-            keelson_tls::server().with_client_cert_verifier(verifier).with_cert_resolver(self.certified_key()?);
+        let mut config = keelson_tls::server()
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(self.certified_key()?);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// Builds a TLS client configuration that presents the certificate, trusts only the CA, and rereads the files at each
-    /// handshake.
+    /// Builds a TLS client configuration that presents the certificate, trusts only the CA, and
+    /// rereads the files at each handshake.
     pub fn client_config(&self) -> Result<ClientConfig, Error> {
         provider();
-        let verifier = Live::new(&[&self.ca, &self.certificate], Box::new(|pem| Servers::new(&pem[0], &pem[1])))?;
-        let builder = keelson_tls::client().dangerous().with_custom_certificate_verifier(verifier);
+        let verifier = Live::new(
+            &[&self.ca, &self.certificate],
+            Box::new(|pem| Servers::new(&pem[0], &pem[1])),
+        )?;
+        let builder = keelson_tls::client()
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
         let mut config = builder.with_client_cert_resolver(self.certified_key()?);
         config.resumption = Resumption::disabled();
         Ok(config)
@@ -50,19 +67,27 @@ impl TlsFiles {
 
     /// Loads this identity's certificate and key, in a form that follows changes of their files.
     fn certified_key(&self) -> Result<Arc<Live<CertifiedKey>>, Error> {
-        let make = |pem: &[Vec<u8>]| Ok(Arc::new(CertifiedKey::from_der(chain(&pem[0])?, key(&pem[1])?, &provider())?));
+        let make = |pem: &[Vec<u8>]| {
+            Ok(Arc::new(CertifiedKey::from_der(
+                chain(&pem[0])?,
+                key(&pem[1])?,
+                &provider(),
+            )?))
+        };
         Live::new(&[&self.certificate, &self.key], Box::new(make))
     }
 }
 
-/// Verifies servers as [`TlsFiles::client_config`] does, for a client that builds its own configuration.
+/// Verifies servers as [`TlsFiles::client_config`] does, for a client that builds its own
+/// configuration.
 pub fn server_verifier(own: &TlsMaterial) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     provider();
     let servers = Servers::new(&own.ca, &own.certificate)?;
     Ok(Live::new(&[], Box::new(move |_| Ok(servers.clone())))?)
 }
 
-/// Holds what a client needs to verify servers: the verifier of certificate chains, and its own incarnation.
+/// Holds what a client needs to verify servers: the verifier of certificate chains, and its own
+/// incarnation.
 struct Servers {
     chains: Arc<dyn ServerCertVerifier>,
     own: Option<Component>,
@@ -71,11 +96,15 @@ struct Servers {
 impl Servers {
     fn new(ca: &[u8], certificate: &[u8]) -> Result<Arc<Servers>, Error> {
         let chains = Bundle::of_cluster(ca)?.server_verifier();
-        Ok(Arc::new(Servers { chains, own: Component::of_pem(certificate) }))
+        Ok(Arc::new(Servers {
+            chains,
+            own: Component::of_pem(certificate),
+        }))
     }
 }
 
-/// Holds what a server needs to verify clients: the verifier of certificate chains, and its own incarnation.
+/// Holds what a server needs to verify clients: the verifier of certificate chains, and its own
+/// incarnation.
 struct Clients {
     chains: Arc<dyn ClientCertVerifier>,
     own: Option<Component>,
@@ -104,18 +133,24 @@ impl<Made: ?Sized> Live<Made> {
         let paths: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
         let contents = read_all(&paths)?;
         let made = make(&contents)?;
-        Ok(Arc::new(Self { paths, make, last: Mutex::new((contents, made)) }))
+        Ok(Arc::new(Self {
+            paths,
+            make,
+            last: Mutex::new((contents, made)),
+        }))
     }
 
-    /// Rereads the files and returns the current value. If they are missing or do not fit together, the previous value stays,
-    /// because a key and its certificate are not replaced in one step.
+    /// Rereads the files and returns the current value. If they are missing or do not fit together,
+    /// the previous value stays, because a key and its certificate are not replaced in one step.
     fn reload(&self) -> Arc<Made> {
         let contents = read_all(&self.paths);
         let mut last = self.last.lock();
         if let Some(contents) = contents.ok().filter(|contents| *contents != last.0) {
             match (self.make)(&contents) {
                 Ok(made) => last.1 = made,
-                Err(error) => tracing::warn!(files = ?self.paths, %error, "going on with what the files held before"),
+                Err(error) => {
+                    tracing::warn!(files = ?self.paths, %error, "going on with what the files held before")
+                }
             }
             last.0 = contents;
         }
@@ -141,7 +176,11 @@ impl ResolvesServerCert for Live<CertifiedKey> {
 }
 
 impl ResolvesClientCert for Live<CertifiedKey> {
-    fn resolve(&self, _issuers: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+    fn resolve(
+        &self,
+        _issuers: &[&[u8]],
+        _schemes: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
         Some(self.reload())
     }
 
@@ -150,7 +189,8 @@ impl ResolvesClientCert for Live<CertifiedKey> {
     }
 }
 
-/// Implements the signature checks that client and server verifiers share, for which rustls has no common trait.
+/// Implements the signature checks that client and server verifiers share, for which rustls has no
+/// common trait.
 macro_rules! signatures {
     ($($method:ident),*) => {
         $(fn $method(
@@ -178,7 +218,10 @@ impl ServerCertVerifier for Live<Servers> {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let servers = self.reload();
-        let verified = servers.chains.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
+        let verified =
+            servers
+                .chains
+                .verify_server_cert(certificate, intermediates, name, ocsp, now)?;
         incarnation::check_server(servers.own, certificate).map(|()| verified)
     }
 
@@ -194,7 +237,8 @@ impl ClientCertVerifier for Live<Clients> {
         self.cached().chains.client_auth_mandatory()
     }
 
-    /// Names no CAs, so that a client sends whatever certificate it has. A list of names could not change with the files.
+    /// Names no CAs, so that a client sends whatever certificate it has. A list of names could not
+    /// change with the files.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -206,7 +250,9 @@ impl ClientCertVerifier for Live<Clients> {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let clients = self.reload();
-        let verified = clients.chains.verify_client_cert(certificate, intermediates, now)?;
+        let verified = clients
+            .chains
+            .verify_client_cert(certificate, intermediates, now)?;
         incarnation::check_client(clients.own, certificate, clients.client_auth).map(|()| verified)
     }
 
@@ -234,11 +280,18 @@ mod tests {
             write(&files.key, &old.key);
             files
         });
-        let acceptor = TlsAcceptor::from(Arc::new(server.server_config(ClientAuth::Required).expect("a server")));
+        let acceptor = TlsAcceptor::from(Arc::new(
+            server
+                .server_config(ClientAuth::Required)
+                .expect("a server"),
+        ));
         let connector = TlsConnector::from(Arc::new(client.client_config().expect("a client")));
         let shake = async || {
             let (near, far) = tokio::io::duplex(1 << 16);
-            tokio::try_join!(connector.connect("localhost".try_into().expect("a name"), near), acceptor.accept(far))
+            tokio::try_join!(
+                connector.connect("localhost".try_into().expect("a name"), near),
+                acceptor.accept(far)
+            )
         };
         let (mut near, mut far) = shake().await.expect("all is old");
 
@@ -255,6 +308,9 @@ mod tests {
         shake().await.expect("all is new");
 
         near.write_u8(7).await.expect("sent");
-        assert_eq!(far.read_u8().await.expect("the first connection is open"), 7);
+        assert_eq!(
+            far.read_u8().await.expect("the first connection is open"),
+            7
+        );
     }
 }

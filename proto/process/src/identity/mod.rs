@@ -1,7 +1,8 @@
 //! The identities of a process and of its peers: mutual TLS with certificates from the cluster's
 //! CA.
 //!
-//! An identity is a client certificate's common name (the user) and organizations (the groups), as Kubernetes reads them.
+//! An identity is a client certificate's common name (the user) and organizations (the groups), as
+//! Kubernetes reads them.
 
 mod files;
 pub mod incarnation;

@@ -10,14 +10,20 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads the identity of a certificate in DER form that the TLS layer has verified. None if it is no certificate or
-    /// has no common name.
+    /// Reads the identity of a certificate in DER form that the TLS layer has verified. None if it
+    /// is no certificate or has no common name.
     pub fn of_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let subject = certificate.subject();
         let common_name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
-        let organizations =
-            subject.iter_organization().filter_map(|name| name.as_str().ok()).map(str::to_owned).collect();
-        Some(Self { common_name, organizations })
+        let organizations = subject
+            .iter_organization()
+            .filter_map(|name| name.as_str().ok())
+            .map(str::to_owned)
+            .collect();
+        Some(Self {
+            common_name,
+            organizations,
+        })
     }
 }

@@ -19,14 +19,16 @@ pub struct Stall {
     /// The subject of a sentence, such as "a write to the Raft log".
     pub what: String,
     pub duration: Duration,
-    /// If false, it may be waiting for a long operation of the same process, such as a defragmentation.
+    /// If false, it may be waiting for a long operation of the same process, such as a
+    /// defragmentation.
     pub is_single_step: bool,
 }
 
 impl Stall {
     const NO_PROGRESS: &str = "has made no progress";
 
-    /// Returns true if this is the text of a stall. The store's status carries its errors as text, as etcd's does.
+    /// Returns true if this is the text of a stall. The store's status carries its errors as text,
+    /// as etcd's does.
     pub fn is_text_of_one(error: &str) -> bool {
         error.contains(Self::NO_PROGRESS)
     }
@@ -39,11 +41,18 @@ impl Stall {
 
 impl std::fmt::Display for Stall {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{} {} for {} s", self.what, Self::NO_PROGRESS, self.duration.as_secs())
+        write!(
+            formatter,
+            "{} {} for {} s",
+            self.what,
+            Self::NO_PROGRESS,
+            self.duration.as_secs()
+        )
     }
 }
 
-/// Tracks the progress of one kind of work. It counts for the process's liveness until it is dropped.
+/// Tracks the progress of one kind of work. It counts for the process's liveness until it is
+/// dropped.
 pub struct Work {
     what: &'static str,
     is_single_step: bool,
@@ -66,14 +75,23 @@ impl Work {
         Self::register(what, false, None)
     }
 
-    /// Registers work that waits only for the disk. If `file` is given, each write to that file also counts as progress.
+    /// Registers work that waits only for the disk. If `file` is given, each write to that file
+    /// also counts as progress.
     pub fn of_disk(what: &'static str, file: Option<File>) -> Arc<Self> {
         Self::register(what, true, file)
     }
 
     fn register(what: &'static str, is_single_step: bool, file: Option<File>) -> Arc<Self> {
-        let state = Mutex::new(State { pending: 0, last_progress: Instant::now() });
-        let work = Arc::new(Self { what, is_single_step, file, state });
+        let state = Mutex::new(State {
+            pending: 0,
+            last_progress: Instant::now(),
+        });
+        let work = Arc::new(Self {
+            what,
+            is_single_step,
+            file,
+            state,
+        });
         let mut all = REGISTERED.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&work));
@@ -108,7 +126,11 @@ impl Work {
         if let Some(since_write) = self.file.as_ref().and_then(time_since_last_write) {
             duration = duration.min(since_write);
         }
-        Some(Stall { what: self.what.to_owned(), duration, is_single_step: self.is_single_step })
+        Some(Stall {
+            what: self.what.to_owned(),
+            duration,
+            is_single_step: self.is_single_step,
+        })
     }
 }
 
@@ -127,7 +149,9 @@ impl Drop for Pending {
 /// Returns a stall for each kind of work that has something pending.
 pub(super) fn stalls() -> Vec<Stall> {
     let all = REGISTERED.lock().clone();
-    all.iter().filter_map(|work| work.upgrade()?.stall()).collect()
+    all.iter()
+        .filter_map(|work| work.upgrade()?.stall())
+        .collect()
 }
 
 #[cfg(test)]
@@ -141,8 +165,16 @@ mod tests {
         let mut file = tempfile::tempfile().expect("a file");
         file.set_modified(std::time::UNIX_EPOCH).expect("it is old");
         // It is not registered, or it would fail the health checks of other tests.
-        let state = Mutex::new(State { pending: 0, last_progress: Instant::now() });
-        let work = Arc::new(Work { what: "a write", is_single_step: true, file: file.try_clone().ok(), state });
+        let state = Mutex::new(State {
+            pending: 0,
+            last_progress: Instant::now(),
+        });
+        let work = Arc::new(Work {
+            what: "a write",
+            is_single_step: true,
+            file: file.try_clone().ok(),
+            state,
+        });
         let let_time_pass = || work.state.lock().last_progress -= FAIL_AFTER;
         let fails = || work.stall().map(|stall| stall.is_failure());
         let_time_pass();

@@ -4,8 +4,8 @@ use std::future::Future;
 
 use crate::BoxError;
 
-/// One actor's state and its behaviour. Messages are handled one at a time, in order; between two messages nothing of the actor
-/// runs. Blocking work belongs in `tokio::task::spawn_blocking`.
+/// One actor's state and its behaviour. Messages are handled one at a time, in order; between two
+/// messages nothing of the actor runs. Blocking work belongs in `tokio::task::spawn_blocking`.
 pub trait Actor: 'static {
     type Message: Send + 'static;
 

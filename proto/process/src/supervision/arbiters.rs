@@ -1,7 +1,7 @@
 //! The threads on which actors run.
 //!
-//! A few arbiters are shared by all actors of a process. One on which an actor blocks the thread is taken out of service and
-//! replaced, since nothing else can free the actors that share it.
+//! A few arbiters are shared by all actors of a process. One on which an actor blocks the thread is
+//! taken out of service and replaced, since nothing else can free the actors that share it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,8 @@ use parking_lot::RwLock;
 
 use crate::metrics::Metrics;
 
-/// The number of threads for actors. Few are enough, because actors wait far more than they compute.
+/// The number of threads for actors. Few are enough, because actors wait far more than they
+/// compute.
 const ARBITERS: usize = 2;
 
 /// The pool of actix threads on which the process's actors run. It is cheap to clone.
@@ -27,13 +28,21 @@ impl Arbiters {
     pub(crate) fn start(metrics: &Metrics) -> Self {
         super::counters::register(metrics);
         let handles = (0..ARBITERS).map(|_| start_arbiter()).collect();
-        Self { system: System::current(), handles: Arc::new(RwLock::new(handles)), next: Arc::default() }
+        Self {
+            system: System::current(),
+            handles: Arc::new(RwLock::new(handles)),
+            next: Arc::default(),
+        }
     }
 
     /// Creates a pool that runs all actors on the calling thread.
     pub(crate) fn of_this_thread() -> Self {
         let handles = Arc::new(RwLock::new(vec![Arbiter::current(); ARBITERS]));
-        Self { system: System::current(), handles, next: Arc::default() }
+        Self {
+            system: System::current(),
+            handles,
+            next: Arc::default(),
+        }
     }
 
     /// Returns the next arbiter in round-robin order, with its index.

@@ -1,4 +1,5 @@
-//! Actors and their messages without their types: the supervisor and its actix actor are compiled once, and not for each actor.
+//! Actors and their messages without their types: the supervisor and its actix actor are compiled
+//! once, and not for each actor.
 //!
 //! Without this, the copies for each actor are half of the controllers' code.
 
@@ -30,7 +31,9 @@ impl<R: Actor> AnyActor for R {
     }
 
     fn handle(&mut self, message: AnyMessage) -> LocalBoxFuture<'_, Result<(), BoxError>> {
-        let message = message.downcast::<R::Message>().expect("an actor's inbox holds its own messages");
+        let message = message
+            .downcast::<R::Message>()
+            .expect("an actor's inbox holds its own messages");
         Actor::handle(self, *message).boxed_local()
     }
 }
@@ -43,6 +46,11 @@ pub(super) trait AnyInbox: Send {
 
 impl<Message: Send + 'static> AnyInbox for mpsc::Receiver<Message> {
     fn next(&mut self) -> BoxFuture<'_, Option<AnyMessage>> {
-        async { self.recv().await.map(|message| Box::new(message) as AnyMessage) }.boxed()
+        async {
+            self.recv()
+                .await
+                .map(|message| Box::new(message) as AnyMessage)
+        }
+        .boxed()
     }
 }

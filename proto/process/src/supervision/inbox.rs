@@ -2,7 +2,8 @@
 
 use tokio::sync::mpsc;
 
-/// Sends messages to an actor. Cheap to clone; the actor ends when the last inbox is dropped and all messages are handled.
+/// Sends messages to an actor. Cheap to clone; the actor ends when the last inbox is dropped and
+/// all messages are handled.
 pub struct Inbox<Message> {
     sender: mpsc::Sender<Message>,
 }
@@ -18,7 +19,9 @@ pub enum Rejected<Message> {
 
 impl<Message> Clone for Inbox<Message> {
     fn clone(&self) -> Self {
-        Self { sender: self.sender.clone() }
+        Self {
+            sender: self.sender.clone(),
+        }
     }
 }
 
@@ -28,9 +31,13 @@ impl<Message> Inbox<Message> {
         (Self { sender }, receiver)
     }
 
-    /// Queues a message, and waits while the inbox is full. Gives the message back if the actor has ended.
+    /// Queues a message, and waits while the inbox is full. Gives the message back if the actor has
+    /// ended.
     pub async fn send(&self, message: Message) -> Result<(), Rejected<Message>> {
-        self.sender.send(message).await.map_err(|error| Rejected::Ended(error.0))
+        self.sender
+            .send(message)
+            .await
+            .map_err(|error| Rejected::Ended(error.0))
     }
 
     /// Queues a message without waiting. Gives it back if the inbox is full or the actor has ended.

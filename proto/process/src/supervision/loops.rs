@@ -1,9 +1,11 @@
-//! Actors that wait for their own events, such as a watch, a socket or a timer, instead of for messages.
+//! Actors that wait for their own events, such as a watch, a socket or a timer, instead of for
+//! messages.
 //!
-//! Such a loop is one future. It runs in the task that awaits it, so it may borrow, and supervision adds no thread to the way
-//! of a request. The restart policy: after a panic the future is dropped and made anew, after a back-off that doubles from
-//! 50 ms to 10 s, without limit. A new process would meet the same cause, and take all that still works with it. A loop that
-//! returns has ended, and its result goes to its owner.
+//! Such a loop is one future. It runs in the task that awaits it, so it may borrow, and supervision
+//! adds no thread to the way of a request. The restart policy: after a panic the future is dropped
+//! and made anew, after a back-off that doubles from 50 ms to 10 s, without limit. A new process
+//! would meet the same cause, and take all that still works with it. A loop that returns has ended,
+//! and its result goes to its owner.
 
 use std::borrow::Cow;
 use std::future::Future;
@@ -22,8 +24,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 /// The back-off starts over if a loop has run this long before it panics.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
-/// A future that runs a loop under supervision, and resolves to what the loop returns. The second argument is evaluated anew
-/// after each panic, so what must survive one is borrowed: `supervised!("proposer", serve(&mut requests)).await`.
+/// A future that runs a loop under supervision, and resolves to what the loop returns. The second
+/// argument is evaluated anew after each panic, so what must survive one is borrowed:
+/// `supervised!("proposer", serve(&mut requests)).await`.
 #[macro_export]
 macro_rules! supervised {
     ($name:expr, $body:expr $(,)?) => {
@@ -48,13 +51,19 @@ pub struct LoopSupervisor {
 }
 
 impl LoopSupervisor {
-    /// Creates a supervisor. The name becomes a metric label, so it must not come from an API object.
+    /// Creates a supervisor. The name becomes a metric label, so it must not come from an API
+    /// object.
     pub fn new(name: impl Into<Cow<'static, str>>) -> Self {
         let name = name.into();
-        Self { _running: Running::new(&name), name, backoff: BACKOFF }
+        Self {
+            _running: Running::new(&name),
+            name,
+            backoff: BACKOFF,
+        }
     }
 
-    /// Runs the loop's future once and returns its output. If it panics, waits for the back-off and returns `None`.
+    /// Runs the loop's future once and returns its output. If it panics, waits for the back-off and
+    /// returns `None`.
     pub async fn run<Life: Future + Unpin>(&mut self, life: Life) -> Option<Life::Output> {
         let begun = Instant::now();
         let life = async {
@@ -62,7 +71,11 @@ impl LoopSupervisor {
             // The loop is polled first, so that loops nested in it panic before they are dropped.
             std::future::poll_fn(|context| {
                 let polled = life.poll_unpin(context);
-                if fault.poll_unpin(context).is_ready() { faults::panic() } else { polled }
+                if fault.poll_unpin(context).is_ready() {
+                    faults::panic()
+                } else {
+                    polled
+                }
             })
             .await
         };
@@ -83,19 +96,28 @@ impl LoopSupervisor {
         let cause = format!("panicked: {message}");
         count_restart(&self.name, "panic", &cause);
         let backoff = self.backoff.fail();
-        tracing::error!(role = &*self.name, cause, backoff_ms = backoff.as_millis(), "an actor failed, restarting it");
+        tracing::error!(
+            role = &*self.name,
+            cause,
+            backoff_ms = backoff.as_millis(),
+            "an actor failed, restarting it"
+        );
         tokio::time::sleep(backoff).await;
     }
 }
 
-/// Runs one-off work and turns a panic into an error, which is logged and counted like an actor's restart.
+/// Runs one-off work and turns a panic into an error, which is logged and counted like an actor's
+/// restart.
 pub async fn caught<Work: Future>(name: &'static str, work: Work) -> Result<Work::Output, String> {
-    AssertUnwindSafe(work).catch_unwind().await.map_err(|panic| {
-        let cause = format!("panicked: {}", message_of(panic.as_ref()));
-        count_restart(name, "panic", &cause);
-        tracing::error!(role = name, cause, "a task failed");
-        format!("{name} {cause}")
-    })
+    AssertUnwindSafe(work)
+        .catch_unwind()
+        .await
+        .map_err(|panic| {
+            let cause = format!("panicked: {}", message_of(panic.as_ref()));
+            count_restart(name, "panic", &cause);
+            tracing::error!(role = name, cause, "a task failed");
+            format!("{name} {cause}")
+        })
 }
 
 #[cfg(test)]
@@ -106,7 +128,10 @@ mod tests {
     #[tokio::test]
     async fn the_panic_of_a_task_is_an_error() {
         assert_eq!(caught("sound", async { 1 }).await, Ok(1));
-        assert_eq!(caught("broken", async { panic!("oh") }).await, Err::<(), _>("broken panicked: oh".to_owned()));
+        assert_eq!(
+            caught("broken", async { panic!("oh") }).await,
+            Err::<(), _>("broken panicked: oh".to_owned())
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -122,7 +147,14 @@ mod tests {
         .await;
         assert_eq!(output, "done");
         let pauses: Vec<_> = starts.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        assert_eq!((pauses[0], pauses[1], pauses[11]), (BACKOFF.first, BACKOFF.first * 2, BACKOFF.limit));
-        assert!(metrics.text().contains("role_restarts_total{role=\"fragile\",cause=\"panic\"} 12"));
+        assert_eq!(
+            (pauses[0], pauses[1], pauses[11]),
+            (BACKOFF.first, BACKOFF.first * 2, BACKOFF.limit)
+        );
+        assert!(
+            metrics
+                .text()
+                .contains("role_restarts_total{role=\"fragile\",cause=\"panic\"} 12")
+        );
     }
 }

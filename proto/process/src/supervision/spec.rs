@@ -7,11 +7,13 @@ use std::time::Duration;
 pub enum Escalation {
     /// The process ends non-zero and says why: whoever watches the process starts it anew.
     StopProcess,
-    /// This actor ends, its inbox closes, and its owner sees that. For one of many equals (a pod, a connection).
+    /// This actor ends, its inbox closes, and its owner sees that. For one of many equals (a pod, a
+    /// connection).
     StopActor,
 }
 
-/// The supervision policy for one actor: its mailbox size, its timeout and its restart limits. [`Spec::new`] gives defaults.
+/// The supervision policy for one actor: its mailbox size, its timeout and its restart limits.
+/// [`Spec::new`] gives defaults.
 #[derive(Clone, Debug)]
 pub struct Spec {
     pub name: String,
@@ -22,7 +24,8 @@ pub struct Spec {
     /// More restarts than this within [`Spec::restart_window`] escalate.
     pub max_restarts: u32,
     pub restart_window: Duration,
-    /// The wait before the first restart; it doubles up to [`Spec::max_backoff`] and starts over after a window without failure.
+    /// The wait before the first restart; it doubles up to [`Spec::max_backoff`] and starts over
+    /// after a window without failure.
     pub initial_backoff: Duration,
     pub max_backoff: Duration,
     pub escalation: Escalation,

@@ -1,4 +1,5 @@
-//! The supervisor: one task for each actor, outside the arbiters, so that a stuck actor cannot hold it.
+//! The supervisor: one task for each actor, outside the arbiters, so that a stuck actor cannot hold
+//! it.
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
@@ -6,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{
-    Actor as _, ActorContext, ActorFutureExt, Addr, AtomicResponse, Context, Handler, MailboxError, Message, WrapFuture,
+    Actor as _, ActorContext, ActorFutureExt, Addr, AtomicResponse, Context, Handler, MailboxError,
+    Message, WrapFuture,
 };
 use futures::FutureExt;
 use futures::future::{AbortHandle, Abortable};
@@ -20,20 +22,34 @@ use crate::{Backoff, BoxError, Process, Shutdown};
 /// How long an aborted actor may take to notice; after that its thread counts as blocked.
 const ABORT_GRACE: Duration = Duration::from_secs(5);
 
-/// Starts an actor under supervision. The factory is called on the actor's arbiter, at the start and after each failure.
+/// Starts an actor under supervision. The factory is called on the actor's arbiter, at the start
+/// and after each failure.
 pub fn supervise<R, F>(process: &Process, spec: Spec, factory: F) -> Inbox<R::Message>
 where
     R: Actor,
     F: Fn() -> R + Send + Sync + Clone + 'static,
 {
     let (inbox, receiver) = Inbox::new(spec.mailbox_capacity);
-    start(process, spec, Arc::new(move || Box::new(factory())), Box::new(receiver));
+    start(
+        process,
+        spec,
+        Arc::new(move || Box::new(factory())),
+        Box::new(receiver),
+    );
     inbox
 }
 
 fn start(process: &Process, spec: Spec, factory: Factory, inbox: Box<dyn AnyInbox>) {
-    let supervisor = Supervisor { arbiters: process.arbiters.clone(), failures: VecDeque::new(), spec, factory };
-    super::vital::spawn("actor-supervisor", supervisor.serve(inbox, process.shutdown.clone()));
+    let supervisor = Supervisor {
+        arbiters: process.arbiters.clone(),
+        failures: VecDeque::new(),
+        spec,
+        factory,
+    };
+    super::vital::spawn(
+        "actor-supervisor",
+        supervisor.serve(inbox, process.shutdown.clone()),
+    );
 }
 
 /// Says that an actor has exceeded its restart limit, and what is to follow.
@@ -79,19 +95,25 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    /// Supervises the actor until it ends. If it exceeds its restart limit, stops the process or logs that, as the spec says.
+    /// Supervises the actor until it ends. If it exceeds its restart limit, stops the process or
+    /// logs that, as the spec says.
     async fn serve(self, inbox: Box<dyn AnyInbox>, shutdown: Shutdown) {
-        let Err(give_up) = self.run(inbox).await else { return };
+        let Err(give_up) = self.run(inbox).await else {
+            return;
+        };
         match give_up.escalation {
             Escalation::StopProcess => shutdown.fail(give_up.reason),
             Escalation::StopActor => {
-                tracing::error!(reason = give_up.reason, "an actor has stopped and will not be restarted")
+                tracing::error!(
+                    reason = give_up.reason,
+                    "an actor has stopped and will not be restarted"
+                )
             }
         }
     }
 
-    /// Delivers each message of the inbox, and restarts the actor after a failure. Returns when the inbox closes or the limit is
-    /// reached.
+    /// Delivers each message of the inbox, and restarts the actor after a failure. Returns when the
+    /// inbox closes or the limit is reached.
     async fn run(mut self, mut inbox: Box<dyn AnyInbox>) -> Result<(), GiveUp> {
         let mut instance = self.start_instance().await?;
         loop {
@@ -113,12 +135,16 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Creates and starts a new instance of the actor, and retries until one starts or the restart limit is reached.
+    /// Creates and starts a new instance of the actor, and retries until one starts or the restart
+    /// limit is reached.
     async fn start_instance(&mut self) -> Result<Instance, GiveUp> {
         loop {
             let (index, arbiter) = self.arbiters.pick();
             let factory = self.factory.clone();
-            let address = Host::start_in_arbiter(&arbiter, move |_| Host { inner: None, factory });
+            let address = Host::start_in_arbiter(&arbiter, move |_| Host {
+                inner: None,
+                factory,
+            });
             let instance = Instance { index, address };
             match self.deliver(&instance, Work::Start).await {
                 Ok(()) => return Ok(instance),
@@ -127,8 +153,8 @@ impl Supervisor {
         }
     }
 
-    /// Sends one piece of work to the actor and awaits the result. Work that exceeds the timeout is aborted, and a blocked thread
-    /// replaced.
+    /// Sends one piece of work to the actor and awaits the result. Work that exceeds the timeout is
+    /// aborted, and a blocked thread replaced.
     async fn deliver(&self, instance: &Instance, work: Work) -> Result<(), Failure> {
         let (abort, registration) = AbortHandle::new_pair();
         let mut outcome = std::pin::pin!(instance.address.send(Deliver { work, registration }));
@@ -137,17 +163,29 @@ impl Supervisor {
         }
         abort.abort();
         if tokio::time::timeout(ABORT_GRACE, outcome).await.is_err() {
-            tracing::error!(role = self.spec.name, "an actor blocks its thread; replacing the thread");
+            tracing::error!(
+                role = self.spec.name,
+                "an actor blocks its thread; replacing the thread"
+            );
             self.arbiters.replace(instance.index);
         }
         Err(Failure::Stuck)
     }
 
-    /// Stops the failed instance, counts the failure and sleeps for the back-off. Fails if the restart limit is exceeded.
-    async fn handle_failure(&mut self, failure: &Failure, instance: &Instance) -> Result<(), GiveUp> {
+    /// Stops the failed instance, counts the failure and sleeps for the back-off. Fails if the
+    /// restart limit is exceeded.
+    async fn handle_failure(
+        &mut self,
+        failure: &Failure,
+        instance: &Instance,
+    ) -> Result<(), GiveUp> {
         instance.address.do_send(Retire);
         let now = Instant::now();
-        while self.failures.front().is_some_and(|&past| now.duration_since(past) > self.spec.restart_window) {
+        while self
+            .failures
+            .front()
+            .is_some_and(|&past| now.duration_since(past) > self.spec.restart_window)
+        {
             self.failures.pop_front();
         }
         self.failures.push_back(now);
@@ -159,7 +197,10 @@ impl Supervisor {
                 self.spec.name,
                 self.spec.restart_window.as_secs(),
             );
-            return Err(GiveUp { escalation: self.spec.escalation, reason });
+            return Err(GiveUp {
+                escalation: self.spec.escalation,
+                reason,
+            });
         }
         let backoff = Backoff::new(self.spec.initial_backoff, self.spec.max_backoff).after(recent);
         tracing::error!(role = self.spec.name, cause = %failure, restarts = recent, backoff_ms = backoff.as_millis(), "an actor failed, restarting it");
@@ -241,7 +282,10 @@ impl Handler<Deliver> for Host {
                     Work::Panic => faults::panic(),
                 }
             };
-            let effort = Abortable::new(AssertUnwindSafe(effort).catch_unwind(), message.registration);
+            let effort = Abortable::new(
+                AssertUnwindSafe(effort).catch_unwind(),
+                message.registration,
+            );
             match effort.await {
                 Ok(Ok(Ok(()))) => (Some(inner), Outcome::Done),
                 Ok(Ok(Err(error))) => (None, Outcome::Failed(error)),
@@ -249,10 +293,12 @@ impl Handler<Deliver> for Host {
                 Err(_) => (None, Outcome::Aborted),
             }
         };
-        AtomicResponse::new(Box::pin(work.into_actor(self).map(|(inner, outcome), actor, _| {
-            actor.inner = inner;
-            outcome
-        })))
+        AtomicResponse::new(Box::pin(work.into_actor(self).map(
+            |(inner, outcome), actor, _| {
+                actor.inner = inner;
+                outcome
+            },
+        )))
     }
 }
 

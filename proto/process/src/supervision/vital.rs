@@ -1,7 +1,8 @@
 //! Long-lived work that cannot be restarted by itself.
 //!
-//! A writer thread may leave its state half changed, and the handles of a netlink connection are useless without it. Rust would let
-//! the process live on without such a part. Here its panic ends the process, which the machine's supervisor then starts again.
+//! A writer thread may leave its state half changed, and the handles of a netlink connection are
+//! useless without it. Rust would let the process live on without such a part. Here its panic ends
+//! the process, which the machine's supervisor then starts again.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,16 +32,22 @@ fn spawn_boxed_thread(
     name: &'static str,
     work: Box<dyn FnOnce() + Send>,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
-            exit(name, panic.as_ref());
-        }
-    })
+    std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(move || {
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(work)) {
+                exit(name, panic.as_ref());
+            }
+        })
 }
 
 /// Logs the panic, and exits with code 1.
 fn exit(name: &str, panic: &(dyn Any + Send)) -> ! {
-    tracing::error!(role = name, cause = message_of(panic), "a vital task panicked, exiting");
+    tracing::error!(
+        role = name,
+        cause = message_of(panic),
+        "a vital task panicked, exiting"
+    );
     std::process::exit(1)
 }
 
@@ -55,13 +62,19 @@ mod tests {
             Ok("thread") => drop(spawn_thread("writer", || panic!("on purpose"))?.join()),
             Ok(_) => {
                 let (alive, ended) = tokio::sync::oneshot::channel::<()>();
-                spawn("connection", async move { panic!("on purpose, with {alive:?}") });
+                spawn(
+                    "connection",
+                    async move { panic!("on purpose, with {alive:?}") },
+                );
                 let _ = ended.await;
             }
             Err(_) => {
                 for kind in ["thread", "task"] {
                     let mut child = std::process::Command::new(std::env::current_exe()?);
-                    let output = child.arg("a_panic_ends_the_process").env(CHILD, kind).output()?;
+                    let output = child
+                        .arg("a_panic_ends_the_process")
+                        .env(CHILD, kind)
+                        .output()?;
                     assert_eq!(output.status.code(), Some(1), "{kind}");
                 }
             }

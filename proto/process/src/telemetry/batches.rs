@@ -1,7 +1,9 @@
-//! Exports spans in batches, soon after they end. While there are none it wakes nobody and holds no memory.
+//! Exports spans in batches, soon after they end. While there are none it wakes nobody and holds no
+//! memory.
 //!
-//! The SDK's processor has a fixed period, and one that is short enough for `keelson trace` would be most of an idle process'
-//! wake-ups. Its queue is resident from the start, too: 800 kB in each process.
+//! The SDK's processor has a fixed period, and one that is short enough for `keelson trace` would
+//! be most of an idle process' wake-ups. Its queue is resident from the start, too: 800 kB in each
+//! process.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -48,16 +50,20 @@ impl Batches {
             loop {
                 let export = export(&exporter, exported.take_when_due());
                 // A panic costs only these spans, and has been logged.
-                let _ = futures::executor::block_on(crate::supervision::caught("span-export", export));
+                let _ =
+                    futures::executor::block_on(crate::supervision::caught("span-export", export));
             }
         });
         batches
     }
 
-    /// Blocks until a batch is full, the delay is over or a flush is requested, and takes all that is queued.
+    /// Blocks until a batch is full, the delay is over or a flush is requested, and takes all that
+    /// is queued.
     fn take_when_due(&self) -> Queue {
         let mut queue = self.queue.lock();
-        self.changed.wait_while(&mut queue, |queue| queue.spans.is_empty() && queue.flushes.is_empty());
+        self.changed.wait_while(&mut queue, |queue| {
+            queue.spans.is_empty() && queue.flushes.is_empty()
+        });
         self.changed.wait_while_for(
             &mut queue,
             |queue| queue.spans.len() < MAX_BATCH_SPANS && queue.flushes.is_empty(),
@@ -68,15 +74,28 @@ impl Batches {
 }
 
 /// Exports the spans in batches, logs any losses, and signals the callers that wait for a flush.
-async fn export(exporter: &impl SpanExporter, Queue { spans, dropped, flushes }: Queue) {
+async fn export(
+    exporter: &impl SpanExporter,
+    Queue {
+        spans,
+        dropped,
+        flushes,
+    }: Queue,
+) {
     let mut spans = spans.into_iter();
     while spans.len() > 0 {
-        if let Err(error) = exporter.export(spans.by_ref().take(MAX_BATCH_SPANS).collect()).await {
+        if let Err(error) = exporter
+            .export(spans.by_ref().take(MAX_BATCH_SPANS).collect())
+            .await
+        {
             tracing::error!(%error, "cannot export spans");
         }
     }
     if dropped > 0 {
-        tracing::warn!(dropped, "spans were dropped, since they end faster than they are exported");
+        tracing::warn!(
+            dropped,
+            "spans were dropped, since they end faster than they are exported"
+        );
     }
     for flush in flushes {
         // The caller may have stopped waiting.
@@ -108,7 +127,9 @@ impl SpanProcessor for Batches {
         let (flush, flushed) = channel();
         self.queue.lock().flushes.push(flush);
         self.changed.notify_one();
-        flushed.recv_timeout(timeout).map_err(|_| OTelSdkError::Timeout(timeout))
+        flushed
+            .recv_timeout(timeout)
+            .map_err(|_| OTelSdkError::Timeout(timeout))
     }
 }
 
@@ -125,12 +146,16 @@ mod tests {
 
     impl SpanExporter for Sizes {
         async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-            self.0.send(batch.len()).map_err(|_| OTelSdkError::AlreadyShutdown)
+            self.0
+                .send(batch.len())
+                .map_err(|_| OTelSdkError::AlreadyShutdown)
         }
     }
 
     fn end_spans(batches: &Batches, count: usize) -> SdkTracerProvider {
-        let provider = SdkTracerProvider::builder().with_span_processor(batches.clone()).build();
+        let provider = SdkTracerProvider::builder()
+            .with_span_processor(batches.clone())
+            .build();
         (0..count).for_each(|_| drop(provider.tracer("test").start("span")));
         provider
     }
@@ -141,7 +166,9 @@ mod tests {
         let batches = Batches::start(Sizes(sizes), &Resource::builder_empty().build());
         let _running = end_spans(&batches, 1);
         assert_eq!(exported.recv(), Ok(1));
-        end_spans(&batches, 3).shutdown().expect("they are exported");
+        end_spans(&batches, 3)
+            .shutdown()
+            .expect("they are exported");
         assert_eq!(exported.try_iter().sum::<usize>(), 3);
         assert_eq!(batches.queue.lock().spans.capacity(), 0);
     }
@@ -153,7 +180,13 @@ mod tests {
         let queue = batches.take_when_due();
         assert_eq!(queue.dropped, 7);
         futures::executor::block_on(export(&Sizes(sizes), queue));
-        assert_eq!(Vec::from_iter(exported), [MAX_BATCH_SPANS; MAX_QUEUED_SPANS / MAX_BATCH_SPANS]);
-        assert!(provider.shutdown_with_timeout(Duration::ZERO).is_err(), "nobody exports here");
+        assert_eq!(
+            Vec::from_iter(exported),
+            [MAX_BATCH_SPANS; MAX_QUEUED_SPANS / MAX_BATCH_SPANS]
+        );
+        assert!(
+            provider.shutdown_with_timeout(Duration::ZERO).is_err(),
+            "nobody exports here"
+        );
     }
 }

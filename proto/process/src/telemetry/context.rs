@@ -1,6 +1,8 @@
 //! The trace context that crosses processes and outlives them in objects: W3C's `traceparent`.
 
-use opentelemetry::trace::{SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState};
+use opentelemetry::trace::{
+    SpanContext, SpanId, Status, TraceContextExt, TraceFlags, TraceId, TraceState,
+};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
@@ -14,13 +16,18 @@ pub fn traceparent_of(span: &Span) -> Option<String> {
     let context = span.context();
     let span = context.span();
     let context = span.span_context();
-    context
-        .is_valid()
-        .then(|| format!("00-{}-{}-{:02x}", context.trace_id(), context.span_id(), context.trace_flags().to_u8()))
+    context.is_valid().then(|| {
+        format!(
+            "00-{}-{}-{:02x}",
+            context.trace_id(),
+            context.span_id(),
+            context.trace_flags().to_u8()
+        )
+    })
 }
 
-/// Makes a remote context the parent of a span that has not been entered yet. What is not a traceparent is ignored, as
-/// W3C's Trace Context asks.
+/// Makes a remote context the parent of a span that has not been entered yet. What is not a
+/// traceparent is ignored, as W3C's Trace Context asks.
 pub fn set_parent(span: &Span, traceparent: &str) {
     if let Some(remote) = parse(traceparent) {
         // An error says that no layer records traces: then there is nothing to continue.
@@ -33,15 +40,27 @@ pub fn mark_failed(span: &Span, error: impl std::fmt::Display) {
     /// An error may quote a whole object.
     const MAX_ERROR_CHARS: usize = 1024;
     if !span.is_disabled() {
-        span.set_status(Status::error(error.to_string().chars().take(MAX_ERROR_CHARS).collect::<String>()));
+        span.set_status(Status::error(
+            error
+                .to_string()
+                .chars()
+                .take(MAX_ERROR_CHARS)
+                .collect::<String>(),
+        ));
     }
 }
 
 /// Parses a W3C `traceparent`. Returns `None` if it is invalid.
 fn parse(traceparent: &str) -> Option<SpanContext> {
     let mut parts = traceparent.split('-');
-    let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    if version.len() != 2 || version == "ff" || trace.len() != 32 || span.len() != 16 || flags.len() != 2 {
+    let (version, trace, span, flags) =
+        (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    if version.len() != 2
+        || version == "ff"
+        || trace.len() != 32
+        || span.len() != 16
+        || flags.len() != 2
+    {
         return None;
     }
     let context = SpanContext::new(
@@ -62,7 +81,10 @@ mod tests {
     fn only_a_well_formed_traceparent_is_a_context() {
         let good = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
         let context = parse(good).expect("a context");
-        assert_eq!(context.trace_id().to_string(), "4bf92f3577b34da6a3ce929d0e0e4736");
+        assert_eq!(
+            context.trace_id().to_string(),
+            "4bf92f3577b34da6a3ce929d0e0e4736"
+        );
         assert!(context.is_remote() && context.is_sampled());
         for bad in [
             "",

@@ -1,7 +1,8 @@
-//! Logs on standard error, and traces: to files on this machine, and to an OTLP collector where one is configured.
+//! Logs on standard error, and traces: to files on this machine, and to an OTLP collector where one
+//! is configured.
 //!
-//! Only spans of the target [`TRACE`] become traces ([`traced!`](crate::traced)); whether a span is made at all is
-//! decided where the work begins, so an untraced request costs nothing here.
+//! Only spans of the target [`TRACE`] become traces ([`traced!`](crate::traced)); whether a span is
+//! made at all is decided where the work begins, so an untraced request costs nothing here.
 
 mod batches;
 mod context;
@@ -19,7 +20,8 @@ pub use start::{Error, Telemetry, start};
 /// The target of spans that are part of a trace.
 pub const TRACE: &str = "keelson::trace";
 
-/// A span that is part of a trace: `traced!("schedule", pod = name)`. Fields become the span's attributes.
+/// A span that is part of a trace: `traced!("schedule", pod = name)`. Fields become the span's
+/// attributes.
 #[macro_export]
 macro_rules! traced {
     ($name:expr $(, $($fields:tt)*)?) => {

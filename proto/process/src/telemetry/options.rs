@@ -8,11 +8,13 @@ use clap::{Args, ValueEnum};
 // Components flatten these flags into their own `Options`, whose name the group would share.
 #[group(id = "telemetry")]
 pub struct Options {
-    /// Log level (error, warn, info, debug or trace), or levels for each module such as info,apiserver=debug
+    /// Log level (error, warn, info, debug or trace), or levels for each module such as
+    /// info,apiserver=debug
     #[arg(long, default_value = "info", env = "KEELSON_LOG")]
     pub log_level: String,
 
-    /// Log verbosity as in Kubernetes: 4 and 5 mean debug, 6 and above trace (not in a release build). Overrides --log-level
+    /// Log verbosity as in Kubernetes: 4 and 5 mean debug, 6 and above trace (not in a release
+    /// build). Overrides --log-level
     #[arg(short = 'v', long = "v", value_name = "LEVEL")]
     pub verbosity: Option<u8>,
 
@@ -24,7 +26,8 @@ pub struct Options {
     #[arg(long, value_name = "DIR")]
     pub trace_dir: Option<PathBuf>,
 
-    /// OpenTelemetry collector to which trace spans are also sent (OTLP over gRPC), such as http://127.0.0.1:4317
+    /// OpenTelemetry collector to which trace spans are also sent (OTLP over gRPC), such as
+    /// http://127.0.0.1:4317
     #[arg(long, value_name = "URL")]
     pub otlp_endpoint: Option<String>,
 }
@@ -36,7 +39,8 @@ pub enum LogFormat {
 }
 
 impl Options {
-    /// Returns the log filter in tracing's syntax. It comes from `-v` if that is given, and otherwise from `--log-level`.
+    /// Returns the log filter in tracing's syntax. It comes from `-v` if that is given, and
+    /// otherwise from `--log-level`.
     pub fn filter(&self) -> &str {
         match self.verbosity {
             None => &self.log_level,

@@ -1,6 +1,7 @@
 //! Spans in files: one JSON line a span, `<dir>/<process>.jsonl`, with one older file beside it.
 //!
-//! Processes of one kind on one machine each have a directory of their own. A file survives the process, so a trace shows what a killed process did. Together the two files of a process stay
+//! Processes of one kind on one machine each have a directory of their own. A file survives the
+//! process, so a trace shows what a killed process did. Together the two files of a process stay
 //! under [`MAX_FILE_BYTES`] × 2 bytes; what no longer fits is the oldest.
 
 use std::fs::{File, OpenOptions};
@@ -17,7 +18,8 @@ use parking_lot::Mutex;
 /// A span file is rotated once it exceeds this size.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
-/// Reads the spans of one trace from all span files in and below `directory`, sorted by start time. Damaged lines are skipped.
+/// Reads the spans of one trace from all span files in and below `directory`, sorted by start time.
+/// Damaged lines are skipped.
 pub fn read_spans(directory: &Path, trace: &str) -> std::io::Result<Vec<SpanRecord>> {
     let mut spans = Vec::new();
     collect_spans(directory, trace, &mut spans)?;
@@ -26,7 +28,11 @@ pub fn read_spans(directory: &Path, trace: &str) -> std::io::Result<Vec<SpanReco
 }
 
 /// Appends the trace's spans from the files in `directory` and its subdirectories to `spans`.
-fn collect_spans(directory: &Path, trace: &str, spans: &mut Vec<SpanRecord>) -> std::io::Result<()> {
+fn collect_spans(
+    directory: &Path,
+    trace: &str,
+    spans: &mut Vec<SpanRecord>,
+) -> std::io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
@@ -34,13 +40,17 @@ fn collect_spans(directory: &Path, trace: &str, spans: &mut Vec<SpanRecord>) -> 
             collect_spans(&path, trace, spans)?;
             continue;
         }
-        let is_span_file = path.extension().is_some_and(|extension| extension == "jsonl" || extension == "old");
+        let is_span_file = path
+            .extension()
+            .is_some_and(|extension| extension == "jsonl" || extension == "old");
         if !is_span_file {
             continue;
         }
         for line in BufReader::new(File::open(&path)?).split(b'\n') {
             // A damaged line must not hide the others.
-            let Ok(line) = String::from_utf8(line?) else { continue };
+            let Ok(line) = String::from_utf8(line?) else {
+                continue;
+            };
             // A cheap check before the parse: most lines belong to other traces.
             if !line.contains(trace) {
                 continue;
@@ -76,7 +86,11 @@ impl SpanFile {
         std::fs::create_dir_all(directory)?;
         let path = directory.join(format!("{process}.jsonl"));
         let file = Mutex::new(open(&path)?);
-        Ok(Self { process: process.to_owned(), path, file })
+        Ok(Self {
+            process: process.to_owned(),
+            path,
+            file,
+        })
     }
 
     /// Appends the spans to the file, after rotating it if it is full.
@@ -129,12 +143,16 @@ fn open(path: &Path) -> std::io::Result<OpenFile> {
 
 /// Converts a time to nanoseconds since the epoch.
 fn nanoseconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| {
+        u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+    })
 }
 
 impl SpanExporter for SpanFile {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        self.write(&batch).map_err(|error| OTelSdkError::InternalFailure(format!("{}: {error}", self.path.display())))
+        self.write(&batch).map_err(|error| {
+            OTelSdkError::InternalFailure(format!("{}: {error}", self.path.display()))
+        })
     }
 }
 
@@ -145,7 +163,10 @@ mod tests {
     #[test]
     fn damaged_lines_are_passed_over() -> std::io::Result<()> {
         let directory = tempfile::tempdir()?;
-        std::fs::write(directory.path().join("agent.jsonl"), b"{\"trace\":\"7\xff\n\0\0\0\n{\"trace\":\"7")?;
+        std::fs::write(
+            directory.path().join("agent.jsonl"),
+            b"{\"trace\":\"7\xff\n\0\0\0\n{\"trace\":\"7",
+        )?;
         assert!(read_spans(directory.path(), "7")?.is_empty());
         Ok(())
     }

@@ -24,7 +24,10 @@ pub enum Error {
     #[error("--log-level is no filter: {0}")]
     Filter(#[from] tracing_subscriber::filter::ParseError),
     #[error("cannot keep spans in {path}: {source}")]
-    SpanFile { path: PathBuf, source: std::io::Error },
+    SpanFile {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("cannot export to the OTLP collector: {0}")]
     Otlp(#[from] opentelemetry_otlp::ExporterBuildError),
     #[error("logging was set up before: {0}")]
@@ -52,38 +55,63 @@ pub fn start(process: &'static str, options: &Options) -> Result<Telemetry, Erro
     let filter = EnvFilter::try_new(options.filter())?;
     let format = tracing_subscriber::fmt::layer().with_target(true);
     let logs: Box<dyn Layer<Registry> + Send + Sync> = match options.log_format {
-        LogFormat::Text => {
-            format.with_ansi(false).with_writer(|| LogLines(std::io::stderr())).with_filter(filter).boxed()
-        }
-        LogFormat::Json => format.json().with_writer(std::io::stderr).with_filter(filter).boxed(),
+        LogFormat::Text => format
+            .with_ansi(false)
+            .with_writer(|| LogLines(std::io::stderr()))
+            .with_filter(filter)
+            .boxed(),
+        LogFormat::Json => format
+            .json()
+            .with_writer(std::io::stderr)
+            .with_filter(filter)
+            .boxed(),
     };
     let provider = tracer_provider(process, options)?;
     let traces = provider.as_ref().map(|provider| {
         let tracer = provider.tracer("keelson");
-        // Without the level hint, every filter would see each debug event of the libraries. sled has 36 for one write.
+        // Without the level hint, every filter would see each debug event of the libraries. sled
+        // has 36 for one write.
         let ours = filter_fn(|metadata| metadata.target() == TRACE).with_max_level_hint(SPAN_LEVEL);
         // Attributes about the code say nothing about the cluster.
-        let plain = tracing_opentelemetry::layer().with_location(false).with_threads(false).with_target(false);
-        plain.with_tracked_inactivity(false).with_tracer(tracer).with_filter(ours)
+        let plain = tracing_opentelemetry::layer()
+            .with_location(false)
+            .with_threads(false)
+            .with_target(false);
+        plain
+            .with_tracked_inactivity(false)
+            .with_tracer(tracer)
+            .with_filter(ours)
     });
-    tracing_subscriber::registry().with(logs).with(traces).try_init()?;
+    tracing_subscriber::registry()
+        .with(logs)
+        .with(traces)
+        .try_init()?;
     Ok(Telemetry { provider })
 }
 
-/// Builds the provider that exports spans to files, to a collector or to both. Returns `None` if neither is configured.
-fn tracer_provider(process: &'static str, options: &Options) -> Result<Option<SdkTracerProvider>, Error> {
+/// Builds the provider that exports spans to files, to a collector or to both. Returns `None` if
+/// neither is configured.
+fn tracer_provider(
+    process: &'static str,
+    options: &Options,
+) -> Result<Option<SdkTracerProvider>, Error> {
     if options.trace_dir.is_none() && options.otlp_endpoint.is_none() {
         return Ok(None);
     }
     let resource = Resource::builder().with_service_name(process).build();
     let mut provider = SdkTracerProvider::builder().with_resource(resource.clone());
     if let Some(directory) = &options.trace_dir {
-        let file = SpanFile::create(directory, process)
-            .map_err(|source| Error::SpanFile { path: directory.clone(), source })?;
+        let file = SpanFile::create(directory, process).map_err(|source| Error::SpanFile {
+            path: directory.clone(),
+            source,
+        })?;
         provider = provider.with_span_processor(Batches::start(file, &resource));
     }
     if let Some(endpoint) = &options.otlp_endpoint {
-        let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(endpoint).build()?;
+        let exporter = opentelemetry_otlp::SpanExporter::builder()
+            .with_tonic()
+            .with_endpoint(endpoint)
+            .build()?;
         provider = provider.with_span_processor(Batches::start(exporter, &resource));
     }
     Ok(Some(provider.build()))
@@ -96,7 +124,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn with_traces_no_more_is_looked_at_than_is_logged() {
         let directory = tempfile::tempdir().expect("a directory");
-        let options = Options { trace_dir: Some(directory.path().to_owned()), ..Options::default() };
+        let options = Options {
+            trace_dir: Some(directory.path().to_owned()),
+            ..Options::default()
+        };
         let telemetry = start("test", &options).expect("nobody else logs here");
         assert_eq!(LevelFilter::current(), SPAN_LEVEL);
         assert!(!crate::traced!("a span").is_disabled());

@@ -39,14 +39,27 @@ impl Canary {
         if !reader.has("canary") || reader.flag("canary") == Some(false) {
             return None;
         }
-        let name = reader.take("canary-by-header", "the name of a header", |name| name.replace('_', "-").parse().ok());
-        let value = reader.take("canary-by-header-value", "text", |value| Some(TextMatch::Exact(value.to_owned())));
-        let pattern = reader.take("canary-by-header-pattern", "a regular expression", |pattern| {
-            Regexes::default().compile(pattern).ok().map(TextMatch::Regex)
+        let name = reader.take("canary-by-header", "the name of a header", |name| {
+            name.replace('_', "-").parse().ok()
         });
+        let value = reader.take("canary-by-header-value", "text", |value| {
+            Some(TextMatch::Exact(value.to_owned()))
+        });
+        let pattern = reader.take(
+            "canary-by-header-pattern",
+            "a regular expression",
+            |pattern| {
+                Regexes::default()
+                    .compile(pattern)
+                    .ok()
+                    .map(TextMatch::Regex)
+            },
+        );
         Some(Canary {
             header: name.map(|name| (name, value.or(pattern))),
-            cookie: reader.take("canary-by-cookie", "the name of a cookie", |name| Some(name.to_owned())),
+            cookie: reader.take("canary-by-cookie", "the name of a cookie", |name| {
+                Some(name.to_owned())
+            }),
             weight: reader.number("canary-weight").unwrap_or(0),
             total: reader.number("canary-weight-total").unwrap_or(0).max(100),
         })
@@ -54,7 +67,10 @@ impl Canary {
 
     /// None if the budget does not suffice.
     pub fn by_header(&self, headers: &HeaderMap, budget: &mut Budget) -> Option<Choice> {
-        let found = self.header.as_ref().and_then(|(name, wanted)| Some((headers.get(name)?.as_bytes(), wanted)));
+        let found = self
+            .header
+            .as_ref()
+            .and_then(|(name, wanted)| Some((headers.get(name)?.as_bytes(), wanted)));
         Some(match found {
             Some((value, None)) => Choice::named(value),
             Some((value, Some(wanted))) if wanted.matches(value, budget)? => Choice::Canary,

@@ -1,7 +1,9 @@
-//! What is done with a request between finding its rule and sending it on, beyond the rule's own settings.
+//! What is done with a request between finding its rule and sending it on, beyond the rule's own
+//! settings.
 //!
-//! Some of it comes from other objects than the rule's: client certificates hold for a whole host, and a canary is an Ingress of
-//! its own. So the plan puts it together, and it stands beside the rule in the table.
+//! Some of it comes from other objects than the rule's: client certificates hold for a whole host,
+//! and a canary is an Ingress of its own. So the plan puts it together, and it stands beside the
+//! rule in the table.
 
 mod authority;
 mod canary;
@@ -105,8 +107,12 @@ impl Middleware {
             server_snippet.is_some(),
             canary.is_some(),
         ];
-        (parts.contains(&true) || *is_satisfied_by_any || *buffers || *compresses || !mirrors.is_empty())
-            .then(|| Arc::new(self))
+        (parts.contains(&true)
+            || *is_satisfied_by_any
+            || *buffers
+            || *compresses
+            || !mirrors.is_empty())
+        .then(|| Arc::new(self))
     }
 }
 
@@ -131,11 +137,26 @@ impl Limits {
     fn read(reader: &mut Reader<'_>) -> Option<Limits> {
         let multiplier = reader.number("limit-burst-multiplier").unwrap_or(5);
         let rates = [("limit-rps", 1), ("limit-rpm", 60)].map(|(name, seconds)| {
-            let (count, period) = (reader.number(name).filter(|count| *count > 0)?, Duration::from_secs(seconds));
-            Some(Rate { interval: period / count, burst: period * multiplier })
+            let (count, period) = (
+                reader.number(name).filter(|count| *count > 0)?,
+                Duration::from_secs(seconds),
+            );
+            Some(Rate {
+                interval: period / count,
+                burst: period * multiplier,
+            })
         });
-        let concurrent = reader.number("limit-connections").filter(|count| *count > 0);
-        let exempt = reader.ranges("limit-allowlist").or(reader.ranges("limit-whitelist")).unwrap_or_default();
-        (concurrent.is_some() || rates.iter().any(Option::is_some)).then_some(Limits { rates, concurrent, exempt })
+        let concurrent = reader
+            .number("limit-connections")
+            .filter(|count| *count > 0);
+        let exempt = reader
+            .ranges("limit-allowlist")
+            .or(reader.ranges("limit-whitelist"))
+            .unwrap_or_default();
+        (concurrent.is_some() || rates.iter().any(Option::is_some)).then_some(Limits {
+            rates,
+            concurrent,
+            exempt,
+        })
     }
 }

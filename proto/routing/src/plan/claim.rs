@@ -11,15 +11,22 @@ use crate::middleware::Middleware;
 use crate::rule::Rule;
 use crate::table::Site;
 
-pub(super) const HTTP: Site = Site { address: None, port: 80 };
+pub(super) const HTTP: Site = Site {
+    address: None,
+    port: 80,
+};
 
-pub(super) const HTTPS: Site = Site { address: None, port: 443 };
+pub(super) const HTTPS: Site = Site {
+    address: None,
+    port: 443,
+};
 
 pub(super) struct Claim<'a> {
     pub site: Site,
     /// Empty for any.
     pub host: Arc<str>,
-    /// A route claims for the namespace of its Gateway or ListenerSet, whose author has admitted it.
+    /// A route claims for the namespace of its Gateway or ListenerSet, whose author has admitted
+    /// it.
     pub namespace: &'a Arc<str>,
     pub since: Since,
     /// The object's creation time, in seconds. If two equal rules both stand, the older one goes
@@ -27,8 +34,9 @@ pub(super) struct Claim<'a> {
     pub created: i64,
     pub shares: &'a Arc<[String]>,
     pub origin: &'a Arc<Origin>,
-    /// A wildcard that the object names only for the certificate of hosts under it. Teams copy one certificate to each namespace, so
-    /// it keeps no other namespace from a name, or from the wildcard itself.
+    /// A wildcard that the object names only for the certificate of hosts under it. Teams copy one
+    /// certificate to each namespace, so it keeps no other namespace from a name, or from the
+    /// wildcard itself.
     pub is_open: bool,
     pub used: Use,
 }
@@ -37,7 +45,8 @@ pub(super) struct Claim<'a> {
 pub(super) enum Use {
     /// The object names the host, whether or not it serves anything there.
     Name,
-    /// It asks for TLS without a certificate of its own, and so takes one that another namespace shares.
+    /// It asks for TLS without a certificate of its own, and so takes one that another namespace
+    /// shares.
     AnyCertificate,
     Http {
         rule: Arc<Rule>,
@@ -53,15 +62,36 @@ pub(super) enum Use {
 
 impl Use {
     pub fn redirect(rule: Arc<Rule>, middleware: Option<Arc<Middleware>>) -> Use {
-        Use::Http { rule, middleware, redirects_to_https: false, is_last_resort: false }
+        Use::Http {
+            rule,
+            middleware,
+            redirects_to_https: false,
+            is_last_resort: false,
+        }
     }
 }
 
 impl<'a> Claim<'a> {
-    pub fn of_gateway(gateway: &'a Gateway, site: Site, host: Arc<str>, since: Since, used: Use) -> Claim<'a> {
+    pub fn of_gateway(
+        gateway: &'a Gateway,
+        site: Site,
+        host: Arc<str>,
+        since: Since,
+        used: Use,
+    ) -> Claim<'a> {
         let (namespace, created) = (&gateway.meta.key.namespace, gateway.meta.created);
         let (shares, origin) = (&gateway.shares, &gateway.origin);
-        Claim { site, host, namespace, since, created, shares, origin, is_open: false, used }
+        Claim {
+            site,
+            host,
+            namespace,
+            since,
+            created,
+            shares,
+            origin,
+            is_open: false,
+            used,
+        }
     }
 
     /// Returns false at a Gateway's own address. That of an IngressClass is open to all namespaces.
@@ -69,14 +99,16 @@ impl<'a> Claim<'a> {
         self.site.address.is_none() || self.origin.kind == Kind::Ingress
     }
 
-    /// Nobody owns "any host". A certificate is good at every address, so an order needs its host everywhere.
+    /// Nobody owns "any host". A certificate is good at every address, so an order needs its host
+    /// everywhere.
     pub fn is_exclusive(&self) -> bool {
         !self.host.is_empty() && (self.has_other_tenants() || matches!(self.used, Use::Order(_)))
     }
 
     pub fn rank(&self) -> Rank {
         match self.used {
-            // These kept nobody out before claims were recorded, so they take nothing from a claim that did.
+            // These kept nobody out before claims were recorded, so they take nothing from a claim
+            // that did.
             Use::Name | Use::AnyCertificate | Use::Order(_) => Rank::asked(self.since),
             _ => Rank::inheritable(self.since),
         }

@@ -1,4 +1,5 @@
-//! Which TCPRoutes and UDPRoutes attach to which listeners, and which one of each listener has its traffic.
+//! Which TCPRoutes and UDPRoutes attach to which listeners, and which one of each listener has its
+//! traffic.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,7 +26,8 @@ pub struct PortRouteReport {
     /// Each parent of ours by its index, with why it does not accept the route.
     pub parents: Vec<(usize, Option<Problem>)>,
     pub unresolved: Option<Problem>,
-    /// An earlier route has the traffic of one of its listeners. Gateway API has it accepted all the same.
+    /// An earlier route has the traffic of one of its listeners. Gateway API has it accepted all
+    /// the same.
     pub conflict: Option<Problem>,
     /// Without the targets that it may not use.
     backends: Vec<Weighted>,
@@ -34,7 +36,9 @@ pub struct PortRouteReport {
 /// Counts the routes in the plan's reports on their listeners.
 pub fn plan_forwards(objects: &Objects, routes: &[Arc<PortRoute>], plan: &mut Plan) -> Forwarding {
     let gateways = plan.gateways.iter().enumerate();
-    let ours: HashMap<_, _> = gateways.map(|(index, report)| (report.gateway.origin.key.clone(), index)).collect();
+    let ours: HashMap<_, _> = gateways
+        .map(|(index, report)| (report.gateway.origin.key.clone(), index))
+        .collect();
     let mut forwarding = Forwarding::default();
     forwarding.forwards.exclusive = exclusive::addresses(objects).collect();
     // The ranks and report indices of the attached routes, keyed by Gateway index and listener
@@ -43,13 +47,22 @@ pub fn plan_forwards(objects: &Objects, routes: &[Arc<PortRoute>], plan: &mut Pl
     for route in routes {
         let mut parents = Vec::new();
         for (index, parent) in route.parents.iter().enumerate() {
-            let Some(&at) = ours.get(&parent.gateway) else { continue };
+            let Some(&at) = ours.get(&parent.gateway) else {
+                continue;
+            };
             let takes_kind = |listener: &Listener| listener.forwards == Some(route.transport);
-            let found =
-                references::listeners(objects, (parent, &route.meta.key.namespace), &plan.gateways[at], takes_kind);
+            let found = references::listeners(
+                objects,
+                (parent, &route.meta.key.namespace),
+                &plan.gateways[at],
+                takes_kind,
+            );
             for &listener in found.iter().flatten() {
                 let rank = Rank::asked(route.parents_since[index]);
-                attached.entry((at, listener)).or_default().push((rank, forwarding.routes.len()));
+                attached
+                    .entry((at, listener))
+                    .or_default()
+                    .push((rank, forwarding.routes.len()));
             }
             parents.push((index, route.rejected.clone().or(found.err())));
         }
@@ -66,20 +79,34 @@ pub fn plan_forwards(objects: &Objects, routes: &[Arc<PortRoute>], plan: &mut Pl
     }
     for (at, report) in plan.gateways.iter_mut().enumerate() {
         for (index, listener) in report.gateway.listeners.iter().enumerate() {
-            let PortProtocol::Forwarded(transport) = listener.protocol else { continue };
+            let PortProtocol::Forwarded(transport) = listener.protocol else {
+                continue;
+            };
             let rivals = attached.remove(&(at, index)).unwrap_or_default();
             let first = decide(rivals.iter().copied());
             for route in BTreeSet::from_iter(rivals.into_iter().map(|(_, route)| route)) {
                 let own = &mut forwarding.routes[route];
                 report.listeners[index].attached_routes += u32::from(own.route.rejected.is_none());
                 if Some(route) != first {
-                    let message = format!("An earlier route has all traffic of the listener {}", listener.name);
+                    let message = format!(
+                        "An earlier route has all traffic of the listener {}",
+                        listener.name
+                    );
                     own.conflict = Some(Problem::new("RouteConflict", message));
                 }
             }
-            for site in report.sites(listener).into_iter().filter(|_| report.listeners[index].is_served) {
-                let backends = first.map(|route| forwarding.routes[route].backends.clone()).unwrap_or_default();
-                let forward = Forward { namespace: report.gateway.meta.key.namespace.clone(), backends };
+            for site in report
+                .sites(listener)
+                .into_iter()
+                .filter(|_| report.listeners[index].is_served)
+            {
+                let backends = first
+                    .map(|route| forwarding.routes[route].backends.clone())
+                    .unwrap_or_default();
+                let forward = Forward {
+                    namespace: report.gateway.meta.key.namespace.clone(),
+                    backends,
+                };
                 forwarding.forwards.insert(transport, site, forward);
             }
         }
@@ -93,7 +120,9 @@ fn permitted_backends(objects: &Objects, route: &PortRoute) -> (Vec<Weighted>, O
     for backend in &mut backends {
         let from = (route.transport.route_kind(), &*route.meta.key.namespace);
         let target = backend.target.as_ref().ok_or_else(invalid_kind);
-        if let Err(problem) = target.and_then(|target| permit(objects, from, "Service", &target.service)) {
+        if let Err(problem) =
+            target.and_then(|target| permit(objects, from, "Service", &target.service))
+        {
             (backend.target, unresolved) = (None, Some(problem));
         }
     }

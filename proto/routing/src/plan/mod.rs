@@ -1,7 +1,8 @@
 //! From objects to the routing table, and to reports on what is not served: pure.
 //!
-//! Each Ingress, listener and route makes claims to hosts. A host belongs to one namespace, and the claims that stand become
-//! the table. The table depends neither on Services nor on Secrets, so their changes need no new plan.
+//! Each Ingress, listener and route makes claims to hosts. A host belongs to one namespace, and the
+//! claims that stand become the table. The table depends neither on Services nor on Secrets, so
+//! their changes need no new plan.
 
 mod aliases;
 mod claim;
@@ -62,17 +63,21 @@ impl Objects {
             || self.gateway_classes.iter().any(|class| !class.is_ours)
     }
 
-    /// Returns the class of an Ingress. As in admission, another controller's default class goes before ours.
+    /// Returns the class of an Ingress. As in admission, another controller's default class goes
+    /// before ours.
     pub fn class_of(&self, ingress: &Ingress) -> Option<&Arc<IngressClass>> {
         let mut classes = self.ingress_classes.iter();
         match &ingress.class {
             Some(name) => classes.find(|class| *class.meta.key.name == **name),
-            None => classes.filter(|class| class.is_default).min_by_key(|class| class.is_ours),
+            None => classes
+                .filter(|class| class.is_default)
+                .min_by_key(|class| class.is_ours),
         }
     }
 }
 
-/// What is being served: the namespace of each host, and under keys with a blank, which no host has, its guests and the state of each port.
+/// What is being served: the namespace of each host, and under keys with a blank, which no host
+/// has, its guests and the state of each port.
 pub type Owners = HashMap<Arc<str>, Arc<str>>;
 
 #[derive(Default)]
@@ -112,9 +117,16 @@ pub struct GatewayReport {
 
 impl GatewayReport {
     fn sites(&self, listener: &Listener) -> Vec<Site> {
-        let site = |address| Site { address, port: listener.port };
+        let site = |address| Site {
+            address,
+            port: listener.port,
+        };
         match self.service_type {
-            Some(_) => self.own_addresses.iter().map(|address| site(Some(*address))).collect(),
+            Some(_) => self
+                .own_addresses
+                .iter()
+                .map(|address| site(Some(*address)))
+                .collect(),
             None => vec![site(None)],
         }
     }
@@ -132,7 +144,9 @@ pub struct ListenerReport {
 
 impl ListenerReport {
     fn is_closed(&self) -> bool {
-        self.unresolved.as_ref().is_some_and(|problem| problem.reason == UNSUPPORTED)
+        self.unresolved
+            .as_ref()
+            .is_some_and(|problem| problem.reason == UNSUPPORTED)
     }
 }
 
@@ -143,9 +157,15 @@ pub struct RouteReport {
     pub unresolved: Option<Problem>,
 }
 
-/// A namespace in `owners` keeps its host for as long as it claims it. Any other host goes to the earliest claim.
-/// What an administrator has reserved goes before all claims, and `classes` may have addresses of their own.
-pub fn plan(objects: &Objects, classes: &[Arc<Class>], owners: &Owners, reservations: &Reservations) -> Plan {
+/// A namespace in `owners` keeps its host for as long as it claims it. Any other host goes to the
+/// earliest claim. What an administrator has reserved goes before all claims, and `classes` may
+/// have addresses of their own.
+pub fn plan(
+    objects: &Objects,
+    classes: &[Arc<Class>],
+    owners: &Owners,
+    reservations: &Reservations,
+) -> Plan {
     let (mut plan, mut claims) = (Plan::default(), Vec::new());
     let aliased = ingresses::add(objects, classes, &mut plan, &mut claims);
     gateways::add(objects, owners, &mut plan, &mut claims);
@@ -156,7 +176,13 @@ pub fn plan(objects: &Objects, classes: &[Arc<Class>], owners: &Owners, reservat
     // A Service that got these ports would get the requests for all reserved hosts.
     if !reservations.is_empty() && !objects.have_other_controller() {
         plan.table.frontends.entry(claim::HTTP).or_default();
-        plan.table.frontends.entry(claim::HTTPS).or_insert_with(|| Frontend { tls: true, ..Frontend::default() });
+        plan.table
+            .frontends
+            .entry(claim::HTTPS)
+            .or_insert_with(|| Frontend {
+                tls: true,
+                ..Frontend::default()
+            });
     }
     exclusive::close_other_ports(objects, &mut plan);
     plan

@@ -1,5 +1,6 @@
-//! ingress-nginx makes one `server` block of all Ingresses of a host, so what one of them asks for can hold for the others. Here that
-//! is so within a namespace: no tenant changes another's rules. Rules without a host share nothing but canaries.
+//! ingress-nginx makes one `server` block of all Ingresses of a host, so what one of them asks for
+//! can hold for the others. Here that is so within a namespace: no tenant changes another's rules.
+//! Rules without a host share nothing but canaries.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -65,7 +66,8 @@ impl<'a> Servers<'a> {
         ingresses.iter().for_each(|ingress| all.add(ingress));
         for ingress in ingresses {
             for ((host, _), written) in ingress.rules.iter().zip(&ingress.written) {
-                all.without_slash.remove(&((&*ingress.meta.key.namespace, &**host), written.shortest()));
+                all.without_slash
+                    .remove(&((&*ingress.meta.key.namespace, &**host), written.shortest()));
             }
         }
         all
@@ -75,17 +77,34 @@ impl<'a> Servers<'a> {
         let namespace = &*ingress.meta.key.namespace;
         if let Some(canary) = &ingress.canary {
             self.all_canaries.push(ingress);
-            for (index, ((host, _), written)) in canary.rules.iter().zip(&ingress.written).enumerate() {
-                self.canaries.entry(((namespace, host), written)).or_insert((ingress, index));
+            for (index, ((host, _), written)) in
+                canary.rules.iter().zip(&ingress.written).enumerate()
+            {
+                self.canaries
+                    .entry(((namespace, host), written))
+                    .or_insert((ingress, index));
             }
         }
         let named = TlsHosts::new(ingress.tls.iter().map(|(host, _)| &**host));
-        for ((host, rule), written) in
-            ingress.rules.iter().zip(&ingress.written).filter(|((host, _), _)| !host.is_empty())
+        for ((host, rule), written) in ingress
+            .rules
+            .iter()
+            .zip(&ingress.written)
+            .filter(|((host, _), _)| !host.is_empty())
         {
-            self.without_slash.extend(written.without_slash().map(|path| ((namespace, &**host), path)));
-            let client_auth = ingress.middleware.as_ref().and_then(|it| it.client_auth.as_ref());
-            let snippet = ingress.middleware.as_ref().and_then(|it| it.server_snippet.as_ref());
+            self.without_slash.extend(
+                written
+                    .without_slash()
+                    .map(|path| ((namespace, &**host), path)),
+            );
+            let client_auth = ingress
+                .middleware
+                .as_ref()
+                .and_then(|it| it.client_auth.as_ref());
+            let snippet = ingress
+                .middleware
+                .as_ref()
+                .and_then(|it| it.server_snippet.as_ref());
             let has_certificate = named.cover(host) || ingress.without_certificate.contains(host);
             let has_app_root = rule.settings.app_root.is_some();
             // The Ingresses of cert-manager's challenges allow all addresses by name.
@@ -113,8 +132,10 @@ impl<'a> Servers<'a> {
     }
 
     pub fn protects_a_host_of(&self, ingress: &Ingress) -> bool {
-        let mut servers =
-            ingress.hosts.keys().filter_map(|host| self.servers.get(&(&*ingress.meta.key.namespace, &**host)));
+        let mut servers = ingress
+            .hosts
+            .keys()
+            .filter_map(|host| self.servers.get(&(&*ingress.meta.key.namespace, &**host)));
         servers.any(|server| server.guarded_by.is_some())
     }
 
@@ -134,23 +155,68 @@ impl<'a> Servers<'a> {
     pub fn app_root(&self, ingress: &Ingress, host: &str) -> Option<Arc<Rule>> {
         let server = self.servers.get(&(&*ingress.meta.key.namespace, host))?;
         let (first, closed) = (server.app_root_of?, server.closed_by.is_some());
-        let app_root = ingress.rules.first().filter(|_| std::ptr::eq(first, ingress))?.1.settings.app_root.clone();
-        Some(redirecting(ingress, "/", Settings { app_root, closed, ..Settings::default() }))
+        let app_root = ingress
+            .rules
+            .first()
+            .filter(|_| std::ptr::eq(first, ingress))?
+            .1
+            .settings
+            .app_root
+            .clone();
+        Some(redirecting(
+            ingress,
+            "/",
+            Settings {
+                app_root,
+                closed,
+                ..Settings::default()
+            },
+        ))
     }
 
     /// The rule that leads to this rule's path from the same without its last slash.
     pub fn slash_redirect(&mut self, ingress: &'a Ingress, index: usize) -> Option<Arc<Rule>> {
-        let (key, written) = ((&*ingress.meta.key.namespace, &*ingress.rules[index].0), &ingress.written[index]);
-        let path =
-            written.without_slash().filter(|path| !ingress.passthrough && self.without_slash.remove(&(key, *path)))?;
-        if self.servers.get(&key).is_some_and(|server| server.has_regexes) {
+        let (key, written) = (
+            (&*ingress.meta.key.namespace, &*ingress.rules[index].0),
+            &ingress.written[index],
+        );
+        let path = written
+            .without_slash()
+            .filter(|path| !ingress.passthrough && self.without_slash.remove(&(key, *path)))?;
+        if self
+            .servers
+            .get(&key)
+            .is_some_and(|server| server.has_regexes)
+        {
             return None;
         }
-        let (code, new) = (StatusCode::MOVED_PERMANENTLY, Some(Rewrite::Full(written.path.to_string())));
-        let redirect = Some(Redirect::Changed { code, https: None, host: None, port: None, path: new });
-        let (filters, max_body_bytes) =
-            (Filters { redirect, ..Filters::default() }, ingress.rules[index].1.settings.max_body_bytes);
-        Some(redirecting(ingress, path, Settings { filters, max_body_bytes, ..Settings::default() }))
+        let (code, new) = (
+            StatusCode::MOVED_PERMANENTLY,
+            Some(Rewrite::Full(written.path.to_string())),
+        );
+        let redirect = Some(Redirect::Changed {
+            code,
+            https: None,
+            host: None,
+            port: None,
+            path: new,
+        });
+        let (filters, max_body_bytes) = (
+            Filters {
+                redirect,
+                ..Filters::default()
+            },
+            ingress.rules[index].1.settings.max_body_bytes,
+        );
+        Some(redirecting(
+            ingress,
+            path,
+            Settings {
+                filters,
+                max_body_bytes,
+                ..Settings::default()
+            },
+        ))
     }
 
     /// None for the exact path `/` of a host that redirects it.
@@ -159,13 +225,20 @@ impl<'a> Servers<'a> {
         let (key, none) = ((&*ingress.meta.key.namespace, &**host), Server::default());
         let server = self.servers.get(&key).unwrap_or(&none);
         let (mut rule, mut middleware) = (rule.clone(), ingress.middleware_at(written));
-        let mut report = |problem: Problem| _ = plan.conflicts.entry(ingress.origin.clone()).or_insert(problem);
+        let mut report = |problem: Problem| {
+            _ = plan
+                .conflicts
+                .entry(ingress.origin.clone())
+                .or_insert(problem)
+        };
         if server.has_regexes && !ingress.has_regexes {
             let (rules, problem) = ingress.as_regexes();
             rule = rules[index].clone();
             problem.iter().cloned().for_each(&mut report);
         }
-        if server.app_root_of.is_some() && matches!(&rule.matcher.path, PathMatch::Exact(path) if &**path == "/") {
+        if server.app_root_of.is_some()
+            && matches!(&rule.matcher.path, PathMatch::Exact(path) if &**path == "/")
+        {
             return None;
         }
         if let Some(other) = server.closed_by.filter(|_| !rule.settings.closed) {
@@ -175,61 +248,102 @@ impl<'a> Servers<'a> {
         let changed = |it: &Option<Arc<Middleware>>| it.as_deref().cloned().unwrap_or_default();
         let own = middleware.as_ref().and_then(|it| it.client_auth.as_ref());
         // The oldest Ingress decides for the host, but does not open one that requires more.
-        if let Some(of_host) = server.client_auth.filter(|_| !written.needs_no_credentials(ingress.passthrough)) {
+        if let Some(of_host) = server
+            .client_auth
+            .filter(|_| !written.needs_no_credentials(ingress.passthrough))
+        {
             match own.filter(|own| own.verification == Verification::Required) {
                 Some(own) if own.is_as_strict_as(of_host) => {}
                 Some(own) if !of_host.is_as_strict_as(own) => {
                     report(other_client_auth(host));
                     rule = rule.closed();
                 }
-                _ => middleware = Middleware { client_auth: Some(of_host.clone()), ..changed(&middleware) }.shared(),
+                _ => {
+                    middleware = Middleware {
+                        client_auth: Some(of_host.clone()),
+                        ..changed(&middleware)
+                    }
+                    .shared()
+                }
             }
         }
         if server.snippet.is_some() {
-            middleware = Middleware { server_snippet: server.snippet.cloned(), ..changed(&middleware) }.shared();
+            middleware = Middleware {
+                server_snippet: server.snippet.cloned(),
+                ..changed(&middleware)
+            }
+            .shared();
         }
         if let Some(&(other, index)) = self.canaries.get(&(key, written))
             && let Some(canary) = &other.canary
         {
             let (_, its) = &canary.rules[index];
-            if is_as_protected((&rule, middleware.as_ref()), (its, other.middleware_at(written).as_ref())) {
+            if is_as_protected(
+                (&rule, middleware.as_ref()),
+                (its, other.middleware_at(written).as_ref()),
+            ) {
                 let mut target = its.backends[0].target.clone();
                 if let Some((target, own)) = target.as_mut().zip(rule.backends[0].target.as_ref()) {
                     target.protocol = own.protocol;
                 }
-                Arc::make_mut(&mut rule).backends.push(Weighted { weight: 0, target, filters: None });
-                middleware = Middleware { canary: Some(canary.policy.clone()), ..changed(&middleware) }.shared();
+                Arc::make_mut(&mut rule).backends.push(Weighted {
+                    weight: 0,
+                    target,
+                    filters: None,
+                });
+                middleware = Middleware {
+                    canary: Some(canary.policy.clone()),
+                    ..changed(&middleware)
+                }
+                .shared();
                 self.merged.insert((name(other), index));
             }
         }
-        let has_certificate =
-            server.has_certificate || (host.is_empty() && ingress.tls.iter().any(|it| it.0.is_empty()));
+        let has_certificate = server.has_certificate
+            || (host.is_empty() && ingress.tls.iter().any(|it| it.0.is_empty()));
         // The gateway sees neither paths nor credentials in a connection that it passes through.
         let needs_credentials = rule.settings.basic_auth.is_some()
-            || middleware.as_ref().is_some_and(|it| it.sign_on.is_some() || it.client_auth.is_some());
+            || middleware
+                .as_ref()
+                .is_some_and(|it| it.sign_on.is_some() || it.client_auth.is_some());
         let guarded_by = server.guarded_by.filter(|_| ingress.passthrough);
         if let Some(other) = guarded_by {
             let name = &other.meta.key.name;
-            let message =
-                format!("TLS is not passed through for {host}: that would bypass the protection of the Ingress {name}");
+            let message = format!(
+                "TLS is not passed through for {host}: that would bypass the protection of the Ingress {name}"
+            );
             report(Problem::new("InvalidProtection", message));
         }
         let is_passed_through = ingress.passthrough && !needs_credentials && guarded_by.is_none();
-        Some(Served { rule, middleware, has_certificate, is_passed_through })
+        Some(Served {
+            rule,
+            middleware,
+            has_certificate,
+            is_passed_through,
+        })
     }
 
     /// After all rules have been served.
     pub fn report_canaries(&self, plan: &mut Plan) {
         for ingress in &self.all_canaries {
-            let mut rules = ingress.canary.iter().flat_map(|canary| &canary.rules).zip(&ingress.written).enumerate();
-            if let Some((_, ((host, _), written))) = rules.find(|(at, _)| !self.merged.contains(&(name(ingress), *at)))
+            let mut rules = ingress
+                .canary
+                .iter()
+                .flat_map(|canary| &canary.rules)
+                .zip(&ingress.written)
+                .enumerate();
+            if let Some((_, ((host, _), written))) =
+                rules.find(|(at, _)| !self.merged.contains(&(name(ingress), *at)))
             {
                 let message = format!(
                     "The canary gets no requests for {host}{}. It needs another Ingress of its namespace with the same host, path and \
                      pathType that has each protection that the canary asks for, and no older canary",
                     written.path
                 );
-                plan.conflicts.insert(ingress.origin.clone(), Problem::new("CanaryNotServed", message));
+                plan.conflicts.insert(
+                    ingress.origin.clone(),
+                    Problem::new("CanaryNotServed", message),
+                );
             }
         }
     }
@@ -237,11 +351,18 @@ impl<'a> Servers<'a> {
 
 fn redirecting(ingress: &Ingress, path: &str, settings: Settings) -> Arc<Rule> {
     let (origin, matcher) = (ingress.origin.clone(), Matcher::exact(path));
-    Arc::new(Rule { origin, matcher, backends: Vec::new(), settings: Arc::new(settings) })
+    Arc::new(Rule {
+        origin,
+        matcher,
+        backends: Vec::new(),
+        settings: Arc::new(settings),
+    })
 }
 
 /// Whether a rule has each kind of protection.
-fn protections((Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middleware>>)) -> [bool; 6] {
+fn protections(
+    (Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middleware>>),
+) -> [bool; 6] {
     let middleware = middleware.map_or(Middleware::NONE, Arc::as_ref);
     [
         settings.allowed.is_some(),
@@ -253,10 +374,17 @@ fn protections((Rule { settings, .. }, middleware): (&Rule, Option<&Arc<Middlewa
     ]
 }
 
-/// A canary's requests pass the primary's protections and not its own, so the primary must have each kind that it asks for.
-fn is_as_protected(primary: (&Rule, Option<&Arc<Middleware>>), canary: (&Rule, Option<&Arc<Middleware>>)) -> bool {
+/// A canary's requests pass the primary's protections and not its own, so the primary must have
+/// each kind that it asks for.
+fn is_as_protected(
+    primary: (&Rule, Option<&Arc<Middleware>>),
+    canary: (&Rule, Option<&Arc<Middleware>>),
+) -> bool {
     primary.0.settings.closed
-        || protections(primary).into_iter().zip(protections(canary)).all(|(has, wants)| has || !wants)
+        || protections(primary)
+            .into_iter()
+            .zip(protections(canary))
+            .all(|(has, wants)| has || !wants)
 }
 
 fn other_client_auth(host: &str) -> Problem {

@@ -1,4 +1,5 @@
-//! The directives that are harmless only with certain arguments. [`crate::harmless`] has those that always are.
+//! The directives that are harmless only with certain arguments. [`crate::harmless`] has those that
+//! always are.
 
 use crate::harmless;
 use crate::header_names::is_set_by_gateway;
@@ -38,16 +39,20 @@ pub(super) fn is_public_location(words: &[&str]) -> bool {
     }
 }
 
-/// These paths are for everybody by convention. A server responds to them itself for convenience, and not to hide the backend's.
+/// These paths are for everybody by convention. A server responds to them itself for convenience,
+/// and not to hide the backend's.
 fn is_public(pattern: &str) -> bool {
     let path = pattern.trim_matches(['^', '$']).replace('\\', "");
-    let is_known = ["/robots.txt", "/favicon.ico"].contains(&&*path) || path.starts_with("/.well-known");
+    let is_known =
+        ["/robots.txt", "/favicon.ico"].contains(&&*path) || path.starts_with("/.well-known");
     pattern == "^/$" || (is_known && !path.contains('|'))
 }
 
 /// An example is `rewrite ^(/app)$ $1/ redirect`.
 fn adds_slash(from: &str, to: &str) -> bool {
-    let Some(path) = from.strip_suffix('$').map(|it| it.trim_start_matches('^')) else { return false };
+    let Some(path) = from.strip_suffix('$').map(|it| it.trim_start_matches('^')) else {
+        return false;
+    };
     let is_one_group = path.rfind('(') == Some(0) && path.ends_with(')');
     (to == "$1/" && is_one_group) || to.strip_suffix('/') == Some(path)
 }
@@ -73,12 +78,16 @@ pub(super) fn is_ignorable(words: &[&str], is_for_public: bool) -> bool {
         // Only another directive could read a variable of the snippet's own.
         ["set", variable, _] => {
             let variable = variable.to_ascii_lowercase();
-            let is_reserved = RESERVED.iter().any(|start| variable.trim_start_matches('$').starts_with(start));
+            let is_reserved = RESERVED
+                .iter()
+                .any(|start| variable.trim_start_matches('$').starts_with(start));
             !is_reserved && Template::parse(&variable).is_none()
         }
         ["return", code, ..] => is_for_public && !code.starts_with(['4', '5']),
         ["rewrite", from, to, ..] => is_for_public || is_public(from) || adds_slash(from, to),
-        ["proxy_set_header" | "grpc_set_header", name, value] => is_needless_header(&name.to_ascii_lowercase(), value),
+        ["proxy_set_header" | "grpc_set_header", name, value] => {
+            is_needless_header(&name.to_ascii_lowercase(), value)
+        }
         [name, ..] => harmless::is_nginx_directive(name),
         [] => true,
     }

@@ -1,4 +1,5 @@
-//! Pieces of nginx's configuration. Each directive is carried out, may be [ignored](ignorable), or closes the route.
+//! Pieces of nginx's configuration. Each directive is carried out, may be [ignored](ignorable), or
+//! closes the route.
 
 mod ignorable;
 mod redirect;
@@ -15,7 +16,12 @@ use crate::template::Template;
 
 /// The limit for the headers of requests, for those of responses, and for redirects.
 const MAX_PER_KIND: usize = 64;
-const OF_RESPONSES: [&str; 4] = ["add_header", "more_set_headers", "more_clear_headers", "proxy_hide_header"];
+const OF_RESPONSES: [&str; 4] = [
+    "add_header",
+    "more_set_headers",
+    "more_clear_headers",
+    "proxy_hide_header",
+];
 
 /// Where a snippet stands, which decides what is carried out.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,9 +59,13 @@ struct Block<'a> {
 
 pub(crate) fn read(text: &str, context: Context) -> Reading {
     let Some(directives) = directives(text) else {
-        return Reading { closing: Some("a quote that is not closed".to_owned()), ..Reading::default() };
+        return Reading {
+            closing: Some("a quote that is not closed".to_owned()),
+            ..Reading::default()
+        };
     };
-    let (mut reading, mut blocks, mut of_responses) = (Reading::default(), Vec::<Block<'_>>::new(), Vec::new());
+    let (mut reading, mut blocks, mut of_responses) =
+        (Reading::default(), Vec::<Block<'_>>::new(), Vec::new());
     for words in &directives {
         let words = Vec::from_iter(words.iter().map(String::as_str));
         let is_for_public = blocks.last().is_some_and(|block| block.is_public);
@@ -63,15 +73,26 @@ pub(crate) fn read(text: &str, context: Context) -> Reading {
             [END_OF_BLOCK] => drop(blocks.pop()),
             ["if", ref condition @ ..] => {
                 let condition = without_parentheses(condition);
-                blocks.push(Block { is_public: is_for_public || is_public_condition(&condition), condition });
+                blocks.push(Block {
+                    is_public: is_for_public || is_public_condition(&condition),
+                    condition,
+                });
             }
             ["location", ref test @ ..] => {
                 let is_public = is_public_location(test);
-                // Even an empty location keeps its requests from the backend. Only `/` cannot, because ingress-nginx has that already.
+                // Even an empty location keeps its requests from the backend. Only `/` cannot,
+                // because ingress-nginx has that already.
                 reading.leave_out(&words, is_public || test == ["/"]);
-                blocks.push(Block { condition: Vec::new(), is_public });
+                blocks.push(Block {
+                    condition: Vec::new(),
+                    is_public,
+                });
             }
-            [name, ..] if OF_RESPONSES.contains(&name) && context == Context::Location && blocks.is_empty() => {
+            [name, ..]
+                if OF_RESPONSES.contains(&name)
+                    && context == Context::Location
+                    && blocks.is_empty() =>
+            {
                 of_responses.push(words)
             }
             _ if reading.snippet.add(&words, &blocks, context).is_some() => {}
@@ -80,19 +101,29 @@ pub(crate) fn read(text: &str, context: Context) -> Reading {
     }
     match response_edits(&of_responses) {
         Some(edits) => reading.response_edits = edits,
-        None => of_responses.iter().for_each(|words| reading.leave_out(words, true)),
+        None => of_responses
+            .iter()
+            .for_each(|words| reading.leave_out(words, true)),
     }
     reading
 }
 
 fn without_parentheses<'a>(condition: &[&'a str]) -> Vec<&'a str> {
-    condition.iter().filter(|word| !["(", ")"].contains(word)).map(|word| word.trim_matches(['(', ')'])).collect()
+    condition
+        .iter()
+        .filter(|word| !["(", ")"].contains(word))
+        .map(|word| word.trim_matches(['(', ')']))
+        .collect()
 }
 
 impl Reading {
     /// Events name the directive without its further arguments, which may be secrets.
     fn leave_out(&mut self, words: &[&str], is_harmless: bool) {
-        let first = if is_harmless { &mut self.ignored } else { &mut self.closing };
+        let first = if is_harmless {
+            &mut self.ignored
+        } else {
+            &mut self.closing
+        };
         first.get_or_insert_with(|| format!("\"{:.80}\"", words[..words.len().min(2)].join(" ")));
     }
 }
@@ -104,14 +135,20 @@ impl Snippet {
             (["proxy_set_header" | "grpc_set_header", name, value], [], Context::Location)
                 if self.request_headers.len() < MAX_PER_KIND =>
             {
-                let (name, value) = (name.parse().ok().filter(may_be_edited)?, header_value(value));
+                let (name, value) = (
+                    name.parse().ok().filter(may_be_edited)?,
+                    header_value(value),
+                );
                 let is_carried_out = value.is_some();
                 // Should the rule be served without the value, the client must not supply it.
                 self.request_headers.push((name, value.unwrap_or_default()));
                 return is_carried_out.then_some(());
             }
-            (_, [block], Context::Location | Context::Server) if self.redirects.len() < MAX_PER_KIND => {
-                self.redirects.push(ConditionalRedirect::read(&block.condition, words)?);
+            (_, [block], Context::Location | Context::Server)
+                if self.redirects.len() < MAX_PER_KIND =>
+            {
+                self.redirects
+                    .push(ConditionalRedirect::read(&block.condition, words)?);
             }
             _ => return None,
         }
@@ -128,31 +165,49 @@ pub(crate) fn header_value(text: &str) -> Option<Template> {
     Template::parse(text).filter(|_| !text.contains('\\'))
 }
 
-/// Returns None unless each gives a header a fixed value, or removes it. A part of them could remove a header that the rest replaces.
+/// Returns None unless each gives a header a fixed value, or removes it. A part of them could
+/// remove a header that the rest replaces.
 fn response_edits(directives: &[Vec<&str>]) -> Option<Vec<Edit>> {
-    // nginx reads a star in a name as a wildcard, and `$` and `\` in a value as a variable and an escape.
-    let name =
-        |text: &str| HeaderName::try_from(text).ok().filter(|it| may_be_edited(it) && !text.contains(['*', '$']));
-    let value = |text: &str| HeaderValue::try_from(text).ok().filter(|_| !text.contains(['$', '\\']));
+    // nginx reads a star in a name as a wildcard, and `$` and `\` in a value as a variable and an
+    // escape.
+    let name = |text: &str| {
+        HeaderName::try_from(text)
+            .ok()
+            .filter(|it| may_be_edited(it) && !text.contains(['*', '$']))
+    };
+    let value = |text: &str| {
+        HeaderValue::try_from(text)
+            .ok()
+            .filter(|_| !text.contains(['$', '\\']))
+    };
     // Whatever their order, nginx hides a backend's headers before it adds any.
     let (mut hidden, mut edits) = (Vec::new(), Vec::new());
     for words in directives {
         match words[..] {
             ["proxy_hide_header", header] => hidden.push(Edit::Remove(name(header)?)),
-            ["add_header", header, text] | ["add_header", header, text, "always"] if !text.is_empty() => {
+            ["add_header", header, text] | ["add_header", header, text, "always"]
+                if !text.is_empty() =>
+            {
                 edits.push(Edit::Add(name(header)?, value(text)?));
             }
-            ["more_clear_headers", ref headers @ ..] if headers.iter().all(|it| !it.starts_with('-')) => {
+            ["more_clear_headers", ref headers @ ..]
+                if headers.iter().all(|it| !it.starts_with('-')) =>
+            {
                 for header in headers {
                     edits.push(Edit::Remove(name(header)?));
                 }
             }
             ["more_set_headers", ref lines @ ..] => {
                 for line in lines {
-                    edits.push(match line.split_once(':').map(|(header, text)| (header, text.trim()))? {
-                        (header, "") => Edit::Remove(name(header)?),
-                        (header, text) => Edit::Set(name(header)?, value(text)?),
-                    });
+                    edits.push(
+                        match line
+                            .split_once(':')
+                            .map(|(header, text)| (header, text.trim()))?
+                        {
+                            (header, "") => Edit::Remove(name(header)?),
+                            (header, text) => Edit::Set(name(header)?, value(text)?),
+                        },
+                    );
                 }
             }
             _ => return None,
@@ -222,11 +277,15 @@ mod tests {
         for (text, closes) in [
             ("proxy_set_header X-User $remote_user;", [false, true, true]),
             ("proxy_set_header X-Real-IP $remote_addr;", [false; 3]),
-            ("if ($host != a.test) { return 301 https://a.test$request_uri; }", [false, false, true]),
+            (
+                "if ($host != a.test) { return 301 https://a.test$request_uri; }",
+                [false, false, true],
+            ),
             (&"proxy_set_header A b;".repeat(MAX_PER_KIND + 1), [true; 3]),
         ] {
             assert_eq!(
-                [Context::Location, Context::Server, Context::Other].map(|it| read(text, it).closing.is_some()),
+                [Context::Location, Context::Server, Context::Other]
+                    .map(|it| read(text, it).closing.is_some()),
                 closes,
                 "{text}"
             );
@@ -235,19 +294,28 @@ mod tests {
 
     #[test]
     fn a_header_whose_value_is_unknown_is_dropped() {
-        let headers = read("proxy_set_header X-User $unknown;", Context::Location).snippet.request_headers;
-        assert_eq!(headers, [(HeaderName::from_static("x-user"), Template::default())]);
+        let headers = read("proxy_set_header X-User $unknown;", Context::Location)
+            .snippet
+            .request_headers;
+        assert_eq!(
+            headers,
+            [(HeaderName::from_static("x-user"), Template::default())]
+        );
     }
 
     #[test]
     fn fixed_headers_of_responses_are_carried_out_whole_or_not_at_all() {
-        let fixed =
-            "add_header A 'b; c' always; proxy_hide_header A; more_set_headers 'B: 1' 'C:'; more_clear_headers D;";
+        let fixed = "add_header A 'b; c' always; proxy_hide_header A; more_set_headers 'B: 1' 'C:'; more_clear_headers D;";
         let names = ["a", "b", "c", "d", "e"].map(HeaderName::from_static);
-        let mut headers = http::HeaderMap::from_iter(names.clone().map(|name| (name, HeaderValue::from(0))));
-        read(fixed, Context::Location).response_edits.iter().for_each(|edit| edit.apply(&mut headers));
-        let values =
-            names.map(|name| Vec::from_iter(headers.get_all(name).iter().flat_map(HeaderValue::to_str)).join("|"));
+        let mut headers =
+            http::HeaderMap::from_iter(names.clone().map(|name| (name, HeaderValue::from(0))));
+        read(fixed, Context::Location)
+            .response_edits
+            .iter()
+            .for_each(|edit| edit.apply(&mut headers));
+        let values = names.map(|name| {
+            Vec::from_iter(headers.get_all(name).iter().flat_map(HeaderValue::to_str)).join("|")
+        });
         assert_eq!(values, ["b; c", "1", "", "", "0"]);
         for other in [
             "more_set_headers 'Id: $req_id';",
@@ -259,7 +327,10 @@ mod tests {
             &"add_header A b;".repeat(MAX_PER_KIND),
         ] {
             let reading = read(&[fixed, other].concat(), Context::Location);
-            assert!(reading.response_edits.is_empty() && reading.ignored.is_some(), "{other}");
+            assert!(
+                reading.response_edits.is_empty() && reading.ignored.is_some(),
+                "{other}"
+            );
         }
     }
 

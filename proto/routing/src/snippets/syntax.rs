@@ -2,7 +2,8 @@
 
 pub(super) const END_OF_BLOCK: &str = "}";
 
-/// The words of each directive, and [`END_OF_BLOCK`] where a block ends. None if a quote is not closed.
+/// The words of each directive, and [`END_OF_BLOCK`] where a block ends. None if a quote is not
+/// closed.
 pub(crate) fn directives(snippet: &str) -> Option<Vec<Vec<String>>> {
     let (mut all, mut words, mut rest) = (Vec::new(), Vec::new(), snippet.trim_start());
     while let Some(first) = rest.chars().next() {
@@ -19,7 +20,8 @@ pub(crate) fn directives(snippet: &str) -> Option<Vec<Vec<String>>> {
                 end + 1
             }
             _ => {
-                let end = end_of_word(rest, |it| it.is_whitespace() || matches!(it, ';' | '{')).unwrap_or(rest.len());
+                let end = end_of_word(rest, |it| it.is_whitespace() || matches!(it, ';' | '{'))
+                    .unwrap_or(rest.len());
                 words.push(rest[..end].to_owned());
                 end
             }

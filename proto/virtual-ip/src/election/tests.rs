@@ -25,15 +25,30 @@ impl Machine {
     fn new(seed: u8, number: u8, now: Instant) -> Machine {
         let election = Election::new([2, 0, 0, 0, seed, number], now);
         let fitness = Fitness::Fit;
-        Machine { election, fitness, set_until: None, side: 0, hangs: false, incarnation: 0, cluster: 0, signs: true }
+        Machine {
+            election,
+            fitness,
+            set_until: None,
+            side: 0,
+            hangs: false,
+            incarnation: 0,
+            cluster: 0,
+            signs: true,
+        }
     }
 
     fn hears(&self, sender: &Machine, claim: Claim) -> (Claim, Heard) {
         match (self.signs, sender.signs) {
             (true, true) if self.cluster != sender.cluster => (claim, Heard::OtherCluster),
-            (true, true) => (claim, Heard::Proven(sender.incarnation.cmp(&self.incarnation))),
+            (true, true) => (
+                claim,
+                Heard::Proven(sender.incarnation.cmp(&self.incarnation)),
+            ),
             (true, false) => (claim, Heard::Unsigned),
-            (false, true) => (crate::frames::for_earlier_releases(claim), Heard::Proven(Ordering::Equal)),
+            (false, true) => (
+                crate::frames::for_earlier_releases(claim),
+                Heard::Proven(Ordering::Equal),
+            ),
             (false, false) => (claim, Heard::Proven(Ordering::Equal)),
         }
     }
@@ -50,7 +65,11 @@ impl Link {
     fn new(seed: u8, count: u8) -> Link {
         let now = Instant::now();
         let machine = |number| Machine::new(seed, number, now);
-        let mut link = Link { machines: (0..count).map(machine).collect(), now, announced: None };
+        let mut link = Link {
+            machines: (0..count).map(machine).collect(),
+            now,
+            announced: None,
+        };
         link.run(Duration::from_secs(5));
         link
     }
@@ -63,8 +82,15 @@ impl Link {
             let now = self.now;
             // All act before any hears, so claims cross on the wire.
             let mut sent = Vec::new();
-            for (number, machine) in self.machines.iter_mut().enumerate().filter(|(_, machine)| !machine.hangs) {
-                machine.election.want(&[(ADDRESS, machine.fitness)].into(), now);
+            for (number, machine) in self
+                .machines
+                .iter_mut()
+                .enumerate()
+                .filter(|(_, machine)| !machine.hangs)
+            {
+                machine
+                    .election
+                    .want(&[(ADDRESS, machine.fitness)].into(), now);
                 let actions = machine.election.tick(now);
                 if !actions.remove.is_empty() {
                     machine.set_until = None;
@@ -75,7 +101,13 @@ impl Link {
                 if !actions.announce.is_empty() && machine.side == 0 {
                     self.announced = Some(number);
                 }
-                sent.extend(actions.claims.into_iter().chain(actions.resignations).map(|claim| (number, claim)));
+                sent.extend(
+                    actions
+                        .claims
+                        .into_iter()
+                        .chain(actions.resignations)
+                        .map(|claim| (number, claim)),
+                );
             }
             for (sender, claim) in sent {
                 for number in (0..self.machines.len()).filter(|number| *number != sender) {
@@ -87,7 +119,9 @@ impl Link {
                 }
             }
             let serves = |number: usize| {
-                self.holders().contains(&number) && self.machines[number].side == 0 && !self.machines[number].hangs
+                self.holders().contains(&number)
+                    && self.machines[number].side == 0
+                    && !self.machines[number].hangs
             };
             if !self.announced.is_some_and(serves) {
                 outage += STEP;
@@ -97,7 +131,11 @@ impl Link {
     }
 
     fn holders(&self) -> Vec<usize> {
-        let is_set = |number: &usize| self.machines[*number].set_until.is_some_and(|until| until > self.now);
+        let is_set = |number: &usize| {
+            self.machines[*number]
+                .set_until
+                .is_some_and(|until| until > self.now)
+        };
         (0..self.machines.len()).filter(is_set).collect()
     }
 
@@ -117,7 +155,10 @@ fn the_address_leaves_a_holder_that_hangs_and_does_not_go_back() {
         assert!(link.run(Duration::from_secs(3)) <= DEAD + SKEW + STEP);
         let second = link.holder();
         link.machines[first].hangs = false;
-        assert_eq!((link.run(Duration::from_secs(3)), link.holder()), (Duration::ZERO, second));
+        assert_eq!(
+            (link.run(Duration::from_secs(3)), link.holder()),
+            (Duration::ZERO, second)
+        );
     }
 }
 
@@ -146,20 +187,37 @@ fn a_machine_that_is_alone_holds_the_address_unless_it_is_unfit() {
 fn a_later_incarnation_takes_the_address_and_keeps_it_however_fit_it_is() {
     for seed in 0..20 {
         let mut link = Link::new(seed, 2);
-        link.machines.push(Machine { incarnation: 1, fitness: Fitness::Reluctant, ..Machine::new(seed, 2, link.now) });
+        link.machines.push(Machine {
+            incarnation: 1,
+            fitness: Fitness::Reluctant,
+            ..Machine::new(seed, 2, link.now)
+        });
         link.run(Duration::from_secs(2));
-        assert_eq!((link.run(Duration::from_secs(3)), link.holder()), (Duration::ZERO, 2));
+        assert_eq!(
+            (link.run(Duration::from_secs(3)), link.holder()),
+            (Duration::ZERO, 2)
+        );
     }
 }
 
 #[test]
 fn strangers_and_recordings_neither_take_the_address_nor_stop_its_failover() {
-    for (seed, heard) in (0..30).zip([Heard::Unsigned, Heard::OtherCluster, Heard::Unproven].into_iter().cycle()) {
+    for (seed, heard) in (0..30).zip(
+        [Heard::Unsigned, Heard::OtherCluster, Heard::Unproven]
+            .into_iter()
+            .cycle(),
+    ) {
         let mut link = Link::new(seed, 3);
         let forged = |link: &mut Link| {
             let step = |_| {
-                let claim = Claim { address: ADDRESS, fitness: Fitness::Fit, rank: u64::MAX };
-                link.machines.iter_mut().for_each(|machine| machine.election.hear(claim, heard, link.now));
+                let claim = Claim {
+                    address: ADDRESS,
+                    fitness: Fitness::Fit,
+                    rank: u64::MAX,
+                };
+                link.machines
+                    .iter_mut()
+                    .for_each(|machine| machine.election.hear(claim, heard, link.now));
                 link.run(STEP)
             };
             (0..300).map(step).sum::<Duration>()
@@ -176,7 +234,10 @@ fn strangers_and_recordings_neither_take_the_address_nor_stop_its_failover() {
 fn another_cluster_leaves_the_address_to_the_one_that_has_it() {
     for seed in 0..20 {
         let mut link = Link::new(seed, 2);
-        link.machines.push(Machine { cluster: 1, ..Machine::new(seed, 2, link.now) });
+        link.machines.push(Machine {
+            cluster: 1,
+            ..Machine::new(seed, 2, link.now)
+        });
         assert_eq!(link.run(Duration::from_secs(3)), Duration::ZERO);
         let first = link.holder();
         link.machines[first].hangs = true;
@@ -189,14 +250,27 @@ fn another_cluster_leaves_the_address_to_the_one_that_has_it() {
 fn the_address_has_one_holder_while_machines_are_upgraded_and_rolled_back() {
     for seed in 0..40 {
         let mut link = Link::new(seed, 3);
-        link.machines.iter_mut().for_each(|machine| machine.signs = false);
-        for (number, signs) in [0, 1, 2, 2, 0, 1].into_iter().zip([true, true, true, false, false, false]) {
+        link.machines
+            .iter_mut()
+            .for_each(|machine| machine.signs = false);
+        for (number, signs) in [0, 1, 2, 2, 0, 1]
+            .into_iter()
+            .zip([true, true, true, false, false, false])
+        {
             link.machines[number].fitness = Fitness::Unfit;
-            // Where two take it at once, the neighbours may hear the loser last, until the winner's next period.
+            // Where two take it at once, the neighbours may hear the loser last, until the winner's
+            // next period.
             assert!(link.run(Duration::from_millis(700)) <= PERIOD, "{seed}");
             let holder = link.holder();
-            link.machines[number] = Machine { signs, ..Machine::new(seed, number as u8, link.now) };
-            assert_eq!((link.run(Duration::from_secs(3)), link.holder()), (Duration::ZERO, holder), "{seed}");
+            link.machines[number] = Machine {
+                signs,
+                ..Machine::new(seed, number as u8, link.now)
+            };
+            assert_eq!(
+                (link.run(Duration::from_secs(3)), link.holder()),
+                (Duration::ZERO, holder),
+                "{seed}"
+            );
             link.machines[holder].hangs = true;
             link.run(Duration::from_secs(3));
             assert_ne!(link.holder(), holder);

@@ -1,7 +1,8 @@
 //! The one state of each PersistentVolumeClaim's backups.
 //!
-//! The commands that take and verify backups record what they see at the destination in a volume's [`Ledger`]. [`Report::of`] derives
-//! the state from that, and the commands, the API server and the web page all show its result. Nothing here does I/O.
+//! The commands that take and verify backups record what they see at the destination in a volume's
+//! [`Ledger`]. [`Report::of`] derives the state from that, and the commands, the API server and the
+//! web page all show its result. Nothing here does I/O.
 
 mod ledger;
 mod report;

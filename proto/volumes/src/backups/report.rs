@@ -95,39 +95,76 @@ pub struct ClaimReport {
 
 impl ClaimReport {
     /// Returns the report of each claim, given all PersistentVolumes and Namespaces.
-    pub fn of_all(claims: &[Value], volumes: &[Value], namespaces: &[Value], now: Timestamp) -> Vec<ClaimReport> {
-        let [volumes, namespaces] =
-            [volumes, namespaces].map(|all| HashMap::<_, _>::from_iter(all.iter().map(|it| (meta::name(it), it))));
+    pub fn of_all(
+        claims: &[Value],
+        volumes: &[Value],
+        namespaces: &[Value],
+        now: Timestamp,
+    ) -> Vec<ClaimReport> {
+        let [volumes, namespaces] = [volumes, namespaces]
+            .map(|all| HashMap::<_, _>::from_iter(all.iter().map(|it| (meta::name(it), it))));
         let report = |claim: &Value| {
-            let volume = claim["spec"]["volumeName"].as_str().and_then(|name| volumes.get(name).copied());
-            let report = Report::of(claim, volume, namespaces.get(meta::namespace(claim)).copied(), now);
-            ClaimReport { namespace: meta::namespace(claim).to_owned(), name: meta::name(claim).to_owned(), report }
+            let volume = claim["spec"]["volumeName"]
+                .as_str()
+                .and_then(|name| volumes.get(name).copied());
+            let report = Report::of(
+                claim,
+                volume,
+                namespaces.get(meta::namespace(claim)).copied(),
+                now,
+            );
+            ClaimReport {
+                namespace: meta::namespace(claim).to_owned(),
+                name: meta::name(claim).to_owned(),
+                report,
+            }
         };
         claims.iter().map(report).collect()
     }
 }
 
 fn opts_out(object: &Value) -> bool {
-    backups::opts_out(meta::label(object, BACKUP), meta::annotation(object, BACKUP))
+    backups::opts_out(
+        meta::label(object, BACKUP),
+        meta::annotation(object, BACKUP),
+    )
 }
 
 impl Report {
     /// Returns the state of a claim, given the volume that it names and its Namespace.
     ///
-    /// A tenant writes the claim, so that can only opt out. The volume counts only if it names the claim in turn.
-    pub fn of(claim: &Value, volume: Option<&Value>, namespace: Option<&Value>, now: Timestamp) -> Report {
-        let is_ephemeral = meta::owner_references(claim).iter().any(|owner| owner["kind"] == "Pod");
+    /// A tenant writes the claim, so that can only opt out. The volume counts only if it names the
+    /// claim in turn.
+    pub fn of(
+        claim: &Value,
+        volume: Option<&Value>,
+        namespace: Option<&Value>,
+        now: Timestamp,
+    ) -> Report {
+        let is_ephemeral = meta::owner_references(claim)
+            .iter()
+            .any(|owner| owner["kind"] == "Pod");
         if is_ephemeral || opts_out(claim) || namespace.is_some_and(opts_out) {
             return Report::plain(State::OptedOut);
         }
-        let Some(volume) = volume.filter(|volume| volume["spec"]["claimRef"]["uid"] == meta::uid(claim)) else {
+        let Some(volume) =
+            volume.filter(|volume| volume["spec"]["claimRef"]["uid"] == meta::uid(claim))
+        else {
             return Report::plain(State::NoData);
         };
         let ledger = Ledger::of(volume);
         if let Some(faulty) = faulty_backup(&ledger) {
-            let state = if faulty.missing.is_some() { State::Missing } else { State::Damaged };
+            let state = if faulty.missing.is_some() {
+                State::Missing
+            } else {
+                State::Damaged
+            };
             let detail = faulty.missing.clone().or(faulty.damage.clone());
-            return Report { read_back: None, detail, ..Report::about(state, faulty) };
+            return Report {
+                read_back: None,
+                detail,
+                ..Report::about(state, faulty)
+            };
         }
         let newest = ledger.saved.iter().find(|it| it.is_sound());
         if let Some(failure) = &ledger.failure {
@@ -145,13 +182,22 @@ impl Report {
         let volume = Volume::of_value(volume);
         let has_standby = volume.standby().is_some() && volume.freshness() != Freshness::Missing;
         let Some(newest) = newest else {
-            return Report::plain(if has_standby { State::StandbyOnly } else { State::Never });
+            return Report::plain(if has_standby {
+                State::StandbyOnly
+            } else {
+                State::Never
+            });
         };
         let is_recent = |saved: &Saved| now.duration_since(saved.taken) < OLD_AFTER;
-        // A hand-made volume has no label with its node. It never moves, so its backups list no node but its own.
+        // A hand-made volume has no label with its node. It never moves, so its backups list no
+        // node but its own.
         let is_own = |node: &String| volume.node.is_empty() || *node == volume.node;
-        let is_on_other_disk = |saved: &Saved| saved.place.is_some() && !saved.same_disk_nodes.iter().any(is_own);
-        let has_other_disk = ledger.saved.iter().any(|it| it.is_sound() && is_recent(it) && is_on_other_disk(it));
+        let is_on_other_disk =
+            |saved: &Saved| saved.place.is_some() && !saved.same_disk_nodes.iter().any(is_own);
+        let has_other_disk = ledger
+            .saved
+            .iter()
+            .any(|it| it.is_sound() && is_recent(it) && is_on_other_disk(it));
         let state = match newest.read_back {
             _ if !is_recent(newest) => State::Old,
             _ if newest.place.is_none() => State::Unchecked,
@@ -162,24 +208,35 @@ impl Report {
         Report::about(state, newest)
     }
 
-    /// Removes what only those may know who can read PersistentVolumes. An error or a file's name may mention other tenants.
+    /// Removes what only those may know who can read PersistentVolumes. An error or a file's name
+    /// may mention other tenants.
     pub fn redacted(self) -> Report {
-        Report { file: None, detail: None, ..self }
+        Report {
+            file: None,
+            detail: None,
+            ..self
+        }
     }
 
-    /// Returns true if a backup that somebody relies on is not good. A single backup that has failed has told its user so, and one
-    /// that is gone may have been deleted on purpose, so these two are only warnings in `keelson status` and `keelson why`.
+    /// Returns true if a backup that somebody relies on is not good. A single backup that has
+    /// failed has told its user so, and one that is gone may have been deleted on purpose, so these
+    /// two are only warnings in `keelson status` and `keelson why`.
     pub fn needs_repair(&self) -> bool {
         self.state == State::Damaged || (self.severity == Severity::Error && self.is_scheduled)
     }
 
     /// Returns when the last backup was taken, unless that is known to be missing or damaged.
     pub fn last_whole_backup(&self) -> Option<Timestamp> {
-        self.taken.filter(|_| !matches!(self.state, State::Missing | State::Damaged))
+        self.taken
+            .filter(|_| !matches!(self.state, State::Missing | State::Damaged))
     }
 
     fn plain(state: State) -> Report {
-        Report { state, severity: state.severity(), ..Report::default() }
+        Report {
+            state,
+            severity: state.severity(),
+            ..Report::default()
+        }
     }
 
     fn about(state: State, saved: &Saved) -> Report {
@@ -195,10 +252,16 @@ impl Report {
     }
 }
 
-/// Returns the last scheduled backup or the last backup of all, if it is missing or damaged. Beside a schedule, a single backup may
-/// be deleted or carried away.
+/// Returns the last scheduled backup or the last backup of all, if it is missing or damaged. Beside
+/// a schedule, a single backup may be deleted or carried away.
 fn faulty_backup(ledger: &Ledger) -> Option<&Saved> {
     let scheduled = ledger.saved.iter().find(|it| it.is_scheduled);
-    let newest = ledger.saved.first().filter(|it| it.missing.is_none() || scheduled.is_none());
-    scheduled.into_iter().chain(newest).find(|it| !it.is_sound())
+    let newest = ledger
+        .saved
+        .first()
+        .filter(|it| it.missing.is_none() || scheduled.is_none());
+    scheduled
+        .into_iter()
+        .chain(newest)
+        .find(|it| !it.is_sound())
 }

@@ -1,4 +1,5 @@
-//! The framing of the copier's messages: two lengths of four bytes each, then a value in JSON, then a payload.
+//! The framing of the copier's messages: two lengths of four bytes each, then a value in JSON, then
+//! a payload.
 
 use std::io::{self, Read, Write};
 
@@ -6,13 +7,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// The maximum size of a value or a payload. A restic pack is much smaller, unless it lists a directory with millions of entries.
+/// The maximum size of a value or a payload. A restic pack is much smaller, unless it lists a
+/// directory with millions of entries.
 pub const MAX_BYTES: usize = 256 << 20;
 
 fn bounded(length: usize) -> io::Result<usize> {
     match length {
         ..=MAX_BYTES => Ok(length),
-        _ => Err(io::Error::other(format!("a message has more than {} MiB", MAX_BYTES >> 20))),
+        _ => Err(io::Error::other(format!(
+            "a message has more than {} MiB",
+            MAX_BYTES >> 20
+        ))),
     }
 }
 
@@ -24,7 +29,11 @@ pub fn head(value: &impl Serialize, payload_length: usize) -> io::Result<Vec<u8>
 }
 
 fn buffers(lengths: u64) -> io::Result<[Vec<u8>; 2]> {
-    Ok([bounded((lengths >> 32) as usize)?, bounded(lengths as u32 as usize)?].map(|length| vec![0; length]))
+    Ok([
+        bounded((lengths >> 32) as usize)?,
+        bounded(lengths as u32 as usize)?,
+    ]
+    .map(|length| vec![0; length]))
 }
 
 pub fn write(mut to: impl Write, value: &impl Serialize, payload: &[&[u8]]) -> io::Result<()> {
@@ -42,12 +51,18 @@ pub fn read<T: DeserializeOwned>(mut from: impl Read) -> io::Result<(T, Vec<u8>)
     Ok((serde_json::from_slice(&json)?, payload))
 }
 
-pub async fn send(mut to: impl AsyncWrite + Unpin, value: &impl Serialize, payload: &[u8]) -> io::Result<()> {
+pub async fn send(
+    mut to: impl AsyncWrite + Unpin,
+    value: &impl Serialize,
+    payload: &[u8],
+) -> io::Result<()> {
     to.write_all(&head(value, payload.len())?).await?;
     to.write_all(payload).await
 }
 
-pub async fn receive<T: DeserializeOwned>(mut from: impl AsyncRead + Unpin) -> io::Result<(T, Vec<u8>)> {
+pub async fn receive<T: DeserializeOwned>(
+    mut from: impl AsyncRead + Unpin,
+) -> io::Result<(T, Vec<u8>)> {
     let [mut json, mut payload] = buffers(from.read_u64().await?)?;
     from.read_exact(&mut json).await?;
     from.read_exact(&mut payload).await?;
@@ -72,6 +87,9 @@ mod tests {
 
     #[test]
     fn a_length_beyond_the_limit_is_rejected() {
-        assert_eq!(read::<()>(&[0xff; 8][..]).unwrap_err().to_string(), "a message has more than 256 MiB");
+        assert_eq!(
+            read::<()>(&[0xff; 8][..]).unwrap_err().to_string(),
+            "a message has more than 256 MiB"
+        );
     }
 }

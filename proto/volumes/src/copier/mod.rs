@@ -1,10 +1,13 @@
 //! The protocol between `keelson` and a *copier*.
 //!
-//! A copier is the `nodeagent` binary, started for one [`Job`] on restic repositories. It has no access to the backups' directory or
-//! bucket: it sends a [`Request`] for each file, and `keelson` decides. So a node never holds S3 credentials or the passphrase, and
-//! reaches only the repositories of the volumes that it is asked about. A directory on a server works for all nodes in the same way.
+//! A copier is the `nodeagent` binary, started for one [`Job`] on restic repositories. It has no
+//! access to the backups' directory or bucket: it sends a [`Request`] for each file, and `keelson`
+//! decides. So a node never holds S3 credentials or the passphrase, and reaches only the
+//! repositories of the volumes that it is asked about. A directory on a server works for all nodes
+//! in the same way.
 //!
-//! `keelson` sends the job. The copier then sends [`Message`]s, and waits for a [`Response`] to each request.
+//! `keelson` sends the job. The copier then sends [`Message`]s, and waits for a [`Response`] to
+//! each request.
 
 pub mod frame;
 mod paths;
@@ -22,9 +25,11 @@ use serde::{Deserialize, Serialize};
 use crate::lineage::Lineage;
 use crate::storage::sized::Shape;
 
-/// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the volumes.
+/// The first argument of `nodeagent` that makes it a copier. The second is the folder that has the
+/// volumes.
 pub const ARGUMENT: &str = "copy-volumes";
-/// The one directory at the top of a snapshot. It carries the owner and the mode of the volume itself.
+/// The one directory at the top of a snapshot. It carries the owner and the mode of the volume
+/// itself.
 pub const TOP: &str = "volume";
 /// The subdirectory of the volume folder that holds unfinished restores.
 pub const UNFINISHED: &str = ".restoring";
@@ -40,16 +45,26 @@ pub struct Key(pub String);
 
 #[derive(Serialize, Deserialize)]
 pub enum Job {
-    /// Creates the repository, or makes its index agree with its packs. Returns false if it is too damaged to be opened.
+    /// Creates the repository, or makes its index agree with its packs. Returns false if it is too
+    /// damaged to be opened.
     Prepare { key: Key, password: String },
-    /// Copies volumes as of one instant, each into the repository of its position. Returns a [`Copied`] for each.
-    BackUp { volumes: Vec<Source>, max_pause: Duration },
+    /// Copies volumes as of one instant, each into the repository of its position. Returns a
+    /// [`Copied`] for each.
+    BackUp {
+        volumes: Vec<Source>,
+        max_pause: Duration,
+    },
     /// Returns whether the folder has this volume, or with `inspect` an [`Inspection`].
     Has { name: String, inspect: Option<Fill> },
     /// Returns the node to which a volume has moved since it had this generation, if it has.
-    MovedTo { name: String, uid: String, generation: u64 },
-    /// Makes `path` of a snapshot appear whole as `name` in the folder. With `image`, it becomes a volume of the class `sized`.
-    /// Returns [`Restored`], or without `options` only whether it is new.
+    MovedTo {
+        name: String,
+        uid: String,
+        generation: u64,
+    },
+    /// Makes `path` of a snapshot appear whole as `name` in the folder. With `image`, it becomes a
+    /// volume of the class `sized`. Returns [`Restored`], or without `options` only whether it is
+    /// new.
     Restore {
         key: Key,
         snapshot: String,
@@ -58,16 +73,32 @@ pub enum Job {
         image: Option<Shape>,
         options: Option<RestoreOptions>,
     },
-    /// Returns a [`PathInspection`] of a hand-made volume's path. Fails if the path is not safe to copy.
+    /// Returns a [`PathInspection`] of a hand-made volume's path. Fails if the path is not safe to
+    /// copy.
     InspectPath { path: String },
-    /// Restores a snapshot at the path of the hand-made volume with this UID, unless the path has data. Returns [`Restored`].
-    RestorePath { key: Key, snapshot: String, path: String, uid: String, skips_damage: bool },
+    /// Restores a snapshot at the path of the hand-made volume with this UID, unless the path has
+    /// data. Returns [`Restored`].
+    RestorePath {
+        key: Key,
+        snapshot: String,
+        path: String,
+        uid: String,
+        skips_damage: bool,
+    },
     /// Lets pods have the hand-made volume with this UID as it is. See [`AWAITED`].
     ReleasePath { uid: String },
     /// Reads all that a restore of `path` would read. Returns a [`Survey`].
-    Verify { key: Key, snapshot: String, path: String },
+    Verify {
+        key: Key,
+        snapshot: String,
+        path: String,
+    },
     /// Deletes the snapshots that have none of these tags, and their data. Returns how many remain.
-    Prune { key: Key, kept_tags: BTreeSet<String>, may_repack: bool },
+    Prune {
+        key: Key,
+        kept_tags: BTreeSet<String>,
+        may_repack: bool,
+    },
     /// Retires the leftover with this ID, if the node still has it.
     RetireLeftover { id: String },
     /// Makes the retired copy with this ID the volume of this name.
@@ -98,19 +129,24 @@ pub struct Copied {
     pub added_bytes: u64,
     /// What makes the backup partial, such as files that could not be read.
     pub flaws: Vec<String>,
-    /// An upper bound of the space that the restored files take; holes and hard links reduce it. Earlier releases did not record
-    /// it.
+    /// An upper bound of the space that the restored files take; holes and hard links reduce it.
+    /// Earlier releases did not record it.
     pub size: Option<Size>,
     pub lineage: Option<Lineage>,
 }
 
 impl Copied {
     pub fn lineage(&self) -> Lineage {
-        self.lineage.clone().unwrap_or_else(|| Lineage::unrecorded(self.time))
+        self.lineage
+            .clone()
+            .unwrap_or_else(|| Lineage::unrecorded(self.time))
     }
 
     pub fn is_of_one_instant(&self) -> bool {
-        matches!(self.consistency, Consistency::Unchanged | Consistency::Paused { .. })
+        matches!(
+            self.consistency,
+            Consistency::Unchanged | Consistency::Paused { .. }
+        )
     }
 }
 
@@ -133,7 +169,8 @@ pub enum Message {
         repository: usize,
         request: Request,
     },
-    /// The bytes of the volumes that were read or written so far. It is sent only while the work advances.
+    /// The bytes of the volumes that were read or written so far. It is sent only while the work
+    /// advances.
     Progress(u64),
     Done(Result<serde_json::Value, String>),
 }
@@ -148,7 +185,8 @@ pub enum Request {
     Remove(File),
 }
 
-/// For [`Request::List`], the IDs and sizes of the files. A request that fails gets no response, and ends the job.
+/// For [`Request::List`], the IDs and sizes of the files. A request that fails gets no response,
+/// and ends the job.
 pub type Response = Vec<(String, u64)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,4 +1,5 @@
-//! The types of the jobs for hand-made volumes: `local` and hostPath PersistentVolumes that Keelson has not provisioned.
+//! The types of the jobs for hand-made volumes: `local` and hostPath PersistentVolumes that Keelson
+//! has not provisioned.
 //!
 //! Such a volume is known by the path in its PersistentVolume, and its directory is the user's.
 
@@ -9,8 +10,9 @@ use crate::lineage::Lineage;
 
 /// The annotation of a Node whose agent copies and restores hand-made volumes.
 pub const COPIES_PATHS: &str = "keelson.dev/copies-paths";
-/// The subdirectory of the volume folder that has an empty file for each hand-made volume that waits for its restore. The file's
-/// name is the UID of the PersistentVolume. No pod gets the volume meanwhile, so that none begins with an empty directory.
+/// The subdirectory of the volume folder that has an empty file for each hand-made volume that
+/// waits for its restore. The file's name is the UID of the PersistentVolume. No pod gets the
+/// volume meanwhile, so that none begins with an empty directory.
 pub const AWAITED: &str = ".awaited";
 
 /// What a node has at the path of a hand-made volume.

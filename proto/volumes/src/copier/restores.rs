@@ -19,11 +19,20 @@ pub struct Size {
 impl Size {
     /// Returns the size of one file that stores so many bytes.
     pub fn of_file(bytes: u64) -> Size {
-        Size { bytes: bytes.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES).saturating_add(INODE_BYTES), inodes: 1 }
+        Size {
+            bytes: bytes
+                .div_ceil(BLOCK_BYTES)
+                .saturating_mul(BLOCK_BYTES)
+                .saturating_add(INODE_BYTES),
+            inodes: 1,
+        }
     }
 
     pub fn plus(self, other: Size) -> Size {
-        Size { bytes: self.bytes.saturating_add(other.bytes), inodes: self.inodes.saturating_add(other.inodes) }
+        Size {
+            bytes: self.bytes.saturating_add(other.bytes),
+            inodes: self.inodes.saturating_add(other.inodes),
+        }
     }
 
     pub fn fits(self, room: Size) -> bool {
@@ -38,14 +47,16 @@ pub struct Inspection {
     pub lineage: Option<Lineage>,
     /// Why the copy is of no use to a pod.
     pub fault: Option<String>,
-    /// The space for a restore, or `None` if the node does not report it or an interrupted restore has used some of it already.
+    /// The space for a restore, or `None` if the node does not report it or an interrupted restore
+    /// has used some of it already.
     pub room: Option<Size>,
 }
 
 /// How far a restore may fill a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum Fill {
-    /// The restore stays below the disk usage at which the node erases deleted claims and scheduled snapshots.
+    /// The restore stays below the disk usage at which the node erases deleted claims and scheduled
+    /// snapshots.
     #[default]
     BelowErasure,
     /// The restore only stays below the disk usage at which the node evicts pods.
@@ -89,12 +100,17 @@ pub struct Damage {
 impl Damage {
     pub fn note(&mut self, line: String) {
         self.count += 1;
-        self.listed.extend((self.count <= MAX_LISTED_PATHS).then_some(line));
+        self.listed
+            .extend((self.count <= MAX_LISTED_PATHS).then_some(line));
     }
 
     /// Returns a line for each path, with its cause.
     pub fn lines(&self) -> Vec<String> {
         let unlisted = self.count.saturating_sub(self.listed.len());
-        self.listed.iter().cloned().chain((unlisted > 0).then(|| format!("and {unlisted} more"))).collect()
+        self.listed
+            .iter()
+            .cloned()
+            .chain((unlisted > 0).then(|| format!("and {unlisted} more")))
+            .collect()
     }
 }

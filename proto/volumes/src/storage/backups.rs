@@ -13,7 +13,8 @@ pub const READ_BACK: &str = "keelson.dev/backup-read-back";
 /// On a volume: the ID of the lineage that its last restore has begun.
 pub const LINEAGE: &str = "keelson.dev/lineage";
 
-/// Returns true if these values of the label and of the annotation [`BACKUP`] keep a claim or a namespace out of backups.
+/// Returns true if these values of the label and of the annotation [`BACKUP`] keep a claim or a
+/// namespace out of backups.
 pub fn opts_out(label: Option<&str>, annotation: Option<&str>) -> bool {
     [label, annotation.map(str::trim)].contains(&Some("false"))
 }

@@ -15,21 +15,25 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 /// The finalizer that keeps a volume while it is bound to a claim.
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
-/// The annotation that named the class before `storageClassName` existed. It takes precedence over the field.
+/// The annotation that named the class before `storageClassName` existed. It takes precedence over
+/// the field.
 pub const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 /// On a StorageClass: with `true`, claims that name no class get this one.
 pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 pub const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
-/// On a StorageClass: its other names. When a claim asks for one of them, a copy of the class is created under that name.
+/// On a StorageClass: its other names. When a claim asks for one of them, a copy of the class is
+/// created under that name.
 pub const ALIASES: &str = "keelson.dev/aliases";
 
 /// Splits the value of [`ALIASES`].
 pub fn aliases(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|name| !name.is_empty())
+    list.split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
 }
 
-/// The built-in provisioner of directories on nodes. The controllers create the PersistentVolume, and the agent of its node creates
-/// and removes the directory.
+/// The built-in provisioner of directories on nodes. The controllers create the PersistentVolume,
+/// and the agent of its node creates and removes the directory.
 pub mod directories {
     pub const PROVISIONER: &str = "keelson.dev/local-path";
     /// The class that a new cluster has.
@@ -42,7 +46,8 @@ pub mod directories {
     pub const FINALIZER: &str = "keelson.dev/directory";
     /// On a volume: `true` while its directory is yet to be created, and `false` from then on.
     pub const CREATE: &str = "keelson.dev/create-directory";
-    /// An annotation of a node whose agent confirms each new directory, by setting [`CREATE`] to `false`.
+    /// An annotation of a node whose agent confirms each new directory, by setting [`CREATE`] to
+    /// `false`.
     pub const CONFIRMS: &str = "keelson.dev/confirms-directories";
 }
 
@@ -50,15 +55,20 @@ pub mod directories {
 pub mod damage {
     /// Conditions of a Node, each with what to do about it.
     pub const CONDITIONS: [(&str, &str); 3] = [
-        (IMAGES_DAMAGED, "let the node reach their registry, or on its machine type `keelson images load FILE`"),
+        (
+            IMAGES_DAMAGED,
+            "let the node reach their registry, or on its machine type `keelson images load FILE`",
+        ),
         (VOLUMES_LOST, RECOVER_VOLUME),
         (PODS_STALLED, RECOVER_POD),
     ];
     pub const IMAGES_DAMAGED: &str = "ImagesDamaged";
     pub const VOLUMES_LOST: &str = "VolumesLost";
-    /// The message of this condition lists what hangs, each as `WHAT of pod NAMESPACE/NAME`, after a colon and separated by commas.
+    /// The message of this condition lists what hangs, each as `WHAT of pod NAMESPACE/NAME`, after
+    /// a colon and separated by commas.
     pub const PODS_STALLED: &str = "PodsStalled";
-    pub const RECOVER_POD: &str = "for a volume, check its file server or disk; for a shim, delete the pod";
+    pub const RECOVER_POD: &str =
+        "for a volume, check its file server or disk; for a shim, delete the pod";
     pub const RECOVER_VOLUME: &str = "mount the disk or put the directory back, or accept the loss: \
         kubectl annotate pv NAME keelson.dev/create-directory=true --overwrite";
     /// Reasons of events of a volume and its claim.

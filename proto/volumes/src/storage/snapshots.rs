@@ -1,19 +1,22 @@
 //! Snapshots of [sized](super::sized) volumes.
 //!
-//! The controller does what upstream's snapshot controller does: it gives a VolumeSnapshot a VolumeSnapshotContent, and copies the
-//! status back. The agent does what a CSI driver's sidecar does, for the contents that have its node's
-//! [label](super::directories::NODE): it takes the snapshot and writes the content's status. When the content is deleted, it removes the
-//! data if the policy says so, and then the [`FINALIZER`]. A content's `volumeHandle` is the name of the PersistentVolume.
+//! The controller does what upstream's snapshot controller does: it gives a VolumeSnapshot a
+//! VolumeSnapshotContent, and copies the status back. The agent does what a CSI driver's sidecar
+//! does, for the contents that have its node's [label](super::directories::NODE): it takes the
+//! snapshot and writes the content's status. When the content is deleted, it removes the data if
+//! the policy says so, and then the [`FINALIZER`]. A content's `volumeHandle` is the name of the
+//! PersistentVolume.
 
 pub const GROUP: &str = "snapshot.storage.k8s.io";
 pub const FINALIZER: &str = "keelson.dev/snapshot";
-/// The names of the objects whose snapshots are to be of one point in time, separated by commas: VolumeSnapshots on a
-/// VolumeSnapshot, and contents on a content. No snapshot is taken until all of them exist.
+/// The names of the objects whose snapshots are to be of one point in time, separated by commas:
+/// VolumeSnapshots on a VolumeSnapshot, and contents on a content. No snapshot is taken until all
+/// of them exist.
 pub const TOGETHER: &str = "keelson.dev/together";
 /// The maximum number of names in [`TOGETHER`].
 pub const MAX_TOGETHER: usize = 32;
-/// A label, with `true`, of a snapshot and a content that a schedule has created. A node that is short of space deletes such
-/// snapshots.
+/// A label, with `true`, of a snapshot and a content that a schedule has created. A node that is
+/// short of space deletes such snapshots.
 pub const SCHEDULED: &str = "keelson.dev/scheduled";
 /// With `true` on a scheduled content, its agent asks the controller to delete the snapshot.
 pub const GIVEN_UP: &str = "keelson.dev/given-up";

@@ -34,13 +34,17 @@ impl Incoming {
         Self { first: None, rest }
     }
 
-    /// The message, if it is there already, in one piece and as it is. Otherwise all of it is yet to be read.
+    /// The message, if it is there already, in one piece and as it is. Otherwise all of it is yet
+    /// to be read.
     pub fn poll_message(&mut self, context: &mut Context<'_>) -> Option<Bytes> {
-        let Poll::Ready(Some(Ok(mut piece))) = self.rest.poll_data(context) else { return None };
-        let is_whole =
-            piece.split_first_chunk::<PREFIX_BYTES>().is_some_and(|([is_compressed, length @ ..], message)| {
+        let Poll::Ready(Some(Ok(mut piece))) = self.rest.poll_data(context) else {
+            return None;
+        };
+        let is_whole = piece.split_first_chunk::<PREFIX_BYTES>().is_some_and(
+            |([is_compressed, length @ ..], message)| {
                 *is_compressed == 0 && u32::from_be_bytes(*length) as usize == message.len()
-            });
+            },
+        );
         if !is_whole {
             self.first = Some(piece);
             return None;
@@ -93,11 +97,14 @@ impl http_body::Body for Incoming {
 /// A message as it goes out.
 pub fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let told = u32::try_from(length).map_err(|_| Status::resource_exhausted("the response is larger than 4 GiB"))?;
+    let told = u32::try_from(length)
+        .map_err(|_| Status::resource_exhausted("the response is larger than 4 GiB"))?;
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + length);
     framed.put_u8(0);
     framed.put_u32(told);
-    message.encode(&mut framed).map_err(|error| Status::internal(error.to_string()))?;
+    message
+        .encode(&mut framed)
+        .map_err(|error| Status::internal(error.to_string()))?;
     Ok(framed.freeze())
 }
 
@@ -108,7 +115,10 @@ pub async fn respond_with_message(response: MessageReply, respond: SendResponse<
     }
 }
 
-fn send_message(mut respond: SendResponse<Bytes>, response: Result<Bytes, Status>) -> Result<(), h2::Error> {
+fn send_message(
+    mut respond: SendResponse<Bytes>,
+    response: Result<Bytes, Status>,
+) -> Result<(), h2::Error> {
     match response {
         Ok(message) => {
             let mut head = Response::new(());
@@ -119,19 +129,27 @@ fn send_message(mut respond: SendResponse<Bytes>, response: Result<Bytes, Status
         }
         Err(status) => {
             let (head, _) = status.into_http::<()>().into_parts();
-            respond.send_response(Response::from_parts(head, ()), true).map(drop)
+            respond
+                .send_response(Response::from_parts(head, ()), true)
+                .map(drop)
         }
     }
 }
 
 /// Handles any call. Ends early when its client has no use for the response any more.
-pub async fn handle<Service: Handler>(service: Service, request: Request<Incoming>, mut respond: SendResponse<Bytes>) {
+pub async fn handle<Service: Handler>(
+    service: Service,
+    request: Request<Incoming>,
+    mut respond: SendResponse<Bytes>,
+) {
     let mut reply = service.handle(request);
     let outcome = poll_fn(|context| match respond.poll_reset(context) {
         Poll::Ready(_) => Poll::Ready(None),
         Poll::Pending => reply.as_mut().poll(context).map(Some),
     });
-    let Some(Ok(response)) = outcome.await else { return };
+    let Some(Ok(response)) = outcome.await else {
+        return;
+    };
     if let Err(error) = send(respond, response).await {
         tracing::debug!(%error, "cannot send a response because the stream is closed");
     }

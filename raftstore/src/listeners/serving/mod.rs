@@ -1,7 +1,7 @@
 //! One connection, served from its first byte to its last.
 //!
-//! Directly on HTTP/2 (the crate `h2`). Servers that could stand between have each call pass by layers of futures, boxes
-//! and tables of headers, which took half of what a small call costs.
+//! Directly on HTTP/2 (the crate `h2`). Servers that could stand between have each call pass by
+//! layers of futures, boxes and tables of headers, which took half of what a small call costs.
 
 pub(super) mod body;
 
@@ -40,12 +40,17 @@ pub trait Handler: Clone + Send + Sync + 'static {
     fn handle(&self, request: Request<Incoming>) -> Reply;
 
     /// Serves a connection that did not begin with HTTP/2's first word.
-    fn serve_line(self, stream: impl Socket, shutdown: Shutdown) -> impl Future<Output = ()> + Send {
+    fn serve_line(
+        self,
+        stream: impl Socket,
+        shutdown: Shutdown,
+    ) -> impl Future<Output = ()> + Send {
         let _ = (stream, shutdown);
         async {}
     }
 
-    /// How a frequent call is served, whose message came in one piece: spared everything that others may need.
+    /// How a frequent call is served, whose message came in one piece: spared everything that
+    /// others may need.
     fn message_method(path: &str) -> Option<MessageMethod<Self>> {
         let _ = path;
         None
@@ -84,7 +89,10 @@ where
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(MAX_HEADER_BYTES)
-            .handshake::<_, Bytes>(Connection::new(Metered::new(stream, Service::IS_FOR_CLIENTS), turns.clone()))
+            .handshake::<_, Bytes>(Connection::new(
+                Metered::new(stream, Service::IS_FOR_CLIENTS),
+                turns.clone()
+            ))
     );
     let mut shutdown = pin!(shutdown.begun());
     let greeted = poll_fn(|context| {
@@ -94,7 +102,9 @@ where
             Poll::Pending => greeting.as_mut().poll(context).map(Some),
         }
     });
-    let Some(greeted) = greeted.await else { return Ok(()) };
+    let Some(greeted) = greeted.await else {
+        return Ok(());
+    };
     let mut connection = greeted?;
     let mut keep_alive = connection.ping_pong().map(KeepAlive::new);
     let mut is_ending = false;
@@ -123,7 +133,11 @@ where
             {
                 keelson_process::spawn(respond_with_message(method(&service, message), respond));
             } else {
-                keelson_process::spawn(handle(service.clone(), Request::from_parts(head, body), respond));
+                keelson_process::spawn(handle(
+                    service.clone(),
+                    Request::from_parts(head, body),
+                    respond,
+                ));
             }
         }
     })

@@ -47,7 +47,9 @@ pub async fn serve(consensus: &Arc<Consensus>, queue: &mut mpsc::Receiver<Forwar
         }) else {
             return;
         };
-        let Ok(call) = calls.clone().acquire_owned().await else { return };
+        let Ok(call) = calls.clone().acquire_owned().await else {
+            return;
+        };
         let leader = first.leader.clone();
         let mut bytes = first.command.encoded.len();
         let mut batch = vec![first];
@@ -72,15 +74,22 @@ pub async fn serve(consensus: &Arc<Consensus>, queue: &mut mpsc::Receiver<Forwar
     }
 }
 
-/// Proposes a batch to the leader, waits until this member has applied it, and sends each caller its result.
+/// Proposes a batch to the leader, waits until this member has applied it, and sends each caller
+/// its result.
 async fn send(consensus: &Consensus, leader: &Peer, batch: Vec<Forwarded>) {
-    let (commands, responses): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|forwarded| (forwarded.command.encoded, forwarded.response)).unzip();
-    let request = wire::ProposeRequest { cluster_id: consensus.cluster_id(), commands };
+    let (commands, responses): (Vec<_>, Vec<_>) = batch
+        .into_iter()
+        .map(|forwarded| (forwarded.command.encoded, forwarded.response))
+        .unzip();
+    let request = wire::ProposeRequest {
+        cluster_id: consensus.cluster_id(),
+        commands,
+    };
     let response = match consensus.dialer().client(leader) {
-        Ok(mut client) => {
-            consensus.unless_replaced(leader, client.propose(request)).await.map(tonic::Response::into_inner)
-        }
+        Ok(mut client) => consensus
+            .unless_replaced(leader, client.propose(request))
+            .await
+            .map(tonic::Response::into_inner),
         Err(status) => Err(status),
     };
     match response {
@@ -95,14 +104,19 @@ async fn send(consensus: &Consensus, leader: &Peer, batch: Vec<Forwarded>) {
             tracing::debug!(%status, "the leader did not take forwarded commands");
             let was_called = !is_connect_error(&status);
             for reply in responses {
-                let _ = reply.send(if was_called { Delivery::Unknown } else { Delivery::NotSent });
+                let _ = reply.send(if was_called {
+                    Delivery::Unknown
+                } else {
+                    Delivery::NotSent
+                });
             }
         }
     }
 }
 
 fn is_connect_error(status: &tonic::Status) -> bool {
-    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    let mut causes =
+        std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
 
@@ -115,11 +129,19 @@ mod tests {
     #[tokio::test]
     async fn who_could_not_be_called_does_not_have_it() {
         // Nobody listens where a listener was just now.
-        let closed = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+        let closed =
+            std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = format!("http://{}", closed.expect("a port"));
-        let channel = tonic::transport::Endpoint::from_shared(address).expect("an address").connect_lazy();
-        let refused = RaftClient::new(channel).propose(wire::ProposeRequest::default()).await.expect_err("refused");
+        let channel = tonic::transport::Endpoint::from_shared(address)
+            .expect("an address")
+            .connect_lazy();
+        let refused = RaftClient::new(channel)
+            .propose(wire::ProposeRequest::default())
+            .await
+            .expect_err("refused");
         assert!(is_connect_error(&refused), "{refused:?}");
-        assert!(!is_connect_error(&tonic::Status::unavailable("the stream broke off")));
+        assert!(!is_connect_error(&tonic::Status::unavailable(
+            "the stream broke off"
+        )));
     }
 }

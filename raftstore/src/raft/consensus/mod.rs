@@ -35,18 +35,21 @@ use super::types::{Command, Peer, TypeConfig};
 use super::watch;
 use crate::rejection::Rejection;
 
-/// How often the member checks for a fatal error, such as a failed disk. Proposals are rejected until the process exits.
+/// How often the member checks for a fatal error, such as a failed disk. Proposals are rejected
+/// until the process exits.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a wait for a new leader, a quorum or a ready successor checks its condition.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The first delay before a proposal is retried on a new leader that no quorum has acknowledged yet. It doubles each time.
+/// The first delay before a proposal is retried on a new leader that no quorum has acknowledged
+/// yet. It doubles each time.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(128);
 /// The longest that a status request waits to learn whether there is a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping or stalled leader tries to transfer its leadership to one other member.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size of the large proposals that may be uncommitted at once. Each is copied several times on its way to the disk.
+/// The size of the large proposals that may be uncommitted at once. Each is copied several times on
+/// its way to the disk.
 const MAX_PROPOSED_BYTES: u32 = 16 << 20;
 /// Smaller proposals are bounded by the lengths of the queues.
 const LARGE_PROPOSAL_BYTES: usize = 8 << 10;
@@ -74,13 +77,14 @@ pub struct Leadership {
 
 /// Why this member did not serve a proposal or a read index itself.
 enum NotServed {
-    /// This member cannot act as the leader. Nothing was appended, so the request can be retried at the given leader,
-    /// if known.
+    /// This member cannot act as the leader. Nothing was appended, so the request can be retried at
+    /// the given leader, if known.
     NotLeader(Option<Peer>),
     Refused(Rejection),
 }
 
-/// This member's handle to Raft: it proposes commands, makes reads linearizable, and changes the membership.
+/// This member's handle to Raft: it proposes commands, makes reads linearizable, and changes the
+/// membership.
 pub struct Consensus {
     pub(super) raft: RaftHandle,
     settings: Settings,
@@ -96,7 +100,8 @@ pub struct Consensus {
     reads: Gate<Result<(), Rejection>>,
     /// Is notified when a replication stream from the leader breaks.
     stream_broken: Arc<Notify>,
-    /// Is locked for writing while a snapshot is installed, which holds back appends: see [`installation`].
+    /// Is locked for writing while a snapshot is installed, which holds back appends: see
+    /// [`installation`].
     pub(super) installing: Arc<tokio::sync::RwLock<()>>,
     /// See [`witness`].
     is_witness: AtomicBool,
@@ -111,30 +116,36 @@ fn raft_config(settings: &Settings, cluster_id: u64) -> Result<openraft::Config,
         election_timeout_min: election_millis,
         election_timeout_max: election_millis + election_millis / 2,
         install_snapshot_timeout: 60_000,
-        // An unreachable member is retried this often, so that replication resumes soon after it returns.
+        // An unreachable member is retried this often, so that replication resumes soon after it
+        // returns.
         backoff: Some("20ms".to_owned()),
         // A checkpoint is due by time and bytes, not by entries: housekeeping asks for it.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: settings.kept_entries,
         purge_batch_size: settings.kept_entries.clamp(1, 256),
         max_payload_entries: 128,
-        // Every proposal waits for its response, so openraft's queues never hold more than the listeners admit.
+        // Every proposal waits for its response, so openraft's queues never hold more than the
+        // listeners admit.
         api_channel_size: Some(8_192),
         notification_channel_size: Some(8_192),
         enable_pre_vote: Some(true),
-        // Entries go to followers before the leader has synced them. A leader that resumed its old term after a crash
-        // would reuse the log IDs of the entries that it lost for different entries.
+        // Entries go to followers before the leader has synced them. A leader that resumed its old
+        // term after a crash would reuse the log IDs of the entries that it lost for different
+        // entries.
         enable_leader_restore: Some(false),
-        // A follower whose whole machine was reverted has lost entries that it had acknowledged. Without this the leader would
-        // count them as stored there, and never send them again.
+        // A follower whose whole machine was reverted has lost entries that it had acknowledged.
+        // Without this the leader would count them as stored there, and never send them again.
         allow_log_reversion: Some(true),
         ..Default::default()
     };
-    config.validate().map_err(|error| crate::Error::Consensus(error.to_string()))
+    config
+        .validate()
+        .map_err(|error| crate::Error::Consensus(error.to_string()))
 }
 
 impl Consensus {
-    /// Starts openraft on the given log and state machine, and the tasks that serve proposals and reads.
+    /// Starts openraft on the given log and state machine, and the tasks that serve proposals and
+    /// reads.
     pub async fn start(
         settings: Settings,
         log: Log,
@@ -142,11 +153,19 @@ impl Consensus {
         dialer: Dialer,
     ) -> Result<Arc<Self>, crate::Error> {
         let config = raft_config(&settings, dialer.cluster_id())?;
-        let raft =
-            Raft::new(settings.id, Arc::new(config), dialer.clone(), log.clone(), Applier(machine.clone())).await;
+        let raft = Raft::new(
+            settings.id,
+            Arc::new(config),
+            dialer.clone(),
+            log.clone(),
+            Applier(machine.clone()),
+        )
+        .await;
         let raft = raft.map_err(|error| crate::Error::Consensus(error.to_string()))?;
         let id = settings.id;
-        let alone = raft.with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([id])).await;
+        let alone = raft
+            .with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([id]))
+            .await;
         if alone.map_err(|error| crate::Error::Consensus(error.to_string()))? {
             // The only voter need not wait for an election timeout.
             let elected = raft.trigger().elect(false).await;
@@ -173,20 +192,26 @@ impl Consensus {
             is_witness: AtomicBool::new(false),
         });
         let (raft, own) = (consensus.raft.clone(), consensus.clone());
-        keelson_process::spawn(async move { supervised!("proposer", proposer::serve(&raft, &mut proposed)).await });
-        keelson_process::spawn(async move { supervised!("forwarder", forward::serve(&own, &mut forwarded)).await });
+        keelson_process::spawn(async move {
+            supervised!("proposer", proposer::serve(&raft, &mut proposed)).await
+        });
+        keelson_process::spawn(async move {
+            supervised!("forwarder", forward::serve(&own, &mut forwarded)).await
+        });
         let asked = consensus.clone();
         keelson_process::spawn(gate::serve(waiters, move || {
             let asked = asked.clone();
             async move { asked.catch_up().await }
         }));
         let own = consensus.clone();
-        keelson_process::spawn(async move { supervised!("leadership", follow_leadership(&own)).await });
+        keelson_process::spawn(
+            async move { supervised!("leadership", follow_leadership(&own)).await },
+        );
         Ok(consensus)
     }
 
-    /// Makes a cluster of these members, unless this member already belongs to one. Every member may do this, with the
-    /// same members.
+    /// Makes a cluster of these members, unless this member already belongs to one. Every member
+    /// may do this, with the same members.
     pub async fn initialize(&self, members: BTreeMap<u64, Peer>) -> Result<(), crate::Error> {
         match self.raft.initialize(members).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -194,28 +219,37 @@ impl Consensus {
         }
     }
 
-    /// Returns when everything that this member had acknowledged before it was started is applied again.
+    /// Returns when everything that this member had acknowledged before it was started is applied
+    /// again.
     pub async fn recovered(&self) -> Result<(), crate::Error> {
         let recovered = self.raft.wait_for_recovery(None).await;
-        recovered.map(drop).map_err(|error| crate::Error::Consensus(error.to_string()))
+        recovered
+            .map(drop)
+            .map_err(|error| crate::Error::Consensus(error.to_string()))
     }
 
-    /// Starts the task that replaces a leader as soon as its process has exited. It probes real sockets, so the
-    /// simulation does not run it.
+    /// Starts the task that replaces a leader as soon as its process has exited. It probes real
+    /// sockets, so the simulation does not run it.
     pub fn watch_for_leader_exit(self: &Arc<Self>) {
         let own = self.clone();
         keelson_process::spawn(async move {
-            supervised!("leader-departure", departure::serve(&own, &own.stream_broken)).await
+            supervised!(
+                "leader-departure",
+                departure::serve(&own, &own.stream_broken)
+            )
+            .await
         });
     }
 
-    /// Triggers a check of whether the leader's process has exited. It is called when another member campaigns, because
-    /// this member may have no replication stream whose end would tell it.
+    /// Triggers a check of whether the leader's process has exited. It is called when another
+    /// member campaigns, because this member may have no replication stream whose end would tell
+    /// it.
     pub(super) fn probe_the_leader(&self) {
         self.stream_broken.notify_one();
     }
 
-    /// Returns a guard for an incoming replication stream, which triggers a probe of the leader if the stream breaks.
+    /// Returns a guard for an incoming replication stream, which triggers a probe of the leader if
+    /// the stream breaks.
     pub(super) fn stream_guard(&self) -> departure::StreamGuard {
         departure::StreamGuard::new(self.stream_broken.clone())
     }
@@ -255,20 +289,26 @@ impl Consensus {
         self.raft.metrics().borrow_watched().to_string()
     }
 
-    /// Returns the vote and the snapshot that this member, as the leader, would send to a follower that is too far behind.
+    /// Returns the vote and the snapshot that this member, as the leader, would send to a follower
+    /// that is too far behind.
     #[cfg(test)]
     pub async fn vote_and_snapshot(&self) -> (super::types::Vote, super::machine::MachineSnapshot) {
-        let snapshot =
-            openraft::storage::RaftStateMachine::get_current_snapshot(&mut Applier(self.machine.clone())).await;
-        (self.log.vote().expect("a vote"), snapshot.expect("readable").expect("something is applied"))
+        let snapshot = openraft::storage::RaftStateMachine::get_current_snapshot(&mut Applier(
+            self.machine.clone(),
+        ))
+        .await;
+        (
+            self.log.vote().expect("a vote"),
+            snapshot.expect("readable").expect("something is applied"),
+        )
     }
 
     pub fn leadership(&self) -> Leadership {
         *self.leadership.borrow()
     }
 
-    /// Returns a stream that yields after each change of the vote, the leader or the membership. Ordinary writes do not
-    /// wake it.
+    /// Returns a stream that yields after each change of the vote, the leader or the membership.
+    /// Ordinary writes do not wake it.
     pub fn term_and_member_changes(&self) -> impl futures::Stream<Item = ()> + use<> {
         futures::stream::unfold(self.raft.server_metrics(), |mut metrics| async move {
             metrics.changed().await.ok().map(|()| ((), metrics))
@@ -277,26 +317,44 @@ impl Consensus {
 
     /// The last index of this member's log.
     pub fn last_log_index(&self) -> u64 {
-        self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .last_log_index
+            .unwrap_or(0)
     }
 
     pub fn committed_index(&self) -> u64 {
-        self.raft.metrics().borrow_watched().local_committed.map_or(0, |committed| committed.index)
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .local_committed
+            .map_or(0, |committed| committed.index)
     }
 
-    /// Returns `(id, peer, is_learner)` for every member in the newest membership that this member knows.
+    /// Returns `(id, peer, is_learner)` for every member in the newest membership that this member
+    /// knows.
     pub fn members(&self) -> Vec<(u64, Peer, bool)> {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().membership_config.clone();
         let voters: Vec<u64> = membership.voter_ids().collect();
-        membership.nodes().map(|(id, peer)| (*id, peer.clone(), !voters.contains(id))).collect()
+        membership
+            .nodes()
+            .map(|(id, peer)| (*id, peer.clone(), !voters.contains(id)))
+            .collect()
     }
 
     pub fn peer(&self, id: u64) -> Option<Peer> {
-        self.raft.metrics().borrow_watched().membership_config.get_node(&id).cloned()
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .get_node(&id)
+            .cloned()
     }
 
-    /// Commits a command and returns the outcome of applying it. A follower forwards the command to the leader.
+    /// Commits a command and returns the outcome of applying it. A follower forwards the command to
+    /// the leader.
     pub async fn propose(&self, message: wire::Command) -> Result<wire::Outcome, Rejection> {
         // A command that is nested too deeply to be decoded again must not enter the log.
         let command = Command::new(&message).map_err(|_| Rejection::RequestTooLarge)?;
@@ -306,18 +364,44 @@ impl Consensus {
         }
         let timeout = self.timeout();
         let _pending = crate::metrics::PROPOSALS_PENDING.hold(&[]);
-        let outcome = tokio::time::timeout(timeout, self.commit(command)).await.unwrap_or(Err(Rejection::Timeout));
+        let outcome = tokio::time::timeout(timeout, self.commit(command))
+            .await
+            .unwrap_or(Err(Rejection::Timeout));
         outcome.inspect_err(|_| crate::metrics::PROPOSALS_FAILED.inc(&[]))
     }
 
-    /// Raises or clears a member's alarm through Raft. Does nothing if the alarm is in that state already.
-    pub async fn set_alarm(&self, member_id: u64, alarm: AlarmType, is_raised: bool) -> Result<(), Rejection> {
-        if self.machine.state().alarms.contains(&(member_id, alarm as i32)) == is_raised {
+    /// Raises or clears a member's alarm through Raft. Does nothing if the alarm is in that state
+    /// already.
+    pub async fn set_alarm(
+        &self,
+        member_id: u64,
+        alarm: AlarmType,
+        is_raised: bool,
+    ) -> Result<(), Rejection> {
+        if self
+            .machine
+            .state()
+            .alarms
+            .contains(&(member_id, alarm as i32))
+            == is_raised
+        {
             return Ok(());
         }
-        let action = if is_raised { AlarmAction::Activate } else { AlarmAction::Deactivate };
-        let request = AlarmRequest { action: action as i32, member_id, alarm: alarm as i32 };
-        self.propose(wire::Command { change: Some(wire::command::Change::Alarm(request)) }).await.map(drop)
+        let action = if is_raised {
+            AlarmAction::Activate
+        } else {
+            AlarmAction::Deactivate
+        };
+        let request = AlarmRequest {
+            action: action as i32,
+            member_id,
+            alarm: alarm as i32,
+        };
+        self.propose(wire::Command {
+            change: Some(wire::command::Change::Alarm(request)),
+        })
+        .await
+        .map(drop)
     }
 
     /// Returns the request timeout, which is etcd's: five seconds plus two election timeouts.
@@ -325,12 +409,15 @@ impl Consensus {
         Duration::from_secs(5) + 2 * self.settings.election_timeout
     }
 
-    /// Appends the command here or forwards it to the leader, and returns its outcome. Retries only while the command
-    /// is certain not to be in any log.
+    /// Appends the command here or forwards it to the leader, and returns its outcome. Retries only
+    /// while the command is certain not to be in any log.
     async fn commit(&self, command: Command) -> Result<wire::Outcome, Rejection> {
         let bytes = command.encoded.len();
-        let _reserved =
-            if bytes >= LARGE_PROPOSAL_BYTES { Some(self.large_proposals.reserve(bytes).await) } else { None };
+        let _reserved = if bytes >= LARGE_PROPOSAL_BYTES {
+            Some(self.large_proposals.reserve(bytes).await)
+        } else {
+            None
+        };
         let mut leadership = self.leadership.subscribe();
         loop {
             leadership.mark_unchanged();
@@ -344,8 +431,14 @@ impl Consensus {
                 continue;
             };
             let (response, outcome) = oneshot::channel();
-            let forwarded = Forwarded { leader, command: command.clone(), response };
-            self.forwarder.try_send(forwarded).map_err(|_| Rejection::TooManyRequests)?;
+            let forwarded = Forwarded {
+                leader,
+                command: command.clone(),
+                response,
+            };
+            self.forwarder
+                .try_send(forwarded)
+                .map_err(|_| Rejection::TooManyRequests)?;
             match outcome.await.map_err(|_| Rejection::Stopped)? {
                 Delivery::Responded(outcome) => return Ok(outcome),
                 Delivery::Unknown => return Err(Rejection::LeaderChanged),
@@ -354,12 +447,16 @@ impl Consensus {
         }
     }
 
-    /// Appends the command if this member leads, waits until it is applied, and returns its outcome and log index.
+    /// Appends the command if this member leads, waits until it is applied, and returns its outcome
+    /// and log index.
     async fn append(&self, command: Command) -> Result<(wire::Outcome, u64), NotServed> {
         let (responder, response) = ProgressResponder::complete_only();
         let sent = self.proposer.send(Proposed { command, responder }).await;
         sent.map_err(|_| NotServed::Refused(Rejection::Stopped))?;
-        match response.await.map_err(|_| NotServed::Refused(Rejection::Stopped))? {
+        match response
+            .await
+            .map_err(|_| NotServed::Refused(Rejection::Stopped))?
+        {
             Ok(response) => Ok((response.data.0, response.log_id.index)),
             Err(ClientWriteError::ForwardToLeader(forward)) => {
                 Err(NotServed::NotLeader(self.forwarding_target(forward)))
@@ -371,13 +468,16 @@ impl Consensus {
         }
     }
 
-    /// Calls [`Self::append`], and retries with back-off while this member is a new leader that no quorum has
-    /// acknowledged yet. openraft rejects proposals during that moment, and does not signal its end.
+    /// Calls [`Self::append`], and retries with back-off while this member is a new leader that no
+    /// quorum has acknowledged yet. openraft rejects proposals during that moment, and does not
+    /// signal its end.
     async fn append_with_retry(&self, command: Command) -> Result<(wire::Outcome, u64), NotServed> {
         let mut pause = MIN_RETRY_DELAY;
         loop {
             match self.append(command.clone()).await {
-                Err(NotServed::NotLeader(None)) if self.leadership().is_leader && pause <= MAX_RETRY_DELAY => {
+                Err(NotServed::NotLeader(None))
+                    if self.leadership().is_leader && pause <= MAX_RETRY_DELAY =>
+                {
                     tokio::time::sleep(pause).await;
                     pause *= 2;
                 }
@@ -386,37 +486,56 @@ impl Consensus {
         }
     }
 
-    /// Commits a command only if this member still leads in `term`. Unlike [`Self::propose`] it never forwards, because
-    /// a decision that rests on one leader's knowledge must not reach another leader.
-    pub async fn propose_as_leader(&self, term: u64, message: wire::Command) -> Result<wire::Outcome, Rejection> {
+    /// Commits a command only if this member still leads in `term`. Unlike [`Self::propose`] it
+    /// never forwards, because a decision that rests on one leader's knowledge must not reach
+    /// another leader.
+    pub async fn propose_as_leader(
+        &self,
+        term: u64,
+        message: wire::Command,
+    ) -> Result<wire::Outcome, Rejection> {
         let (responder, response) = ProgressResponder::complete_only();
         let command = Command::new(&message).map_err(|_| Rejection::RequestTooLarge)?;
-        let sent = self.raft.write(command).with_leader(term).responder(responder).await;
+        let sent = self
+            .raft
+            .write(command)
+            .with_leader(term)
+            .responder(responder)
+            .await;
         sent.map_err(|_| Rejection::Stopped)?;
-        let response = tokio::time::timeout(self.timeout(), response).await.map_err(|_| Rejection::Timeout)?;
+        let response = tokio::time::timeout(self.timeout(), response)
+            .await
+            .map_err(|_| Rejection::Timeout)?;
         match response.map_err(|_| Rejection::Stopped)? {
             Ok(response) => Ok(response.data.0),
             Err(_) => Err(Rejection::LeaderChanged),
         }
     }
 
-    /// Returns the leader to which openraft redirects, or `None` if that is unknown or is this member.
+    /// Returns the leader to which openraft redirects, or `None` if that is unknown or is this
+    /// member.
     fn forwarding_target(&self, forward: ForwardToLeader<TypeConfig>) -> Option<Peer> {
         let id = forward.leader_id.filter(|id| *id != self.settings.id)?;
         forward.leader_node.or_else(|| self.peer(id))
     }
 
-    /// Awaits a response from `leader`, but fails with `LeaderChanged` if another member becomes the leader first. A
-    /// leader that hangs keeps its connections open for seconds.
+    /// Awaits a response from `leader`, but fails with `LeaderChanged` if another member becomes
+    /// the leader first. A leader that hangs keeps its connections open for seconds.
     pub(super) async fn unless_replaced<T>(
         &self,
         leader: &Peer,
         response: impl Future<Output = Result<T, tonic::Status>>,
     ) -> Result<T, tonic::Status> {
         let replaced = async {
-            // Most responses arrive within this time, even from a leader that has just transferred its leadership.
+            // Most responses arrive within this time, even from a leader that has just transferred
+            // its leadership.
             tokio::time::sleep(self.settings.election_timeout / 2).await;
-            while self.leadership().leader.and_then(|id| self.peer(id)).is_none_or(|now| now == *leader) {
+            while self
+                .leadership()
+                .leader
+                .and_then(|id| self.peer(id))
+                .is_none_or(|now| now == *leader)
+            {
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
         };
@@ -427,9 +546,12 @@ impl Consensus {
         }
     }
 
-    /// Waits up to three election timeouts for the leadership to change. Fails with `NoLeader` if it does not and no
-    /// leader is known.
-    async fn wait_for_leader(&self, leadership: &mut watch::Receiver<Leadership>) -> Result<(), Rejection> {
+    /// Waits up to three election timeouts for the leadership to change. Fails with `NoLeader` if
+    /// it does not and no leader is known.
+    async fn wait_for_leader(
+        &self,
+        leadership: &mut watch::Receiver<Leadership>,
+    ) -> Result<(), Rejection> {
         let timeout = 3 * self.settings.election_timeout;
         match tokio::time::timeout(timeout, leadership.changed()).await {
             Ok(Ok(())) => Ok(()),
@@ -439,13 +561,18 @@ impl Consensus {
         }
     }
 
-    /// Commits the commands that a follower forwarded. Returns their outcomes in order, and the highest log index among them.
+    /// Commits the commands that a follower forwarded. Returns their outcomes in order, and the
+    /// highest log index among them.
     pub(super) async fn propose_for_follower(
         &self,
         commands: Vec<Command>,
     ) -> Result<(Vec<wire::Outcome>, u64), Rejection> {
-        let appended =
-            futures::future::join_all(commands.into_iter().map(|command| self.append_with_retry(command))).await;
+        let appended = futures::future::join_all(
+            commands
+                .into_iter()
+                .map(|command| self.append_with_retry(command)),
+        )
+        .await;
         let mut outcomes = Vec::with_capacity(appended.len());
         let mut highest = 0;
         for appended in appended {
@@ -458,7 +585,9 @@ impl Consensus {
                 Err(NotServed::NotLeader(_)) => Rejection::LeaderChanged,
                 Err(NotServed::Refused(rejection)) => rejection,
             };
-            outcomes.push(wire::Outcome { result: Some(wire::outcome::Result::Rejection(rejection.into())) });
+            outcomes.push(wire::Outcome {
+                result: Some(wire::outcome::Result::Rejection(rejection.into())),
+            });
         }
         Ok((outcomes, highest))
     }
@@ -469,8 +598,8 @@ impl Consensus {
         passed.await.unwrap_or(Err(Rejection::Timeout))?
     }
 
-    /// Returns true if a quorum confirms the current leader now. Knowing a leader is not enough: an isolated leader and
-    /// its last follower believe in it until they hear of another.
+    /// Returns true if a quorum confirms the current leader now. Knowing a leader is not enough: an
+    /// isolated leader and its last follower believe in it until they hear of another.
     pub async fn has_quorum(&self) -> bool {
         let confirmed = async {
             while self.leader_read_index().await.is_err() {
@@ -483,11 +612,14 @@ impl Consensus {
 
     /// Waits until the state of this member holds everything that was committed before the call.
     async fn catch_up(&self) -> Result<(), Rejection> {
-        self.machine.wait_applied(self.leader_read_index().await?).await;
+        self.machine
+            .wait_applied(self.leader_read_index().await?)
+            .await;
         Ok(())
     }
 
-    /// Gets the read index from the leader, which may be this member. A read is linearizable once that index is applied.
+    /// Gets the read index from the leader, which may be this member. A read is linearizable once
+    /// that index is applied.
     async fn leader_read_index(&self) -> Result<u64, Rejection> {
         let deadline = tokio::time::Instant::now() + self.timeout();
         let mut leadership = self.leadership.subscribe();
@@ -505,10 +637,17 @@ impl Consensus {
                 && let Ok(mut client) = self.dialer.client(&leader)
             {
                 let (cluster_id, asker) = (self.cluster_id(), self.settings.id);
-                let request = wire::ReadIndexRequest { cluster_id, asker, vote: self.following.own_vote() };
+                let request = wire::ReadIndexRequest {
+                    cluster_id,
+                    asker,
+                    vote: self.following.own_vote(),
+                };
                 let mut request = tonic::Request::new(request);
                 request.set_timeout(2 * self.settings.election_timeout + self.dialer.allowance());
-                if let Ok(response) = self.unless_replaced(&leader, client.read_index(request)).await {
+                if let Ok(response) = self
+                    .unless_replaced(&leader, client.read_index(request))
+                    .await
+                {
                     return Ok(response.into_inner().index);
                 }
             }
@@ -516,31 +655,42 @@ impl Consensus {
         }
     }
 
-    /// Computes the read index as the leader: notes the commit index, then waits for a quorum to confirm this member's
-    /// leadership. `reported` is the vote of the requesting follower, which counts towards the quorum.
+    /// Computes the read index as the leader: notes the commit index, then waits for a quorum to
+    /// confirm this member's leadership. `reported` is the vote of the requesting follower, which
+    /// counts towards the quorum.
     async fn own_read_index(&self, reported: Option<ReportedVote>) -> Result<u64, NotServed> {
         let mut leadership = self.leadership.subscribe();
-        let Leadership { term, is_leader, .. } = *leadership.borrow_and_update();
+        let Leadership {
+            term, is_leader, ..
+        } = *leadership.borrow_and_update();
         if !is_leader {
             return Err(NotServed::NotLeader(self.remote_leader()));
         }
-        let claim = Claim { leader: self.settings.id, term };
-        // Ask openraft's core, because its metrics lag: a follower may already have applied and served an entry that
-        // this member has not applied yet.
+        let claim = Claim {
+            leader: self.settings.id,
+            term,
+        };
+        // Ask openraft's core, because its metrics lag: a follower may already have applied and
+        // served an entry that this member has not applied yet.
         let asked = self.raft.with_raft_state(move |state| {
             let committed = state.cluster_committed().max(state.local_committed());
-            // A leader knows the true commit index only after a commit in its own term. Until then it uses the end of
-            // its log.
+            // A leader knows the true commit index only after a commit in its own term. Until then
+            // it uses the end of its log.
             let index = match committed {
                 Some(committed) if committed.leader_id.term >= term => committed.index,
                 _ => state.log_ids.last().map_or(0, |last| last.index),
             };
             (index, state.membership_state.effective().clone())
         });
-        let (index, membership) = asked.await.map_err(|_| NotServed::Refused(Rejection::Stopped))?;
-        let followed = self.following.confirmed(claim, membership.membership(), reported);
+        let (index, membership) = asked
+            .await
+            .map_err(|_| NotServed::Refused(Rejection::Stopped))?;
+        let followed = self
+            .following
+            .confirmed(claim, membership.membership(), reported);
         let deposed = leadership.wait_for(|now| !now.is_leader || now.term != term);
-        let limit = tokio::time::sleep(self.settings.election_timeout * 3 / 2 + self.dialer.allowance());
+        let limit =
+            tokio::time::sleep(self.settings.election_timeout * 3 / 2 + self.dialer.allowance());
         tokio::select! {
             biased;
             () = followed => Ok(index),
@@ -551,11 +701,18 @@ impl Consensus {
 
     /// Returns the current leader, or `None` if it is unknown or is this member.
     fn remote_leader(&self) -> Option<Peer> {
-        self.leadership().leader.filter(|leader| *leader != self.settings.id).and_then(|leader| self.peer(leader))
+        self.leadership()
+            .leader
+            .filter(|leader| *leader != self.settings.id)
+            .and_then(|leader| self.peer(leader))
     }
 
-    /// Serves a follower's request for a read index. Fails with `NotLeader` if this member does not lead.
-    pub(super) async fn read_index_for_follower(&self, reported: Option<ReportedVote>) -> Result<u64, Rejection> {
+    /// Serves a follower's request for a read index. Fails with `NotLeader` if this member does not
+    /// lead.
+    pub(super) async fn read_index_for_follower(
+        &self,
+        reported: Option<ReportedVote>,
+    ) -> Result<u64, Rejection> {
         match self.own_read_index(reported).await {
             Ok(index) => Ok(index),
             Err(NotServed::NotLeader(_)) => Err(Rejection::NotLeader),
@@ -568,38 +725,61 @@ impl Consensus {
         self.following.own_vote()
     }
 
-    /// Returns the last log index that a checkpoint or an installed snapshot covers. After a start, that is the applied
-    /// index.
+    /// Returns the last log index that a checkpoint or an installed snapshot covers. After a start,
+    /// that is the applied index.
     pub fn checkpointed(&self) -> u64 {
-        self.raft.metrics().borrow_watched().snapshot.map_or(0, |last| last.index)
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .snapshot
+            .map_or(0, |last| last.index)
     }
 
-    /// Triggers a sync of the state machine, after which openraft purges the old log. Does nothing while one is in progress.
+    /// Triggers a sync of the state machine, after which openraft purges the old log. Does nothing
+    /// while one is in progress.
     pub async fn checkpoint(&self) -> Result<(), crate::Error> {
-        self.raft.trigger().snapshot().await.map_err(|error| crate::Error::Consensus(error.to_string()))
+        self.raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|error| crate::Error::Consensus(error.to_string()))
     }
 
     /// Triggers a purge of the log up to `index`, or as far as a checkpoint covers it.
     pub async fn purge_log(&self, index: u64) -> Result<(), crate::Error> {
-        self.raft.trigger().purge_log(index).await.map_err(|error| crate::Error::Consensus(error.to_string()))
+        self.raft
+            .trigger()
+            .purge_log(index)
+            .await
+            .map_err(|error| crate::Error::Consensus(error.to_string()))
     }
 
-    /// Transfers the leadership to the voter `target`, and waits until it leads. The target must first be reachable and
-    /// caught up: otherwise the cluster would have no leader until the next election.
+    /// Transfers the leadership to the voter `target`, and waits until it leads. The target must
+    /// first be reachable and caught up: otherwise the cluster would have no leader until the next
+    /// election.
     pub async fn move_leader(&self, target: u64) -> Result<(), Rejection> {
         if !self.leadership().is_leader {
             return Err(Rejection::NotLeader);
         }
-        if !self.members().iter().any(|(id, _, is_learner)| *id == target && !is_learner) {
+        if !self
+            .members()
+            .iter()
+            .any(|(id, _, is_learner)| *id == target && !is_learner)
+        {
             return Err(Rejection::BadLeaderTransferee);
         }
         if target == self.settings.id {
             return Ok(());
         }
         self.wait_until_ready(target).await?;
-        self.raft.trigger().transfer_leader(target).await.map_err(|_| Rejection::Stopped)?;
+        self.raft
+            .trigger()
+            .transfer_leader(target)
+            .await
+            .map_err(|_| Rejection::Stopped)?;
         let (own, mut leadership) = (self.settings.id, self.leadership.subscribe());
-        let moved = leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != own));
+        let moved =
+            leadership.wait_for(|leadership| leadership.leader.is_some_and(|leader| leader != own));
         match tokio::time::timeout(self.timeout(), moved).await {
             Ok(Ok(_)) if self.leadership().leader == Some(target) => Ok(()),
             Ok(Ok(_)) => Err(Rejection::LeaderChanged),
@@ -616,28 +796,42 @@ impl Consensus {
             loop {
                 if self.matched(target).is_some_and(|matched| matched >= held)
                     && let Ok(mut client) = self.dialer.client(&peer)
-                    && client.identify(wire::IdentifyRequest { asker: 0 }).await.is_ok()
+                    && client
+                        .identify(wire::IdentifyRequest { asker: 0 })
+                        .await
+                        .is_ok()
                 {
                     return;
                 }
                 tokio::time::sleep(READY_POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(2 * self.settings.election_timeout + self.dialer.allowance(), ready)
-            .await
-            .map_err(|_| Rejection::Timeout)
+        tokio::time::timeout(
+            2 * self.settings.election_timeout + self.dialer.allowance(),
+            ready,
+        )
+        .await
+        .map_err(|_| Rejection::Timeout)
     }
 
-    /// Transfers the leadership, shuts Raft down, and writes deferred Lease renewals. A member that has failed skips
-    /// the transfer: the sooner it exits, the sooner another is elected.
+    /// Transfers the leadership, shuts Raft down, and writes deferred Lease renewals. A member that
+    /// has failed skips the transfer: the sooner it exits, the sooner another is elected.
     pub async fn stop(&self) {
         if self.leadership().is_leader && self.failure().is_none() {
-            let voters = self.members().into_iter().filter(|(id, _, learner)| *id != self.settings.id && !learner);
+            let voters = self
+                .members()
+                .into_iter()
+                .filter(|(id, _, learner)| *id != self.settings.id && !learner);
             let mut voters: Vec<u64> = voters.map(|(id, ..)| id).collect();
             voters.sort_by_key(|id| self.is_witness(*id));
             for successor in voters {
-                let handed = tokio::time::timeout(HANDOVER_TIMEOUT, self.move_leader(successor)).await;
-                tracing::info!(to = format!("{successor:x}"), ?handed, "leadership transferred");
+                let handed =
+                    tokio::time::timeout(HANDOVER_TIMEOUT, self.move_leader(successor)).await;
+                tracing::info!(
+                    to = format!("{successor:x}"),
+                    ?handed,
+                    "leadership transferred"
+                );
                 if !self.leadership().is_leader {
                     break;
                 }
@@ -651,11 +845,12 @@ impl Consensus {
         }
     }
 
-    /// Waits until the member fails fatally, for instance by a disk error, and returns the cause. It polls, because
-    /// openraft's metrics change with every write and watching them would wake a thread each time.
+    /// Waits until the member fails fatally, for instance by a disk error, and returns the cause.
+    /// It polls, because openraft's metrics change with every write and watching them would wake a
+    /// thread each time.
     ///
-    /// The same poll checks for [`stalls`]. It belongs on the main thread, because a worker that blocks can take a task
-    /// with it.
+    /// The same poll checks for [`stalls`]. It belongs on the main thread, because a worker that
+    /// blocks can take a task with it.
     pub async fn failed(&self) -> String {
         let (mut metrics, mut stalls) = (self.raft.server_metrics(), stalls::Monitor::new(self));
         loop {
@@ -664,7 +859,9 @@ impl Consensus {
             }
             // A core that panics reports nothing. It only drops its end of the channel.
             if let Some(Err(_)) = metrics.changed().now_or_never() {
-                return self.failure().unwrap_or_else(|| "Raft's core has ended".to_owned());
+                return self
+                    .failure()
+                    .unwrap_or_else(|| "Raft's core has ended".to_owned());
             }
             keelson_process::next_poll(FAILURE_POLL_INTERVAL).await;
             stalls.poll().await;
@@ -675,35 +872,67 @@ impl Consensus {
     /// Returns the cause if the database is damaged or openraft has stopped with a fatal error.
     pub fn failure(&self) -> Option<String> {
         let metrics = self.raft.metrics();
-        let raft_error = || metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
-        self.machine.damage().cause().map(str::to_owned).or_else(raft_error)
+        let raft_error = || {
+            metrics
+                .borrow_watched()
+                .running_state
+                .as_ref()
+                .err()
+                .map(ToString::to_string)
+        };
+        self.machine
+            .damage()
+            .cause()
+            .map(str::to_owned)
+            .or_else(raft_error)
     }
 }
 
-/// Publishes each change of openraft's leader, term and membership to the rest of the member, until openraft stops.
+/// Publishes each change of openraft's leader, term and membership to the rest of the member, until
+/// openraft stops.
 async fn follow_leadership(consensus: &Consensus) {
     let mut metrics = consensus.raft.server_metrics();
     loop {
         let now = {
             let metrics = metrics.borrow_watched();
-            let is_only_member = metrics.membership_config.nodes().all(|(id, _)| *id == metrics.id);
-            consensus.log.progress().lone_writes.set_only_member(is_only_member);
-            // Ticks are for heartbeats and elections. Eighty a second were most of what an idle cluster computed.
-            consensus.raft.runtime_config().tick(!(is_only_member && metrics.state == ServerState::Leader));
+            let is_only_member = metrics
+                .membership_config
+                .nodes()
+                .all(|(id, _)| *id == metrics.id);
             consensus
-                .dialer
-                .set_peers(metrics.membership_config.nodes().map(|(id, peer)| (*id, peer.clone())).collect());
+                .log
+                .progress()
+                .lone_writes
+                .set_only_member(is_only_member);
+            // Ticks are for heartbeats and elections. Eighty a second were most of what an idle
+            // cluster computed.
+            consensus
+                .raft
+                .runtime_config()
+                .tick(!(is_only_member && metrics.state == ServerState::Leader));
+            consensus.dialer.set_peers(
+                metrics
+                    .membership_config
+                    .nodes()
+                    .map(|(id, peer)| (*id, peer.clone()))
+                    .collect(),
+            );
             Leadership {
                 leader: metrics.current_leader,
                 term: metrics.vote.leader_id.term,
-                is_leader: metrics.current_leader == Some(metrics.id) && metrics.state == ServerState::Leader,
+                is_leader: metrics.current_leader == Some(metrics.id)
+                    && metrics.state == ServerState::Leader,
                 is_learner: metrics.state == ServerState::Learner,
             }
         };
         consensus.leadership.send_if_modified(|known| {
             let changed = *known != now;
             if changed && (known.leader, known.term) != (now.leader, now.term) {
-                tracing::info!(leader = now.leader.map(|id| format!("{id:x}")), term = now.term, "leadership");
+                tracing::info!(
+                    leader = now.leader.map(|id| format!("{id:x}")),
+                    term = now.term,
+                    "leadership"
+                );
                 crate::metrics::LEADER_CHANGES.add(&[], now.leader.is_some().into());
             }
             *known = now;

@@ -1,8 +1,9 @@
 //! Responses in a form that can be compared.
 //!
-//! Left out: the ids of cluster and member and the term, which each store has of its own; the seconds that a lease has
-//! left, which depend on the moment; the hash of the data, of which each store has its own kind. Leases are listed by
-//! etcd in the order of their end, here by id: they are compared as sets.
+//! Left out: the ids of cluster and member and the term, which each store has of its own; the
+//! seconds that a lease has left, which depend on the moment; the hash of the data, of which each
+//! store has its own kind. Leases are listed by etcd in the order of their end, here by id: they
+//! are compared as sets.
 
 use keelson_grpc::etcdserverpb as etcd;
 use keelson_grpc::etcdserverpb::response_op::Response as Answered;
@@ -33,9 +34,15 @@ impl<Message: Comparable> Described for Result<Response<Message>, Status> {
                 let mut message = response.into_inner();
                 let revision = message.header().map(|header| header.revision);
                 message.strip();
-                Reply { text: format!("{message:?}"), revision }
+                Reply {
+                    text: format!("{message:?}"),
+                    revision,
+                }
             }
-            Err(status) => Reply { text: format!("{:?}: {}", status.code(), status.message()), revision: None },
+            Err(status) => Reply {
+                text: format!("{:?}: {}", status.code(), status.message()),
+                revision: None,
+            },
         }
     }
 }

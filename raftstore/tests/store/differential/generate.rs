@@ -11,7 +11,18 @@ use super::sides::{Pair, Step};
 use super::twice::may_change_a_key_twice;
 
 /// Prefixes of each other, and with the bytes at which ranges end.
-const KEYS: [&[u8]; 10] = [b"a", b"a\0", b"a/1", b"a/2", b"a\xff", b"b", b"b/1", b"b0", b"c", b"\xff\xff"];
+const KEYS: [&[u8]; 10] = [
+    b"a",
+    b"a\0",
+    b"a/1",
+    b"a/2",
+    b"a\xff",
+    b"b",
+    b"b/1",
+    b"b0",
+    b"c",
+    b"\xff\xff",
+];
 const ENDS: [&[u8]; 8] = [b"", b"\0", b"a", b"a0", b"b", b"b0", b"d", b"\xff\xff\xff"];
 const VALUES: [&[u8]; 5] = [b"", b"1", b"2", b"10", b"a longer value"];
 const LEASES: std::ops::Range<i64> = 1..6;
@@ -25,7 +36,10 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(seed: u64) -> Self {
-        Self { random: StdRng::seed_from_u64(seed), revision: 1 }
+        Self {
+            random: StdRng::seed_from_u64(seed),
+            revision: 1,
+        }
     }
 
     /// Requests speak of revisions near the newest.
@@ -43,7 +57,10 @@ impl Generator {
             83..88 => Step::Grant(self.grant()),
             88..91 => Step::Revoke(self.lease()),
             91..93 => Step::KeepAlive(self.lease()),
-            93..96 => Step::TimeToLive(etcd::LeaseTimeToLiveRequest { id: self.lease(), keys: self.chance(50) }),
+            93..96 => Step::TimeToLive(etcd::LeaseTimeToLiveRequest {
+                id: self.lease(),
+                keys: self.chance(50),
+            }),
             96..98 => Step::Leases,
             _ => Step::HashKv(0),
         }
@@ -59,11 +76,19 @@ impl Generator {
 
     /// Rarely none at all.
     fn key(&mut self) -> Bytes {
-        if self.chance(1) { Bytes::new() } else { self.one_of(&KEYS) }
+        if self.chance(1) {
+            Bytes::new()
+        } else {
+            self.one_of(&KEYS)
+        }
     }
 
     fn range_end(&mut self) -> Bytes {
-        if self.chance(40) { Bytes::new() } else { self.one_of(&ENDS) }
+        if self.chance(40) {
+            Bytes::new()
+        } else {
+            self.one_of(&ENDS)
+        }
     }
 
     fn lease(&mut self) -> i64 {
@@ -72,19 +97,35 @@ impl Generator {
 
     /// Mostly the newest, else one that may be compacted, be there, or be yet to come.
     fn revision_or_none(&mut self) -> i64 {
-        if self.chance(60) { 0 } else { (self.revision + self.random.random_range(-30..3)).max(1) }
+        if self.chance(60) {
+            0
+        } else {
+            (self.revision + self.random.random_range(-30..3)).max(1)
+        }
     }
 
     fn bound(&mut self) -> i64 {
-        if self.chance(80) { 0 } else { (self.revision + self.random.random_range(-40..2)).max(1) }
+        if self.chance(80) {
+            0
+        } else {
+            (self.revision + self.random.random_range(-40..2)).max(1)
+        }
     }
 
     pub fn put(&mut self) -> etcd::PutRequest {
         let (ignore_value, ignore_lease) = (self.chance(8), self.chance(8));
         etcd::PutRequest {
             key: self.key(),
-            value: if ignore_value && self.chance(90) { Bytes::new() } else { self.one_of(&VALUES) },
-            lease: if self.chance(75) || (ignore_lease && self.chance(90)) { 0 } else { self.lease() },
+            value: if ignore_value && self.chance(90) {
+                Bytes::new()
+            } else {
+                self.one_of(&VALUES)
+            },
+            lease: if self.chance(75) || (ignore_lease && self.chance(90)) {
+                0
+            } else {
+                self.lease()
+            },
             prev_kv: self.chance(40),
             ignore_value,
             ignore_lease,
@@ -95,7 +136,11 @@ impl Generator {
         etcd::RangeRequest {
             key: self.key(),
             range_end: self.range_end(),
-            limit: if self.chance(60) { 0 } else { self.random.random_range(1..6) },
+            limit: if self.chance(60) {
+                0
+            } else {
+                self.random.random_range(1..6)
+            },
             revision: self.revision_or_none(),
             sort_order: self.random.random_range(0..3),
             sort_target: self.random.random_range(0..5),
@@ -111,8 +156,16 @@ impl Generator {
     }
 
     pub fn delete(&mut self) -> etcd::DeleteRangeRequest {
-        let range_end = if self.chance(60) { Bytes::new() } else { self.range_end() };
-        etcd::DeleteRangeRequest { key: self.key(), range_end, prev_kv: self.chance(50) }
+        let range_end = if self.chance(60) {
+            Bytes::new()
+        } else {
+            self.range_end()
+        };
+        etcd::DeleteRangeRequest {
+            key: self.key(),
+            range_end,
+            prev_kv: self.chance(50),
+        }
     }
 
     /// One that neither side has a reason to refuse for its keys.
@@ -127,7 +180,10 @@ impl Generator {
 
     fn txn(&mut self, depth: u32) -> etcd::TxnRequest {
         let compares = self.random.random_range(0..3);
-        let (successes, failures) = (self.random.random_range(0..4), self.random.random_range(0..4));
+        let (successes, failures) = (
+            self.random.random_range(0..4),
+            self.random.random_range(0..4),
+        );
         etcd::TxnRequest {
             compare: (0..compares).map(|_| self.compare()).collect(),
             success: (0..successes).map(|_| self.operation(depth)).collect(),
@@ -142,7 +198,9 @@ impl Generator {
             6..8 if depth > 0 => Request::RequestTxn(self.txn(depth - 1)),
             _ => Request::RequestRange(self.range()),
         };
-        etcd::RequestOp { request: Some(request) }
+        etcd::RequestOp {
+            request: Some(request),
+        }
     }
 
     fn compare(&mut self) -> etcd::Compare {
@@ -160,7 +218,11 @@ impl Generator {
             target,
             key: self.key(),
             target_union: if self.chance(95) { Some(union) } else { None },
-            range_end: if self.chance(70) { Bytes::new() } else { self.range_end() },
+            range_end: if self.chance(70) {
+                Bytes::new()
+            } else {
+                self.range_end()
+            },
         }
     }
 
@@ -182,18 +244,28 @@ impl Generator {
             progress_notify: false,
             filters: (0..2).filter(|_| self.random.random_ratio(1, 8)).collect(),
             prev_kv: self.chance(50),
-            watch_id: if self.chance(70) { 0 } else { self.random.random_range(1..20) },
+            watch_id: if self.chance(70) {
+                0
+            } else {
+                self.random.random_range(1..20)
+            },
             fragment: self.chance(20),
         }
     }
 
     fn compaction(&mut self) -> etcd::CompactionRequest {
         let revision = self.revision + self.random.random_range(-40..3);
-        etcd::CompactionRequest { revision: revision.max(1), physical: self.chance(30) }
+        etcd::CompactionRequest {
+            revision: revision.max(1),
+            physical: self.chance(30),
+        }
     }
 
     /// Long enough to outlive the test.
     fn grant(&mut self) -> etcd::LeaseGrantRequest {
-        etcd::LeaseGrantRequest { ttl: self.random.random_range(3_000..3_100), id: self.lease() }
+        etcd::LeaseGrantRequest {
+            ttl: self.random.random_range(3_000..3_100),
+            id: self.lease(),
+        }
     }
 }

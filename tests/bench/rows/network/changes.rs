@@ -1,7 +1,7 @@
 //! From a pod's change to Ready until clients reach it: at the address of its Service, and by name.
 //!
-//! The pod is an object only, on a node that is an object only, so that nothing but the change itself takes time. Its address is that
-//! of the real node, where this process listens.
+//! The pod is an object only, on a node that is an object only, so that nothing but the change
+//! itself takes time. Its address is that of the real node, where this process listens.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -23,7 +23,8 @@ use crate::table::Table;
 
 const ROUNDS: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two polls: the kernel refuses no more than a thousand times a second, and what is measured needs the CPUs too.
+/// Between two polls: the kernel refuses no more than a thousand times a second, and what is
+/// measured needs the CPUs too.
 const PAUSE: Duration = Duration::from_millis(2);
 const PORT: u16 = 8099;
 const NAMES: &str = "10.96.0.10:53";
@@ -44,7 +45,12 @@ struct Seen {
 }
 
 /// Beside so many other Services.
-pub async fn measure(server: &Server, node: &Path, services: usize, table: &mut Table) -> Result<()> {
+pub async fn measure(
+    server: &Server,
+    node: &Path,
+    services: usize,
+    table: &mut Table,
+) -> Result<()> {
     let mut connection = server.connect().await?;
     // A node that says nothing for a while counts as lost, so each measurement has its own.
     let name = format!("changing-{services}");
@@ -68,10 +74,20 @@ pub async fn measure(server: &Server, node: &Path, services: usize, table: &mut 
         }
         change(&mut connection, &client, &name, address, false).await?;
     }
-    for (what, times) in [("its Service leads to it", &mut reached), ("its name does", &mut named)] {
+    for (what, times) in [
+        ("its Service leads to it", &mut reached),
+        ("its name does", &mut named),
+    ] {
         let (median, late) = (percentile(times, 50), percentile(times, 99));
-        let text = format!("median {:.1} ms, p99 {:.1} ms", milliseconds(median), milliseconds(late));
-        table.add(format!("a pod becomes Ready until {what}, {services} Services"), text);
+        let text = format!(
+            "median {:.1} ms, p99 {:.1} ms",
+            milliseconds(median),
+            milliseconds(late)
+        );
+        table.add(
+            format!("a pod becomes Ready until {what}, {services} Services"),
+            text,
+        );
     }
     let pod = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}?gracePeriodSeconds=0");
     for path in [pod, format!("/api/v1/nodes/{name}")] {
@@ -81,26 +97,51 @@ pub async fn measure(server: &Server, node: &Path, services: usize, table: &mut 
 }
 
 async fn address_of_the_real_node(connection: &mut Connection) -> Result<IpAddr> {
-    let node: Value =
-        serde_json::from_slice(&connection.call(Method::GET, "/api/v1/nodes/node-1", Bytes::new()).await?)?;
-    let addresses = node["status"]["addresses"].as_array().ok_or("a node has addresses")?;
-    let address = addresses.iter().find(|address| address["type"] == "InternalIP");
-    Ok(address.and_then(|address| address["address"].as_str()).ok_or("a node has an InternalIP")?.parse()?)
+    let node: Value = serde_json::from_slice(
+        &connection
+            .call(Method::GET, "/api/v1/nodes/node-1", Bytes::new())
+            .await?,
+    )?;
+    let addresses = node["status"]["addresses"]
+        .as_array()
+        .ok_or("a node has addresses")?;
+    let address = addresses
+        .iter()
+        .find(|address| address["type"] == "InternalIP");
+    Ok(address
+        .and_then(|address| address["address"].as_str())
+        .ok_or("a node has an InternalIP")?
+        .parse()?)
 }
 
 /// The pod, a Service that balances and one that only names. Returns the first one's address.
 async fn make_objects(connection: &mut Connection, name: &str) -> Result<IpAddr> {
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": { "app": name } },
         "spec": { "nodeName": name, "containers": [{ "name": "c", "image": "none" }] } });
-    connection.call(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/pods"), pod.to_string()).await?;
+    connection
+        .call(
+            Method::POST,
+            &format!("/api/v1/namespaces/{NAMESPACE}/pods"),
+            pod.to_string(),
+        )
+        .await?;
     let path = format!("/api/v1/namespaces/{NAMESPACE}/services");
     let mut service = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": name },
         "spec": { "selector": { "app": name }, "ports": [{ "port": 80, "targetPort": PORT }] } });
-    let made: Value = serde_json::from_slice(&connection.call(Method::POST, &path, service.to_string()).await?)?;
+    let made: Value = serde_json::from_slice(
+        &connection
+            .call(Method::POST, &path, service.to_string())
+            .await?,
+    )?;
     service["metadata"]["name"] = format!("headless-{name}").into();
     service["spec"]["clusterIP"] = "None".into();
-    connection.call(Method::POST, &path, service.to_string()).await?;
-    Ok(made["spec"]["clusterIP"].as_str().ok_or("a Service has an address")?.parse()?)
+    connection
+        .call(Method::POST, &path, service.to_string())
+        .await?;
+    Ok(made["spec"]["clusterIP"]
+        .as_str()
+        .ok_or("a Service has an address")?
+        .parse()?)
 }
 
 /// Makes the pod Ready, or no longer, and waits until clients notice.
@@ -115,14 +156,21 @@ async fn change(
         let client = client.clone();
         tokio::task::spawn_blocking(move || client.wait_until(ready))
     };
-    let now = jiff::Timestamp::now().round(jiff::Unit::Second)?.to_string();
-    let condition =
-        json!({ "type": "Ready", "status": if ready { "True" } else { "False" }, "lastTransitionTime": now });
+    let now = jiff::Timestamp::now()
+        .round(jiff::Unit::Second)?
+        .to_string();
+    let condition = json!({ "type": "Ready", "status": if ready { "True" } else { "False" }, "lastTransitionTime": now });
     let status = json!({ "status": { "phase": "Running", "podIP": address, "podIPs": [{ "ip": address }],
         "conditions": [condition] } });
     let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{name}/status");
-    let (code, body) =
-        connection.attempt(Method::PATCH, &path, "application/merge-patch+json", status.to_string()).await?;
+    let (code, body) = connection
+        .attempt(
+            Method::PATCH,
+            &path,
+            "application/merge-patch+json",
+            status.to_string(),
+        )
+        .await?;
     if code != 200 {
         return Err(format!("{path}: {code} {}", String::from_utf8_lossy(&body)).into());
     }
@@ -149,12 +197,21 @@ impl Client {
                     return Ok(Seen { reached, named });
                 }
                 if Instant::now() > until {
-                    let seen = [("its address", reached), ("its name", named)].map(|(what, seen)| match seen {
-                        Some(_) => format!("{what} follows"),
-                        None => format!("{what} does not"),
-                    });
-                    let change = if wanted { "is Ready" } else { "is not Ready any more" };
-                    return Err(format!("a pod {change} for {TIMEOUT:?}: {}", seen.join(", ")).into());
+                    let seen =
+                        [("its address", reached), ("its name", named)].map(|(what, seen)| {
+                            match seen {
+                                Some(_) => format!("{what} follows"),
+                                None => format!("{what} does not"),
+                            }
+                        });
+                    let change = if wanted {
+                        "is Ready"
+                    } else {
+                        "is not Ready any more"
+                    };
+                    return Err(
+                        format!("a pod {change} for {TIMEOUT:?}: {}", seen.join(", ")).into(),
+                    );
                 }
                 std::thread::sleep(PAUSE);
             }
@@ -166,7 +223,14 @@ impl Client {
 fn is_reached(target: SocketAddr) -> Result<bool> {
     match TcpStream::connect_timeout(&target, Duration::from_secs(1)) {
         Ok(_) => Ok(true),
-        Err(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::TimedOut) => Ok(false),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::ConnectionRefused | ErrorKind::TimedOut
+            ) =>
+        {
+            Ok(false)
+        }
         Err(error) => Err(format!("connect to {target}: {error}").into()),
     }
 }
@@ -175,7 +239,9 @@ fn is_reached(target: SocketAddr) -> Result<bool> {
 fn is_named(socket: &UdpSocket, question: &[u8]) -> bool {
     const SAMPLES: usize = 7;
     let mut response = [0; 512];
-    let asked = socket.send(question).and_then(|_| socket.recv(&mut response));
+    let asked = socket
+        .send(question)
+        .and_then(|_| socket.recv(&mut response));
     asked.is_ok_and(|length| length > SAMPLES && response[SAMPLES] > 0)
 }
 

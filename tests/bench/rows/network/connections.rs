@@ -1,4 +1,5 @@
-//! What packets take from pod to pod: new connections, straight and through a Service, and how much goes through one.
+//! What packets take from pod to pod: new connections, straight and through a Service, and how much
+//! goes through one.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -36,9 +37,13 @@ pub fn measure(pair: &Pair, services: usize, table: &mut Table) -> Result<()> {
         is_over.store(true, Ordering::Relaxed);
         measured
     })?;
-    let [straight, through] = [0, 1].map(|index| percentile(&mut times[index], 50).as_secs_f64() * 1e6);
+    let [straight, through] =
+        [0, 1].map(|index| percentile(&mut times[index], 50).as_secs_f64() * 1e6);
     let text = format!("median {through:.0} µs ({straight:.0} µs straight to the pod)");
-    table.add(format!("a new connection through a Service, {services} Services"), text);
+    table.add(
+        format!("a new connection through a Service, {services} Services"),
+        text,
+    );
     Ok(())
 }
 
@@ -74,12 +79,18 @@ pub fn throughput(pair: &Pair, far: &Path, seconds: u64, table: &mut Table) -> R
         })
     };
     let listener = inside(&pair.server, || Ok(TcpListener::bind(("0.0.0.0", PORT))?))?;
-    let across = between(listener.try_clone()?, &|| inside(far, || send(pair.address, time)))?;
-    let pods = between(listener, &|| inside(&pair.client, || send(pair.address, time)))?;
+    let across = between(listener.try_clone()?, &|| {
+        inside(far, || send(pair.address, time))
+    })?;
+    let pods = between(listener, &|| {
+        inside(&pair.client, || send(pair.address, time))
+    })?;
     let mut bare = 0.0;
     on_a_machine_of_its_own(|| {
         let address: SocketAddr = format!("{MACHINE}:{PORT}").parse()?;
-        bare = between(TcpListener::bind(address)?, &|| on_the_machine_beside(|| send(address, time)))?;
+        bare = between(TcpListener::bind(address)?, &|| {
+            on_the_machine_beside(|| send(address, time))
+        })?;
         Ok(())
     })?;
     table.add(

@@ -22,7 +22,10 @@ pub async fn fill(server: &Server, numbers: Range<usize>) -> Result<()> {
             "spec": { "ports": [{ "port": 80 }] } });
         vec![
             Write::Create(format!("/api/v1/namespaces/{NAMESPACE}/services"), service),
-            Write::Create(format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices"), slice(number)),
+            Write::Create(
+                format!("/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices"),
+                slice(number),
+            ),
         ]
     };
     write(server, numbers, writes).await
@@ -30,7 +33,8 @@ pub async fn fill(server: &Server, numbers: Range<usize>) -> Result<()> {
 
 /// Returns an EndpointSlice with addresses that no pod of the cluster has.
 pub fn slice(number: usize) -> Value {
-    let endpoint = |index| json!({ "addresses": [format!("10.244.{}.{}", 100 + number % 100, 1 + index)] });
+    let endpoint =
+        |index| json!({ "addresses": [format!("10.244.{}.{}", 100 + number % 100, 1 + index)] });
     json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": { "name": name(number), "labels": { "kubernetes.io/service-name": name(number) } },
         "ports": [{ "name": "", "port": 8080 }],

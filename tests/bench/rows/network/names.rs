@@ -1,5 +1,5 @@
-//! Questions about names: the node's DNS server beside the quickest ones that Debian has, each on one CPU, with the client
-//! (dnsperf) on the other.
+//! Questions about names: the node's DNS server beside the quickest ones that Debian has, each on
+//! one CPU, with the client (dnsperf) on the other.
 //!
 //! Knot knows names by heart, as ours knows those of Services; Unbound keeps what others said.
 
@@ -31,12 +31,23 @@ struct Site<'a> {
 }
 
 pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) -> Result<()> {
-    let site = Site { node, directory: cluster.root().join("names"), seconds };
+    let site = Site {
+        node,
+        directory: cluster.root().join("names"),
+        seconds,
+    };
     std::fs::create_dir_all(&site.directory)?;
     let services: Vec<String> = (0..NAMES)
-        .map(|number| format!("{}.{NAMESPACE}.svc.cluster.local", crowd::name(number * MANY / NAMES)))
+        .map(|number| {
+            format!(
+                "{}.{NAMESPACE}.svc.cluster.local",
+                crowd::name(number * MANY / NAMES)
+            )
+        })
         .collect();
-    let outside: Vec<String> = (0..NAMES).map(|number| format!("host{number}.outside.example")).collect();
+    let outside: Vec<String> = (0..NAMES)
+        .map(|number| format!("host{number}.outside.example"))
+        .collect();
 
     let gateway = cluster.gateway()?;
     let mut words = vec!["names".to_owned(), format!("{gateway}:53")];
@@ -56,15 +67,26 @@ pub fn measure(cluster: &Cluster, node: &Path, seconds: u64, table: &mut Table) 
     let unbound = site.unbound(&gateway)?;
     let unbounds = site.rate(UNBOUND, &outside)?;
     drop(unbound);
-    table.add("DNS queries for Services, one CPU", format!("{:.0}/s (Knot {knots:.0}/s)", ours_inside?));
+    table.add(
+        "DNS queries for Services, one CPU",
+        format!("{:.0}/s (Knot {knots:.0}/s)", ours_inside?),
+    );
     let text = format!("{:.0}/s (Unbound {unbounds:.0}/s)", ours_outside?);
     table.add("DNS queries for cached external names, one CPU", text);
     Ok(())
 }
 
 fn pin(pid: &str, cpus: &str) -> Result<()> {
-    let output = run("taskset", &["--all-tasks", "--cpu-list", "--pid", cpus, pid], None)?;
-    if output.succeeded() { Ok(()) } else { Err(format!("taskset: {}", output.stderr).into()) }
+    let output = run(
+        "taskset",
+        &["--all-tasks", "--cpu-list", "--pid", cpus, pid],
+        None,
+    )?;
+    if output.succeeded() {
+        Ok(())
+    } else {
+        Err(format!("taskset: {}", output.stderr).into())
+    }
 }
 
 impl Site<'_> {
@@ -72,32 +94,62 @@ impl Site<'_> {
     fn on(&self, cpu: &str, command: &[&str]) -> Vec<String> {
         let network = format!("--net={}", self.node.display());
         let words = [network.as_str(), "taskset", "--cpu-list", cpu];
-        words.iter().chain(command).map(|&word| word.to_owned()).collect()
+        words
+            .iter()
+            .chain(command)
+            .map(|&word| word.to_owned())
+            .collect()
     }
 
     /// Returns a second. Each name is asked for once before anything counts.
     fn rate(&self, (address, port): (&str, &str), names: &[String]) -> Result<f64> {
         let questions = self.directory.join("questions");
-        std::fs::write(&questions, names.iter().map(|name| format!("{name} A\n")).collect::<String>())?;
+        std::fs::write(
+            &questions,
+            names
+                .iter()
+                .map(|name| format!("{name} A\n"))
+                .collect::<String>(),
+        )?;
         let (file, seconds) = (questions.display().to_string(), self.seconds.to_string());
         let ask = |limit: [&str; 2]| -> Result<String> {
-            let common = ["dnsperf", "-s", address, "-p", port, "-d", &file, "-c", "8", "-q", "100", "-t", "2"];
-            let output = run("nsenter", &self.on(CLIENT, &[&common[..], &limit].concat()), None)?;
+            let common = [
+                "dnsperf", "-s", address, "-p", port, "-d", &file, "-c", "8", "-q", "100", "-t",
+                "2",
+            ];
+            let output = run(
+                "nsenter",
+                &self.on(CLIENT, &[&common[..], &limit].concat()),
+                None,
+            )?;
             if output.succeeded() {
                 return Ok(output.stdout);
             }
-            Err(format!("dnsperf (Debian: dnsperf): {}{}", output.stdout, output.stderr).into())
+            Err(format!(
+                "dnsperf (Debian: dnsperf): {}{}",
+                output.stdout, output.stderr
+            )
+            .into())
         };
-        let is_whole =
-            |printed: &str| printed.lines().any(|line| line.contains("NOERROR") && line.contains("(100.00%)"));
+        let is_whole = |printed: &str| {
+            printed
+                .lines()
+                .any(|line| line.contains("NOERROR") && line.contains("(100.00%)"))
+        };
         // A server that was only just told whom to ask needs a moment.
         eventually_within(UNTIL_SERVED, &format!("{address} knows all names"), || {
             let printed = ask(["-n", "1"])?;
-            if is_whole(&printed) { Ok(()) } else { Err(printed.into()) }
+            if is_whole(&printed) {
+                Ok(())
+            } else {
+                Err(printed.into())
+            }
         })?;
         let printed = ask(["-l", &seconds])?;
         let number = |line: &str| -> Result<f64> {
-            let found = printed.lines().find_map(|printed| printed.trim().strip_prefix(line));
+            let found = printed
+                .lines()
+                .find_map(|printed| printed.trim().strip_prefix(line));
             let found = found.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
             found.ok_or_else(|| format!("dnsperf says no {line:?}: {printed}").into())
         };
@@ -110,7 +162,8 @@ impl Site<'_> {
 
     fn knot(&self, names: &[String]) -> Result<Background> {
         let directory = self.directory.display();
-        let mut zone = "@ 5 SOA ns host 1 7200 1800 86400 5\n@ 5 NS ns\nns 5 A 192.0.2.1\n".to_owned();
+        let mut zone =
+            "@ 5 SOA ns host 1 7200 1800 86400 5\n@ 5 NS ns\nns 5 A 192.0.2.1\n".to_owned();
         for name in names {
             writeln!(zone, "{name}. 5 A 10.96.7.7")?;
         }
@@ -152,7 +205,9 @@ impl Site<'_> {
                 socket.send(&[0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1])?;
                 Ok(socket.recv(&mut [0; 512])?)
             });
-            asked.map(drop).map_err(|error| format!("{error}; {}", started.printed()).into())
+            asked
+                .map(drop)
+                .map_err(|error| format!("{error}; {}", started.printed()).into())
         })?;
         Ok(started)
     }

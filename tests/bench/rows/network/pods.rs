@@ -31,15 +31,27 @@ impl Pair {
         let mut connection = server.connect().await?;
         let secret = pull_secret(world);
         let path = |kind: &str| format!("/api/v1/namespaces/{NAMESPACE}/{kind}");
-        connection.call(Method::POST, &path("secrets"), secret.to_string()).await?;
+        connection
+            .call(Method::POST, &path("secrets"), secret.to_string())
+            .await?;
         let service = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": "pair" },
             "spec": { "selector": { "app": "server" }, "ports": [{ "port": 80, "targetPort": PORT }] } });
-        let made = connection.call(Method::POST, &path("services"), service.to_string()).await?;
+        let made = connection
+            .call(Method::POST, &path("services"), service.to_string())
+            .await?;
         let made: Value = serde_json::from_slice(&made)?;
-        let service: IpAddr = made["spec"]["clusterIP"].as_str().ok_or("a Service has an address")?.parse()?;
+        let service: IpAddr = made["spec"]["clusterIP"]
+            .as_str()
+            .ok_or("a Service has an address")?
+            .parse()?;
         let (client, _) = start(server, &mut connection, world, "client", 1).await?;
         let (server, address) = start(server, &mut connection, world, "server", 1).await?;
-        Ok(Pair { client, server, address: (address, PORT).into(), service: (service, 80).into() })
+        Ok(Pair {
+            client,
+            server,
+            address: (address, PORT).into(),
+            service: (service, 80).into(),
+        })
     }
 }
 
@@ -63,9 +75,12 @@ pub async fn start(
     let mut pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name, "labels": { "app": name } },
         "spec": super::super::pods::spec(world) });
     pod["spec"]["nodeName"] = format!("node-{node}").into();
-    // The variables of 10,000 Services are more than the kernel passes to a program, so the container would not start.
+    // The variables of 10,000 Services are more than the kernel passes to a program, so the
+    // container would not start.
     pod["spec"]["enableServiceLinks"] = false.into();
-    connection.call(Method::POST, &path, pod.to_string()).await?;
+    connection
+        .call(Method::POST, &path, pod.to_string())
+        .await?;
     let running = async {
         loop {
             let pod = watch.next().await?["object"].take();
@@ -76,6 +91,12 @@ pub async fn start(
     };
     let pod = tokio::time::timeout(TIMEOUT, running).await;
     let pod = pod.map_err(|_| format!("pod {name} does not run after {TIMEOUT:?}"))??;
-    let address = pod["status"]["podIP"].as_str().ok_or("a running pod has an address")?.parse()?;
-    Ok((inside::of_pod(pod["metadata"]["uid"].as_str().ok_or("a pod has a uid")?)?, address))
+    let address = pod["status"]["podIP"]
+        .as_str()
+        .ok_or("a running pod has an address")?
+        .parse()?;
+    Ok((
+        inside::of_pod(pod["metadata"]["uid"].as_str().ok_or("a pod has a uid")?)?,
+        address,
+    ))
 }

@@ -1,4 +1,5 @@
-//! What the API server works for one change of one endpoint when a hundred watch, as a cluster's nodes do.
+//! What the API server works for one change of one endpoint when a hundred watch, as a cluster's
+//! nodes do.
 
 use std::time::{Duration, Instant};
 
@@ -43,7 +44,9 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
         while !gets_response || delays.len() < WATCHERS * (change + 1) {
             if Instant::now() > until {
                 let missing = WATCHERS * (change + 1) - delays.len();
-                return Err(format!("{missing} of {WATCHERS} watchers were not told of a change").into());
+                return Err(
+                    format!("{missing} of {WATCHERS} watchers were not told of a change").into(),
+                );
             }
             wires.wait(until, |id, bytes| {
                 if id != writer {
@@ -59,14 +62,22 @@ pub async fn measure(cluster: &Cluster, server: &Server, table: &mut Table) -> R
     }
     let each = (cpu_time(cluster, "apiserver")? - before) / CHANGES as u32;
     let text = format!("{:.2} ms", milliseconds(each));
-    table.add(format!("API server's CPU time for one endpoint's change, {WATCHERS} watchers"), text);
+    table.add(
+        format!("API server's CPU time for one endpoint's change, {WATCHERS} watchers"),
+        text,
+    );
     Ok(())
 }
 
 async fn latest(server: &Server) -> Result<String> {
     let mut connection = server.connect().await?;
     let path = "/apis/discovery.k8s.io/v1/namespaces/kube-node-lease/endpointslices";
-    let list = connection.call(Method::GET, path, bytes::Bytes::new()).await?;
+    let list = connection
+        .call(Method::GET, path, bytes::Bytes::new())
+        .await?;
     let list: serde_json::Value = serde_json::from_slice(&list)?;
-    Ok(list["metadata"]["resourceVersion"].as_str().ok_or("a list has a resourceVersion")?.to_owned())
+    Ok(list["metadata"]["resourceVersion"]
+        .as_str()
+        .ok_or("a list has a resourceVersion")?
+        .to_owned())
 }

@@ -33,40 +33,87 @@ pub async fn explain(server: &Server, count: usize, table: &mut Table) -> Result
     namespace(server, NAMESPACE).await?;
     let deployments = (count * PODS_OF_A_NODE).div_ceil(REPLICAS);
     let mut watch = Watch::from_now(server, &crowd::pods(NAMESPACE)).await?;
-    let creating =
-        crowd::write(server, 0..deployments, |number| vec![deployment(&format!("app-{number}"), REPLICAS, "100m")]);
-    tokio::try_join!(creating, watch.until(deployments * REPLICAS, |pod| pod["spec"]["nodeName"].is_string()))?;
+    let creating = crowd::write(server, 0..deployments, |number| {
+        vec![deployment(&format!("app-{number}"), REPLICAS, "100m")]
+    });
+    tokio::try_join!(
+        creating,
+        watch.until(deployments * REPLICAS, |pod| pod["spec"]["nodeName"]
+            .is_string())
+    )?;
     drop(watch);
     let mut connection = server.connect().await?;
-    let listed: Value = serde_json::from_slice(&connection.call(Method::GET, &crowd::pods(NAMESPACE), "").await?)?;
-    let names = listed["items"].as_array().into_iter().flatten().filter_map(|pod| pod["metadata"]["name"].as_str());
+    let listed: Value = serde_json::from_slice(
+        &connection
+            .call(Method::GET, &crowd::pods(NAMESPACE), "")
+            .await?,
+    )?;
+    let names = listed["items"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|pod| pod["metadata"]["name"].as_str());
     let names: std::sync::Arc<[String]> = names.map(str::to_owned).collect();
     let (pods, node) = (names.len(), listed["items"][0]["spec"]["nodeName"].clone());
     drop(listed);
-    crowd::write(server, 0..pods, move |number| vec![nodes::report(NAMESPACE, &names[number], "Running")]).await?;
-    deployment("too-large", 1, "100").send(&mut connection).await?;
+    crowd::write(server, 0..pods, move |number| {
+        vec![nodes::report(NAMESPACE, &names[number], "Running")]
+    })
+    .await?;
+    deployment("too-large", 1, "100")
+        .send(&mut connection)
+        .await?;
     // Let the watchers of the pods catch up first.
     tokio::time::sleep(AT_REST).await;
 
-    let stuck = format!("/keelson/v1/why?group=apps&resource=deployments&namespace={NAMESPACE}&name=too-large");
+    let stuck = format!(
+        "/keelson/v1/why?group=apps&resource=deployments&namespace={NAMESPACE}&name=too-large"
+    );
     let drain = json!({ "action": "drain", "node": node }).to_string();
     for (what, path, body, expected) in [
         ("keelson why", "/keelson/v1/why", "", "Insufficient cpu"),
-        ("keelson why for a pod that fits no node", &stuck, "", "is free"),
-        ("keelson plan drain", "/keelson/v1/plan", &drain, "PodStarts"),
+        (
+            "keelson why for a pod that fits no node",
+            &stuck,
+            "",
+            "is free",
+        ),
+        (
+            "keelson plan drain",
+            "/keelson/v1/plan",
+            &drain,
+            "PodStarts",
+        ),
     ] {
         let median = median(&mut connection, path, body, expected).await?;
-        table.add(format!("{what}, {pods} pods on {count} nodes"), format!("{:.0} ms", milliseconds(median)));
+        table.add(
+            format!("{what}, {pods} pods on {count} nodes"),
+            format!("{:.0} ms", milliseconds(median)),
+        );
     }
     Ok(())
 }
 
-async fn median(connection: &mut Connection, path: &str, body: &str, expected: &str) -> Result<Duration> {
+async fn median(
+    connection: &mut Connection,
+    path: &str,
+    body: &str,
+    expected: &str,
+) -> Result<Duration> {
     let mut times = Vec::new();
     for _ in 0..TIMES {
         let began = Instant::now();
-        let report =
-            connection.call(if body.is_empty() { Method::GET } else { Method::POST }, path, body.to_owned()).await?;
+        let report = connection
+            .call(
+                if body.is_empty() {
+                    Method::GET
+                } else {
+                    Method::POST
+                },
+                path,
+                body.to_owned(),
+            )
+            .await?;
         times.push(began.elapsed());
         let report = String::from_utf8_lossy(&report);
         if !report.contains(expected) {

@@ -23,7 +23,12 @@ const PODS_OF_A_NODE: usize = 30;
 const AT_REST: Duration = nodes::HEARTBEAT;
 
 /// The scheduler with a tenth of the nodes and with all, and then controllers.
-pub async fn placing(cluster: &Cluster, server: &Server, count: usize, table: &mut Table) -> Result<()> {
+pub async fn placing(
+    cluster: &Cluster,
+    server: &Server,
+    count: usize,
+    table: &mut Table,
+) -> Result<()> {
     let _few = Nodes::start(server, 0..count / 10).await?;
     shapes::measure(cluster, server, &shapes::ALL[0], count / 10, table).await?;
     workloads::measure(server, count * 2, table).await?;
@@ -35,7 +40,12 @@ pub async fn placing(cluster: &Cluster, server: &Server, count: usize, table: &m
 }
 
 /// What a full cluster takes while nothing happens but heartbeats.
-pub async fn at_rest(cluster: &Cluster, server: &Server, count: usize, table: &mut Table) -> Result<()> {
+pub async fn at_rest(
+    cluster: &Cluster,
+    server: &Server,
+    count: usize,
+    table: &mut Table,
+) -> Result<()> {
     const NAMESPACE: &str = "bench-full";
     let _nodes = Nodes::start(server, 0..count).await?;
     namespace(server, NAMESPACE).await?;
@@ -45,16 +55,27 @@ pub async fn at_rest(cluster: &Cluster, server: &Server, count: usize, table: &m
         let name = format!("pod-{number}");
         let mut pod = crowd::pod(&name, &format!("app-{}", number / PODS_OF_A_NODE), "100m");
         pod["spec"]["nodeName"] = nodes::name(number % count).into();
-        vec![crowd::Write::Create(crowd::pods(NAMESPACE), pod), nodes::report(NAMESPACE, &name, "Running")]
+        vec![
+            crowd::Write::Create(crowd::pods(NAMESPACE), pod),
+            nodes::report(NAMESPACE, &name, "Running"),
+        ]
     })
     .await?;
     let what = format!("{pods} pods on {count} nodes");
-    table.add(format!("{what}, made and reported running"), format!("{:.0} s", begin.elapsed().as_secs_f64()));
+    table.add(
+        format!("{what}, made and reported running"),
+        format!("{:.0} s", begin.elapsed().as_secs_f64()),
+    );
     usage(cluster, &what, table).await
 }
 
 /// What the renewals of the nodes' Leases take, without pods.
-pub async fn heartbeats(cluster: &Cluster, server: &Server, count: usize, table: &mut Table) -> Result<()> {
+pub async fn heartbeats(
+    cluster: &Cluster,
+    server: &Server,
+    count: usize,
+    table: &mut Table,
+) -> Result<()> {
     let _nodes = Nodes::start(server, 0..count).await?;
     usage(cluster, &format!("{count} nodes"), table).await
 }
@@ -65,8 +86,14 @@ async fn usage(cluster: &Cluster, what: &str, table: &mut Table) -> Result<()> {
     let before = CONTROL_PLANE.map(|process| cpu_time(cluster, process));
     tokio::time::sleep(AT_REST).await;
     for (process, before) in CONTROL_PLANE.into_iter().zip(before) {
-        let share = cpu_time(cluster, process)?.saturating_sub(before?).div_duration_f64(AT_REST) * 100.0;
-        let text = format!("{:.0} MB, {share:.0} % of a CPU", megabytes(cluster, &[process])?);
+        let share = cpu_time(cluster, process)?
+            .saturating_sub(before?)
+            .div_duration_f64(AT_REST)
+            * 100.0;
+        let text = format!(
+            "{:.0} MB, {share:.0} % of a CPU",
+            megabytes(cluster, &[process])?
+        );
         table.add(format!("{what}, at rest: {process}"), text);
     }
     Ok(())

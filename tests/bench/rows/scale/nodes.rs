@@ -50,20 +50,37 @@ fn lease(number: usize) -> Value {
 
 /// What an agent says of a pod.
 pub fn report(namespace: &str, pod: &str, phase: &str) -> Write {
-    let conditions =
-        ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"].map(condition);
+    let conditions = [
+        "PodReadyToStartContainers",
+        "Initialized",
+        "Ready",
+        "ContainersReady",
+        "PodScheduled",
+    ]
+    .map(condition);
     let container = json!({ "name": "c", "image": "none", "imageID": format!("sha256:{:064}", 0), "ready": true, "restartCount": 0,
         "containerID": format!("containerd://{:064}", 0), "state": { "running": {} } });
-    let status = json!({ "phase": phase, "conditions": conditions, "containerStatuses": [container] });
-    Write::Patch(format!("{}/{pod}/status", crowd::pods(namespace)), json!({ "status": status }))
+    let status =
+        json!({ "phase": phase, "conditions": conditions, "containerStatuses": [container] });
+    Write::Patch(
+        format!("{}/{pod}/status", crowd::pods(namespace)),
+        json!({ "status": status }),
+    )
 }
 
 impl Nodes {
     /// Returns when all of them take pods.
     pub async fn start(server: &Server, numbers: Range<usize>) -> Result<Nodes> {
         let mut watch = Watch::from_now(server, PATH).await?;
-        let make = |number| vec![Write::Create(PATH.into(), node(number)), Write::Create(LEASES.into(), lease(number))];
-        let untainted = watch.until(numbers.len(), |node| node["spec"]["taints"].as_array().is_none_or(Vec::is_empty));
+        let make = |number| {
+            vec![
+                Write::Create(PATH.into(), node(number)),
+                Write::Create(LEASES.into(), lease(number)),
+            ]
+        };
+        let untainted = watch.until(numbers.len(), |node| {
+            node["spec"]["taints"].as_array().is_none_or(Vec::is_empty)
+        });
         tokio::try_join!(crowd::write(server, numbers.clone(), make), untainted)?;
         let mut heartbeats = JoinSet::new();
         for first in numbers.clone().step_by(OF_A_CONNECTION) {
@@ -74,12 +91,19 @@ impl Nodes {
             let beat = async move {
                 for number in own.cycle() {
                     turns.tick().await;
-                    Write::Patch(format!("{LEASES}/{}", name(number)), lease(number)).send(&mut connection).await?;
+                    Write::Patch(format!("{LEASES}/{}", name(number)), lease(number))
+                        .send(&mut connection)
+                        .await?;
                 }
                 Ok::<_, Failure>(())
             };
-            heartbeats.spawn(async { beat.await.unwrap_or_else(|error| eprintln!("heartbeats have ended: {error}")) });
+            heartbeats.spawn(async {
+                beat.await
+                    .unwrap_or_else(|error| eprintln!("heartbeats have ended: {error}"))
+            });
         }
-        Ok(Nodes { _heartbeats: heartbeats })
+        Ok(Nodes {
+            _heartbeats: heartbeats,
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! The shapes of upstream's scheduler_perf: pods are made as quickly as the API server takes them, until all are bound.
+//! The shapes of upstream's scheduler_perf: pods are made as quickly as the API server takes them,
+//! until all are bound.
 
 use std::time::{Duration, Instant};
 
@@ -34,17 +35,42 @@ enum Beside {
 }
 
 pub static ALL: [Shape; 6] = [
-    Shape { name: "basic", pods: 10, change: |_| {}, beside: Beside::Nothing },
-    Shape { name: "affinity", pods: 4, change: |spec| require(spec, "podAffinity", ZONE), beside: Beside::Nothing },
+    Shape {
+        name: "basic",
+        pods: 10,
+        change: |_| {},
+        beside: Beside::Nothing,
+    },
+    Shape {
+        name: "affinity",
+        pods: 4,
+        change: |spec| require(spec, "podAffinity", ZONE),
+        beside: Beside::Nothing,
+    },
     Shape {
         name: "anti-affinity",
         pods: 4,
         change: |spec| require(spec, "podAntiAffinity", "kubernetes.io/hostname"),
         beside: Beside::Nothing,
     },
-    Shape { name: "spread", pods: 4, change: spread, beside: Beside::Nothing },
-    Shape { name: "churn", pods: 4, change: |_| {}, beside: Beside::Churn },
-    Shape { name: "preemption", pods: 1, change: urgent, beside: Beside::Victims },
+    Shape {
+        name: "spread",
+        pods: 4,
+        change: spread,
+        beside: Beside::Nothing,
+    },
+    Shape {
+        name: "churn",
+        pods: 4,
+        change: |_| {},
+        beside: Beside::Churn,
+    },
+    Shape {
+        name: "preemption",
+        pods: 1,
+        change: urgent,
+        beside: Beside::Victims,
+    },
 ];
 
 fn require(spec: &mut Value, kind: &str, topology: &str) {
@@ -89,10 +115,17 @@ pub async fn measure(
         (shape.change)(&mut pod["spec"]);
         vec![Write::Create(path.clone(), pod)]
     };
-    let is_bound = |pod: &Value| pod["metadata"]["labels"]["app"] == "measured" && pod["spec"]["nodeName"].is_string();
+    let is_bound = |pod: &Value| {
+        pod["metadata"]["labels"]["app"] == "measured" && pod["spec"]["nodeName"].is_string()
+    };
     let decided = deciding_time(cluster)?;
     let (begin, before) = (Instant::now(), cpu_time(cluster, "scheduler")?);
-    let placing = async { tokio::try_join!(crowd::write(server, 0..pods, make), watch.until(pods, is_bound)) };
+    let placing = async {
+        tokio::try_join!(
+            crowd::write(server, 0..pods, make),
+            watch.until(pods, is_bound)
+        )
+    };
     tokio::select! {
         placed = placing => placed.map(drop)?,
         failed = churn(server, nodes), if shape.beside == Beside::Churn => failed?,
@@ -116,11 +149,30 @@ fn deciding_time(cluster: &Cluster) -> Result<Duration> {
         0 => 10_259,
         slot => 21_003 + slot * 100,
     };
-    let authority = cluster.configuration().join("pki/ca.crt").display().to_string();
-    let page =
-        run("curl", &["--silent", "--cacert", &authority, &format!("https://127.0.0.1:{port}/metrics")], None)?.stdout;
-    let sum = page.lines().find_map(|line| line.split_once("deciding_seconds_sum "));
-    Ok(Duration::from_secs_f64(sum.ok_or("the scheduler tells no time of deciding")?.1.parse()?))
+    let authority = cluster
+        .configuration()
+        .join("pki/ca.crt")
+        .display()
+        .to_string();
+    let page = run(
+        "curl",
+        &[
+            "--silent",
+            "--cacert",
+            &authority,
+            &format!("https://127.0.0.1:{port}/metrics"),
+        ],
+        None,
+    )?
+    .stdout;
+    let sum = page
+        .lines()
+        .find_map(|line| line.split_once("deciding_seconds_sum "));
+    Ok(Duration::from_secs_f64(
+        sum.ok_or("the scheduler tells no time of deciding")?
+            .1
+            .parse()?,
+    ))
 }
 
 /// Until it fails. The measured pods do not select the node, so none is lost with it.
@@ -129,8 +181,12 @@ async fn churn(server: &Server, number: usize) -> Result<()> {
     let mut node = nodes::node(number);
     node["metadata"]["labels"]["played"] = "briefly".into();
     loop {
-        Write::Create(nodes::PATH.into(), node.clone()).send(&mut connection).await?;
+        Write::Create(nodes::PATH.into(), node.clone())
+            .send(&mut connection)
+            .await?;
         tokio::time::sleep(CHURN).await;
-        Write::Delete(format!("{}/{}", nodes::PATH, nodes::name(number))).send(&mut connection).await?;
+        Write::Delete(format!("{}/{}", nodes::PATH, nodes::name(number)))
+            .send(&mut connection)
+            .await?;
     }
 }

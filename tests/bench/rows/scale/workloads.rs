@@ -17,21 +17,32 @@ const REPLICAS: usize = 100;
 
 pub async fn measure(server: &Server, completions: usize, table: &mut Table) -> Result<()> {
     let labels = json!({ "app": "work" });
-    let mut template = json!({ "metadata": { "labels": labels }, "spec": crowd::pod("", "", "1m")["spec"] });
+    let mut template =
+        json!({ "metadata": { "labels": labels }, "spec": crowd::pod("", "", "1m")["spec"] });
     let spec = json!({ "replicas": REPLICAS, "selector": { "matchLabels": labels }, "template": template });
-    let time =
-        run(server, ("apps/v1", "StatefulSet"), spec, "Running", |set| set["status"]["readyReplicas"] == REPLICAS)
-            .await?;
-    table.add(format!("a StatefulSet of {REPLICAS}, one after another"), time);
+    let time = run(server, ("apps/v1", "StatefulSet"), spec, "Running", |set| {
+        set["status"]["readyReplicas"] == REPLICAS
+    })
+    .await?;
+    table.add(
+        format!("a StatefulSet of {REPLICAS}, one after another"),
+        time,
+    );
     template["spec"]["restartPolicy"] = "Never".into();
     let spec = json!({ "completions": completions, "parallelism": PARALLEL, "template": template });
-    let time =
-        run(server, ("batch/v1", "Job"), spec, "Succeeded", |job| job["status"]["completionTime"].is_string()).await?;
-    table.add(format!("a Job of {completions} pods, {PARALLEL} at a time"), time);
+    let time = run(server, ("batch/v1", "Job"), spec, "Succeeded", |job| {
+        job["status"]["completionTime"].is_string()
+    })
+    .await?;
+    table.add(
+        format!("a Job of {completions} pods, {PARALLEL} at a time"),
+        time,
+    );
     Ok(())
 }
 
-/// Makes the workload, reports each of its pods in `phase` once it is bound, and says how long it took.
+/// Makes the workload, reports each of its pods in `phase` once it is bound, and says how long it
+/// took.
 async fn run(
     server: &Server,
     (version, kind): (&str, &str),
@@ -54,9 +65,13 @@ async fn run(
             event = pods.next() => event?["object"].take(),
         };
         if pod["spec"]["nodeName"].is_string() && pod["status"]["phase"] == "Pending" {
-            nodes::report(&name, pod["metadata"]["name"].as_str().unwrap_or_default(), phase)
-                .send(&mut connection)
-                .await?;
+            nodes::report(
+                &name,
+                pod["metadata"]["name"].as_str().unwrap_or_default(),
+                phase,
+            )
+            .send(&mut connection)
+            .await?;
         }
     }
 }

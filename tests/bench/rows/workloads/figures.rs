@@ -33,13 +33,21 @@ impl Wait {
     pub async fn of(work: impl Future<Output = Result<()>>) -> Result<Wait> {
         let (before, begin) = (Times::now()?, std::time::Instant::now());
         work.await?;
-        Ok(Wait { seconds: begin.elapsed().as_secs_f64(), cpu: Times::now()?.since(before) })
+        Ok(Wait {
+            seconds: begin.elapsed().as_secs_f64(),
+            cpu: Times::now()?.since(before),
+        })
     }
 }
 
 impl Cost {
     pub fn new(unit: &str, parts: impl Iterator<Item = (&'static str, f64)>) -> Cost {
-        Cost { unit: unit.to_owned(), parts: parts.map(|(name, amount)| (name.to_owned(), amount)).collect() }
+        Cost {
+            unit: unit.to_owned(),
+            parts: parts
+                .map(|(name, amount)| (name.to_owned(), amount))
+                .collect(),
+        }
     }
 
     fn total(&self) -> f64 {
@@ -56,9 +64,18 @@ impl Figure {
     pub fn add_rows(&self, what: &str, upstream: &Figure, table: &mut Table) {
         match (self, upstream) {
             (Figure::Wait(ours), Figure::Wait(theirs)) => {
-                table.add(what, format!("{self}, upstream {upstream}, ratio {:.1}", theirs.seconds / ours.seconds));
+                table.add(
+                    what,
+                    format!(
+                        "{self}, upstream {upstream}, ratio {:.1}",
+                        theirs.seconds / ours.seconds
+                    ),
+                );
                 table.add(format!("{what}: CPU time"), ours.cpu.to_string());
-                table.add(format!("{what}: upstream's CPU time"), theirs.cpu.to_string());
+                table.add(
+                    format!("{what}: upstream's CPU time"),
+                    theirs.cpu.to_string(),
+                );
             }
             (Figure::Cost(ours), Figure::Cost(theirs)) => {
                 table.add(what, self.to_string());
@@ -77,8 +94,18 @@ impl fmt::Display for Figure {
         match self {
             Figure::Wait(wait) => write!(formatter, "{:.2} s", wait.seconds),
             Figure::Cost(cost) => {
-                let parts = Vec::from_iter(cost.parts.iter().map(|(name, amount)| format!("{name} {amount:.1}")));
-                write!(formatter, "{:.1} {}: {}", cost.total(), cost.unit, parts.join(", "))
+                let parts = Vec::from_iter(
+                    cost.parts
+                        .iter()
+                        .map(|(name, amount)| format!("{name} {amount:.1}")),
+                );
+                write!(
+                    formatter,
+                    "{:.1} {}: {}",
+                    cost.total(),
+                    cost.unit,
+                    parts.join(", ")
+                )
             }
         }
     }

@@ -1,8 +1,8 @@
-//! What people wait for and what pods cost, on a node of ours and on one of upstream's, with the same containerd and runc.
-//! Ours is measured with crun too.
+//! What people wait for and what pods cost, on a node of ours and on one of upstream's, with the
+//! same containerd and runc. Ours is measured with crun too.
 //!
-//! The clusters run one after the other, each as the only one of a `tests/sandbox`. So each has the machine to itself, and all that
-//! it does to the network and to cgroups ends with it.
+//! The clusters run one after the other, each as the only one of a `tests/sandbox`. So each has the
+//! machine to itself, and all that it does to the network and to cgroups ends with it.
 
 mod cpu;
 mod figures;
@@ -35,7 +35,8 @@ pub enum Side {
 pub fn measure(pods: usize, seconds: u64, table: &mut Table) -> Result<()> {
     let upstream = in_a_sandbox("upstream", pods, seconds)?;
     for (side, suffix) in [("keelson", ""), ("crun", ", with crun")] {
-        for ((what, ours), (_, theirs)) in in_a_sandbox(side, pods, seconds)?.iter().zip(&upstream) {
+        for ((what, ours), (_, theirs)) in in_a_sandbox(side, pods, seconds)?.iter().zip(&upstream)
+        {
             ours.add_rows(&format!("{what}{suffix}"), theirs, table);
         }
     }
@@ -59,14 +60,20 @@ fn in_a_sandbox(side: &str, pods: usize, seconds: u64) -> Result<Vec<(String, Fi
         println!("{side}: {what}: {figure}");
         figures.push((what, figure));
     }
-    if child.wait()?.success() { Ok(figures) } else { Err(format!("the run on {side} has failed").into()) }
+    if child.wait()?.success() {
+        Ok(figures)
+    } else {
+        Err(format!("the run on {side} has failed").into())
+    }
 }
 
 /// Prints each figure as a line of JSON.
 pub async fn measure_side(side: Side, pods: usize, seconds: u64) -> Result<()> {
     let directory = std::env::temp_dir();
     if !directory.join(".sandbox").exists() {
-        return Err("--side changes mounts and the network, so it runs only in tests/sandbox".into());
+        return Err(
+            "--side changes mounts and the network, so it runs only in tests/sandbox".into(),
+        );
     }
     let image = directory.join("image.tar");
     std::fs::write(&image, peer()?.as_docker_saves_it(IMAGE)?)?;
@@ -87,14 +94,32 @@ pub async fn measure_side(side: Side, pods: usize, seconds: u64) -> Result<()> {
     }
 }
 
-async fn on_keelson(runtime: &str, root: &Path, image: &Path, pods: usize, seconds: u64) -> Result<()> {
+async fn on_keelson(
+    runtime: &str,
+    root: &Path,
+    image: &Path,
+    pods: usize,
+    seconds: u64,
+) -> Result<()> {
     let mut cluster = Cluster::at(root)?;
     let mut flags = MINDS_NO_FULL_DISK.map(str::to_owned).to_vec();
-    flags.extend([format!("nodeagent=--max-pods={MAX_PODS}"), format!("nodeagent=--default-runtime={runtime}")]);
-    cluster.up(Shape { nodes: 1, members: 1, network: Network::Host }, &flags)?;
+    flags.extend([
+        format!("nodeagent=--max-pods={MAX_PODS}"),
+        format!("nodeagent=--default-runtime={runtime}"),
+    ]);
+    cluster.up(
+        Shape {
+            nodes: 1,
+            members: 1,
+            network: Network::Host,
+        },
+        &flags,
+    )?;
     cluster.keelson("images", &["load".to_owned(), image.display().to_string()])?;
     // It ends with the sandbox, which is quicker than to remove the Job's pods one by one.
     cluster.keep();
     let server = Server::new(&cluster.configuration(), super::api_port(&cluster)?)?;
-    steps::run(&server, pods, seconds).await.map_err(|error| format!("{error}\n{}", cluster.log_tails()).into())
+    steps::run(&server, pods, seconds)
+        .await
+        .map_err(|error| format!("{error}\n{}", cluster.log_tails()).into())
 }

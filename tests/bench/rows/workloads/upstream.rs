@@ -1,7 +1,9 @@
-//! A cluster of one node from upstream's binaries, with their defaults but for what a sandbox forbids.
+//! A cluster of one node from upstream's binaries, with their defaults but for what a sandbox
+//! forbids.
 //!
-//! It takes etcd, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, containerd and ctr from the PATH, and
-//! the CNI plugins from there or from their usual directories.
+//! It takes etcd, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy,
+//! containerd and ctr from the PATH, and the CNI plugins from there or from their usual
+//! directories.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +18,8 @@ use crate::connection::Server;
 const PORT: u16 = 6443;
 const PODS: &str = "10.244.0.0/24";
 const PAUSE: &str = "docker.io/library/pause:1";
-/// The kubelet sets these for the whole machine unless they have its values already. It is shown files that have them.
+/// The kubelet sets these for the whole machine unless they have its values already. It is shown
+/// files that have them.
 const SYSCTLS: [(&str, &str); 6] = [
     ("vm/overcommit_memory", "1"),
     ("vm/panic_on_oom", "0"),
@@ -39,13 +42,20 @@ impl Node {
         hide_the_machine(root)?;
         let authority = Authority::create(root)?;
         let server = Server::with_identity(&authority.issue("admin", "system:masters")?, PORT)?;
-        let mut node = Node { server, root: root.display().to_string(), authority, processes: Vec::new() };
+        let mut node = Node {
+            server,
+            root: root.display().to_string(),
+            authority,
+            processes: Vec::new(),
+        };
         let started = async {
             node.start_containerd(image)?;
             node.start_control_plane().await?;
             node.start_kubelet_and_proxy()
         };
-        started.await.map_err(|error| format!("{error}\n{}", node.log_tails()))?;
+        started
+            .await
+            .map_err(|error| format!("{error}\n{}", node.log_tails()))?;
         Ok(node)
     }
 
@@ -53,13 +63,19 @@ impl Node {
         let tail = |(name, process): &(&str, Background)| {
             let printed = process.printed();
             let lines: Vec<&str> = printed.lines().collect();
-            format!("--- {name}\n{}\n", lines[lines.len().saturating_sub(10)..].join("\n"))
+            format!(
+                "--- {name}\n{}\n",
+                lines[lines.len().saturating_sub(10)..].join("\n")
+            )
         };
         self.processes.iter().map(tail).collect()
     }
 
     fn spawn(&mut self, program: &'static str, flags: &str) -> Result<()> {
-        self.processes.push((program, Background::start(program, &flags.split_whitespace().collect::<Vec<_>>())?));
+        self.processes.push((
+            program,
+            Background::start(program, &flags.split_whitespace().collect::<Vec<_>>())?,
+        ));
         Ok(())
     }
 
@@ -82,9 +98,11 @@ impl Node {
 
     fn start_containerd(&mut self, image: &Path) -> Result<()> {
         let (root, plugins) = (self.root.clone(), cni_plugins()?);
-        let ipam = json!({ "type": "host-local", "subnet": PODS, "routes": [{ "dst": "0.0.0.0/0" }] });
+        let ipam =
+            json!({ "type": "host-local", "subnet": PODS, "routes": [{ "dst": "0.0.0.0/0" }] });
         // Without `ipMasq`, for which this plugin would run iptables for each pod.
-        let bridge = json!({ "type": "bridge", "isGateway": true, "hairpinMode": true, "ipam": ipam });
+        let bridge =
+            json!({ "type": "bridge", "isGateway": true, "hairpinMode": true, "ipam": ipam });
         std::fs::create_dir(format!("{root}/cni"))?;
         self.write(
             "cni/pods.conflist",
@@ -98,11 +116,25 @@ impl Node {
                restrict_oom_score_adj = true
                cni = {{ bin_dir = {plugins:?}, conf_dir = "{root}/cni" }}"#
         );
-        self.spawn("containerd", &format!("--config={}", self.write("containerd.toml", configuration)?))?;
-        for archive in [self.write("pause.tar", pause()?.as_docker_saves_it(PAUSE)?)?, image.display().to_string()] {
+        self.spawn(
+            "containerd",
+            &format!("--config={}", self.write("containerd.toml", configuration)?),
+        )?;
+        for archive in [
+            self.write("pause.tar", pause()?.as_docker_saves_it(PAUSE)?)?,
+            image.display().to_string(),
+        ] {
             eventually("containerd takes an image", || {
-                let output = run("ctr", &["--namespace=k8s.io", "images", "import", &archive], None)?;
-                if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+                let output = run(
+                    "ctr",
+                    &["--namespace=k8s.io", "images", "import", &archive],
+                    None,
+                )?;
+                if output.succeeded() {
+                    Ok(())
+                } else {
+                    Err(output.stderr.into())
+                }
             })?;
         }
         Ok(())
@@ -128,7 +160,13 @@ impl Node {
             self.kubeconfig("system:kube-controller-manager", "")?
         );
         self.spawn("kube-controller-manager", &flags)?;
-        self.spawn("kube-scheduler", &format!("--kubeconfig={}", self.kubeconfig("system:kube-scheduler", "")?))
+        self.spawn(
+            "kube-scheduler",
+            &format!(
+                "--kubeconfig={}",
+                self.kubeconfig("system:kube-scheduler", "")?
+            ),
+        )
     }
 
     fn start_kubelet_and_proxy(&mut self) -> Result<()> {
@@ -154,7 +192,13 @@ impl Node {
 /// Covers what upstream's programs write to at fixed paths.
 fn hide_the_machine(root: &Path) -> Result<()> {
     let cover = |own: &Path, target: &str| -> Result<()> {
-        let mounted = mount(Some(own), target, None::<&str>, MsFlags::MS_BIND, None::<&str>);
+        let mounted = mount(
+            Some(own),
+            target,
+            None::<&str>,
+            MsFlags::MS_BIND,
+            None::<&str>,
+        );
         Ok(mounted.map_err(|error| format!("cannot cover {target}: {error}"))?)
     };
     for directory in ["/var/lib", "/var/log"] {
@@ -172,9 +216,12 @@ fn hide_the_machine(root: &Path) -> Result<()> {
 
 fn cni_plugins() -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut directories = std::env::split_paths(&path).chain(["/opt/cni/bin", "/usr/lib/cni"].map(PathBuf::from));
+    let mut directories =
+        std::env::split_paths(&path).chain(["/opt/cni/bin", "/usr/lib/cni"].map(PathBuf::from));
     let found = directories.find(|directory| directory.join("host-local").exists());
-    Ok(found.ok_or("upstream's CNI plugins are neither in the PATH, nor in /opt/cni/bin or /usr/lib/cni")?)
+    Ok(found.ok_or(
+        "upstream's CNI plugins are neither in the PATH, nor in /opt/cni/bin or /usr/lib/cni",
+    )?)
 }
 
 /// Stands in for upstream's pause image, which is also a static binary that sleeps.
@@ -182,5 +229,8 @@ fn pause() -> Result<Image> {
     let image = busybox()?;
     let mut configuration: Value = serde_json::from_slice(&image.configuration)?;
     configuration["config"]["Cmd"] = json!(["/bin/sleep", "1000000"]);
-    Ok(Image { configuration: serde_json::to_vec(&configuration)?, ..image })
+    Ok(Image {
+        configuration: serde_json::to_vec(&configuration)?,
+        ..image
+    })
 }

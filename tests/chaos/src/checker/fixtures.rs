@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{Beginning, Evidence, State};
 use crate::history::{
-    Answer, Change, Event, Guard, Message, Moment, Operation, Outcome, Record, Reply, Request, Revision, Seen, Session,
-    Sighting, Span, Watching,
+    Answer, Change, Event, Guard, Message, Moment, Operation, Outcome, Record, Reply, Request,
+    Revision, Seen, Session, Sighting, Span, Watching,
 };
 
 /// Plays a store and its clients, one operation after the other.
@@ -19,16 +19,24 @@ pub struct Story {
 
 impl From<State> for Story {
     fn from(state: State) -> Self {
-        Self { state, ..Self::default() }
+        Self {
+            state,
+            ..Self::default()
+        }
     }
 }
 
 pub fn put(key: &str, value: &str) -> Change {
-    Change::Put { key: key.to_owned(), value: value.to_owned() }
+    Change::Put {
+        key: key.to_owned(),
+        value: value.to_owned(),
+    }
 }
 
 pub fn delete(key: &str) -> Change {
-    Change::Delete { key: key.to_owned() }
+    Change::Delete {
+        key: key.to_owned(),
+    }
 }
 
 pub fn all() -> Span {
@@ -45,8 +53,15 @@ impl Story {
         let invoked = self.tick();
         let at = self.tick();
         let outcome = answer.map_or(Outcome::Open, |answer| Outcome::Answered { at, answer });
-        let operation =
-            Operation { id: invoked, client: 0, connection: 0, invoked, request, outcome, since_start: Duration::ZERO };
+        let operation = Operation {
+            id: invoked,
+            client: 0,
+            connection: 0,
+            invoked,
+            request,
+            outcome,
+            since_start: Duration::ZERO,
+        };
         self.operations.push(operation);
         invoked
     }
@@ -55,14 +70,23 @@ impl Story {
         let taken = changes
             .iter()
             .filter(|change| matches!(change, Change::Delete { .. }))
-            .map(|change| (change.key().to_owned(), self.state.get(change.key()).cloned()))
+            .map(|change| {
+                (
+                    change.key().to_owned(),
+                    self.state.get(change.key()).cloned(),
+                )
+            })
             .collect();
         let events = self.state.effect(changes, self.state.revision + 1);
         if !events.is_empty() {
-            let previous: Vec<_> = events.iter().map(|event| self.state.get(&event.key).cloned()).collect();
+            let previous: Vec<_> = events
+                .iter()
+                .map(|event| self.state.get(&event.key).cloned())
+                .collect();
             self.state.apply(self.state.revision + 1, &events);
             let sighting = |(event, previous): (Event, _)| Sighting { event, previous };
-            self.sightings.push(events.into_iter().zip(previous).map(sighting).collect());
+            self.sightings
+                .push(events.into_iter().zip(previous).map(sighting).collect());
         }
         (self.state.revision, taken)
     }
@@ -70,8 +94,17 @@ impl Story {
     /// A write that is acknowledged.
     pub fn write(&mut self, changes: &[Change]) -> Revision {
         let (revision, taken) = self.commit(changes);
-        let request = Request::Write { guards: Vec::new(), changes: changes.to_vec() };
-        self.push(request, Some(Answer { revision, reply: Reply::Written(taken) }));
+        let request = Request::Write {
+            guards: Vec::new(),
+            changes: changes.to_vec(),
+        };
+        self.push(
+            request,
+            Some(Answer {
+                revision,
+                reply: Reply::Written(taken),
+            }),
+        );
         revision
     }
 
@@ -80,12 +113,21 @@ impl Story {
         if done {
             self.commit(changes);
         }
-        self.push(Request::Write { guards: Vec::new(), changes: changes.to_vec() }, None)
+        self.push(
+            Request::Write {
+                guards: Vec::new(),
+                changes: changes.to_vec(),
+            },
+            None,
+        )
     }
 
     /// A write if the key is as `seen` says.
     pub fn swap(&mut self, key: &str, seen: Option<Record>, value: &str) {
-        let guard = Guard { key: key.to_owned(), seen };
+        let guard = Guard {
+            key: key.to_owned(),
+            seen,
+        };
         let changes = vec![put(key, value)];
         let reply = if self.state.holds(&guard) {
             Reply::Written(self.commit(&changes).1)
@@ -93,27 +135,73 @@ impl Story {
             Reply::Guarded(vec![(key.to_owned(), self.state.get(key).cloned())])
         };
         let revision = self.state.revision;
-        self.push(Request::Write { guards: vec![guard], changes }, Some(Answer { revision, reply }));
+        self.push(
+            Request::Write {
+                guards: vec![guard],
+                changes,
+            },
+            Some(Answer { revision, reply }),
+        );
     }
 
     pub fn read(&mut self, spans: &[Span]) {
         let found = spans.iter().map(|span| self.state.read(span)).collect();
         let revision = self.state.revision;
-        let request = Request::Read { spans: spans.to_vec(), revision: None, serializable: false };
-        self.push(request, Some(Answer { revision, reply: Reply::Read(found) }));
+        let request = Request::Read {
+            spans: spans.to_vec(),
+            revision: None,
+            serializable: false,
+        };
+        self.push(
+            request,
+            Some(Answer {
+                revision,
+                reply: Reply::Read(found),
+            }),
+        );
     }
 
-    /// One watcher that saw all of it, in messages of two revisions each, and then a progress message.
+    /// One watcher that saw all of it, in messages of two revisions each, and then a progress
+    /// message.
     pub fn watched(&mut self) -> Watching {
-        let mut seen = vec![Seen { at: 0, message: Message::Created { revision: 0 } }];
+        let mut seen = vec![Seen {
+            at: 0,
+            message: Message::Created { revision: 0 },
+        }];
         for pair in self.sightings.clone().chunks(2) {
             let events: Vec<Sighting> = pair.concat();
-            let revision = events.last().expect("a revision has an event").event.revision;
-            seen.push(Seen { at: self.tick(), message: Message::Events { revision, events, more: false } });
+            let revision = events
+                .last()
+                .expect("a revision has an event")
+                .event
+                .revision;
+            seen.push(Seen {
+                at: self.tick(),
+                message: Message::Events {
+                    revision,
+                    events,
+                    more: false,
+                },
+            });
         }
-        seen.push(Seen { at: self.tick(), message: Message::Progress { revision: self.state.revision } });
-        let session = Session { list: None, start: 1, previous_wanted: true, seen, member: 0 };
-        Watching { name: "auditor".to_owned(), span: all(), sessions: vec![session] }
+        seen.push(Seen {
+            at: self.tick(),
+            message: Message::Progress {
+                revision: self.state.revision,
+            },
+        });
+        let session = Session {
+            list: None,
+            start: 1,
+            previous_wanted: true,
+            seen,
+            member: 0,
+        };
+        Watching {
+            name: "auditor".to_owned(),
+            span: all(),
+            sessions: vec![session],
+        }
     }
 
     pub fn evidence(mut self) -> Evidence {

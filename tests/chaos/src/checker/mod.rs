@@ -1,13 +1,17 @@
-//! Whether a history is one that the store may show: pure functions, from what was recorded to what is wrong with it.
+//! Whether a history is one that the store may show: pure functions, from what was recorded to what
+//! is wrong with it.
 //!
-//! Every response of the store carries a revision, so the whole history can be checked strictly, transactions and all:
-//! - [`account`] puts the writes in the order of their revisions and replays them: each guard, each read and each
-//!   deleted record must be what the replay has at that revision, and every revision must have exactly one author;
-//! - [`order`] holds that order against real time: no response may show less than what was known before it was asked for.
+//! Every response of the store carries a revision, so the whole history can be checked strictly,
+//! transactions and all:
+//! - [`account`] puts the writes in the order of their revisions and replays them: each guard, each
+//!   read and each deleted record must be what the replay has at that revision, and every revision
+//!   must have exactly one author;
+//! - [`order`] holds that order against real time: no response may show less than what was known
+//!   before it was asked for.
 //!
-//! Both together are strict serializability. [`search`] believes no revision: it looks for any order of the operations on
-//! one key that explains what clients saw (Wing & Gong's search with Lowe's memory, key by key). [`watch`] compares
-//! what each watch showed with the account.
+//! Both together are strict serializability. [`search`] believes no revision: it looks for any
+//! order of the operations on one key that explains what clients saw (Wing & Gong's search with
+//! Lowe's memory, key by key). [`watch`] compares what each watch showed with the account.
 
 pub mod account;
 pub mod order;
@@ -111,7 +115,10 @@ pub struct Violation {
 
 impl Violation {
     pub fn new(kind: Kind, text: impl Into<String>) -> Self {
-        Self { kind, text: text.into() }
+        Self {
+            kind,
+            text: text.into(),
+        }
     }
 }
 
@@ -141,6 +148,14 @@ pub fn check(evidence: &Evidence) -> Verdict {
     for watching in &evidence.watchings {
         violations.extend(watch::check(watching, &account, evidence));
     }
-    let next = Beginning { state: account.state.clone(), open: account.still_open, compacted: evidence.compacted };
-    Verdict { violations, undecided: searched.undecided, next }
+    let next = Beginning {
+        state: account.state.clone(),
+        open: account.still_open,
+        compacted: evidence.compacted,
+    };
+    Verdict {
+        violations,
+        undecided: searched.undecided,
+        next,
+    }
 }

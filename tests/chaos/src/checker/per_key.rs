@@ -1,8 +1,9 @@
 //! The history of each key by itself, for [`super::search`]: no revision is believed here.
 //!
-//! If a history of several keys is linearizable, so is what it shows of each key. A write that nobody was told of and
-//! whose value nobody saw is left out: whatever comes after it does not look at what it left. One whose value was seen
-//! must have been done before that was told. Only deletes stay open.
+//! If a history of several keys is linearizable, so is what it shows of each key. A write that
+//! nobody was told of and whose value nobody saw is left out: whatever comes after it does not look
+//! at what it left. One whose value was seen must have been done before that was told. Only deletes
+//! stay open.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,7 +11,8 @@ use super::search::{Found, Step, Value, search};
 use super::{Evidence, Kind, Violation};
 use crate::history::{Change, Moment, Operation, Record, Reply, Request, Span};
 
-/// Positions that the search may look at for one key: some hundred times what a right history of a round takes.
+/// Positions that the search may look at for one key: some hundred times what a right history of a
+/// round takes.
 const BUDGET: usize = 5_000_000;
 /// The value of a key that is not there.
 const ABSENT: Value = 0;
@@ -57,8 +59,13 @@ pub fn check(evidence: &Evidence) -> Searched {
             Found::Order => {}
             Found::GaveUp => searched.undecided += 1,
             Found::Nothing { stuck } => {
-                let text = format!("no order explains {key}; the search ended at {}", history.authors[stuck]);
-                searched.violations.push(Violation::new(Kind::NotLinearizable, text));
+                let text = format!(
+                    "no order explains {key}; the search ended at {}",
+                    history.authors[stuck]
+                );
+                searched
+                    .violations
+                    .push(Violation::new(Kind::NotLinearizable, text));
             }
         }
     }
@@ -67,7 +74,13 @@ pub fn check(evidence: &Evidence) -> Searched {
 
 /// Every key that anybody wrote or that was there.
 fn keys(evidence: &Evidence) -> BTreeSet<&str> {
-    let mut keys: BTreeSet<&str> = evidence.beginning.state.records.keys().map(String::as_str).collect();
+    let mut keys: BTreeSet<&str> = evidence
+        .beginning
+        .state
+        .records
+        .keys()
+        .map(String::as_str)
+        .collect();
     for operation in &evidence.operations {
         if let Request::Write { changes, .. } = &operation.request {
             keys.extend(changes.iter().map(Change::key));
@@ -79,7 +92,11 @@ fn keys(evidence: &Evidence) -> BTreeSet<&str> {
 /// What a read of these spans shows of a key; `None` if the key is in none of them.
 fn shown<'a>(key: &str, spans: &[Span], found: &'a [Vec<Record>]) -> Option<Option<&'a Record>> {
     let index = spans.iter().position(|span| span.contains(key))?;
-    Some(found.get(index).and_then(|records| records.iter().find(|record| record.key == key)))
+    Some(
+        found
+            .get(index)
+            .and_then(|records| records.iter().find(|record| record.key == key)),
+    )
 }
 
 impl<'a> KeyHistory<'a> {
@@ -94,7 +111,12 @@ impl<'a> KeyHistory<'a> {
 
     fn add(&mut self, key: &str, operation: &'a Operation) {
         match &operation.request {
-            Request::Read { serializable: true, .. } | Request::Read { revision: Some(_), .. } => {}
+            Request::Read {
+                serializable: true, ..
+            }
+            | Request::Read {
+                revision: Some(_), ..
+            } => {}
             Request::Read { spans, .. } => {
                 if let Some(Reply::Read(found)) = operation.answer().map(|answer| &answer.reply)
                     && let Some(record) = shown(key, spans, found)
@@ -116,7 +138,11 @@ impl<'a> KeyHistory<'a> {
                 let leaves = change.map(|_| puts.unwrap_or(ABSENT));
                 let Some(answer) = operation.answer() else {
                     if operation.is_open() && change.is_some() {
-                        self.open.push(OpenWrite { operation, sees: guarded, puts });
+                        self.open.push(OpenWrite {
+                            operation,
+                            sees: guarded,
+                            puts,
+                        });
                     }
                     return;
                 };
@@ -148,25 +174,40 @@ impl<'a> KeyHistory<'a> {
             let told = self.told.entry(sees).or_insert(ends);
             *told = ends.min(*told);
         }
-        self.steps.push(Step { begins: operation.invoked, ends, sees, leaves });
+        self.steps.push(Step {
+            begins: operation.invoked,
+            ends,
+            sees,
+            leaves,
+        });
         self.authors.push(operation);
     }
 
     /// Adds the open writes that matter.
     fn close(&mut self) {
-        let told: BTreeMap<Value, Moment> = self.told.iter().map(|(value, moment)| (*value, *moment)).collect();
+        let told: BTreeMap<Value, Moment> = self
+            .told
+            .iter()
+            .map(|(value, moment)| (*value, *moment))
+            .collect();
         for open in std::mem::take(&mut self.open) {
             let begins = open.operation.invoked;
             let (ends, leaves) = match open.puts {
                 None => (None, ABSENT),
                 Some(value) => match told.get(&value) {
-                    // Told before it was asked for: whoever saw it is not explained, and the search will say so.
+                    // Told before it was asked for: whoever saw it is not explained, and the search
+                    // will say so.
                     Some(moment) if *moment < begins => continue,
                     Some(moment) => (Some(*moment), value),
                     None => continue,
                 },
             };
-            self.steps.push(Step { begins, ends, sees: open.sees, leaves: Some(leaves) });
+            self.steps.push(Step {
+                begins,
+                ends,
+                sees: open.sees,
+                leaves: Some(leaves),
+            });
             self.authors.push(open.operation);
         }
     }

@@ -5,7 +5,11 @@ use super::{Evidence, Kind, check};
 use crate::history::{Message, Operation, Outcome, Reply, Request, Revision, Sighting};
 
 fn kinds(evidence: &Evidence) -> Vec<Kind> {
-    let mut kinds: Vec<Kind> = check(evidence).violations.iter().map(|violation| violation.kind).collect();
+    let mut kinds: Vec<Kind> = check(evidence)
+        .violations
+        .iter()
+        .map(|violation| violation.kind)
+        .collect();
     kinds.sort_unstable();
     kinds.dedup();
     kinds
@@ -18,8 +22,17 @@ fn a_right_history_has_nothing_wrong() {
     assert_eq!(verdict.violations, []);
     assert_eq!(verdict.undecided, 0);
     assert_eq!(verdict.next.state, story().state);
-    let open: Vec<String> = verdict.next.open.iter().map(|operation| operation.request.to_string()).collect();
-    assert_eq!(open, ["write k/b=7"], "one lost write was not done, and may be later");
+    let open: Vec<String> = verdict
+        .next
+        .open
+        .iter()
+        .map(|operation| operation.request.to_string())
+        .collect();
+    assert_eq!(
+        open,
+        ["write k/b=7"],
+        "one lost write was not done, and may be later"
+    );
 }
 
 #[test]
@@ -37,7 +50,10 @@ fn a_straggler_of_the_round_before_is_no_stranger() {
 
 /// The read of everything that comes last.
 fn last_read(evidence: &mut Evidence) -> &mut Operation {
-    evidence.operations.last_mut().expect("the story ends with a read")
+    evidence
+        .operations
+        .last_mut()
+        .expect("the story ends with a read")
 }
 
 fn found(operation: &mut Operation) -> (&mut Revision, &mut Reply) {
@@ -50,17 +66,23 @@ fn found(operation: &mut Operation) -> (&mut Revision, &mut Reply) {
 /// The messages with events of the one watcher.
 fn shown(evidence: &mut Evidence, message: usize) -> &mut Vec<Sighting> {
     let session = &mut evidence.watchings[0].sessions[0];
-    let mut messages = session.seen.iter_mut().filter_map(|seen| match &mut seen.message {
-        Message::Events { events, .. } => Some(events),
-        _ => None,
-    });
+    let mut messages = session
+        .seen
+        .iter_mut()
+        .filter_map(|seen| match &mut seen.message {
+            Message::Events { events, .. } => Some(events),
+            _ => None,
+        });
     messages.nth(message).expect("there is one")
 }
 
 fn position_of(evidence: &mut Evidence, revision: Revision) -> (usize, usize) {
     for message in 0.. {
         let events = shown(evidence, message);
-        if let Some(index) = events.iter().position(|sighting| sighting.event.revision == revision) {
+        if let Some(index) = events
+            .iter()
+            .position(|sighting| sighting.event.revision == revision)
+        {
             return (message, index);
         }
     }
@@ -72,7 +94,11 @@ type Lie = (&'static str, fn(&mut Evidence), &'static [Kind]);
 
 fn find(evidence: &mut Evidence, text: &str) -> usize {
     let is_it = |operation: &Operation| operation.request.to_string() == text;
-    evidence.operations.iter().position(is_it).expect("the story has it")
+    evidence
+        .operations
+        .iter()
+        .position(is_it)
+        .expect("the story has it")
 }
 
 const LIES: &[Lie] = &[
@@ -100,7 +126,9 @@ const LIES: &[Lie] = &[
     (
         "a read that misses a key",
         |evidence| {
-            let Reply::Read(spans) = found(last_read(evidence)).1 else { panic!("a read") };
+            let Reply::Read(spans) = found(last_read(evidence)).1 else {
+                panic!("a read")
+            };
             spans[0].pop();
         },
         &[Kind::WrongRead],
@@ -112,7 +140,12 @@ const LIES: &[Lie] = &[
             let lost = find(evidence, "write k/c=8 -k/a");
             let revision = evidence.operations[lost].made_revision().expect("made");
             let (message, place) = position_of(evidence, revision);
-            shown(evidence, message)[place].event.put.as_mut().expect("a put").value = "6".into();
+            shown(evidence, message)[place]
+                .event
+                .put
+                .as_mut()
+                .expect("a put")
+                .value = "6".into();
         },
         &[Kind::LostWrite],
     ),
@@ -126,9 +159,14 @@ const LIES: &[Lie] = &[
     (
         "two writes of one revision",
         |evidence| {
-            let (first, second) = (find(evidence, "write k/a=1"), find(evidence, "write k/a=2 k/b=3"));
+            let (first, second) = (
+                find(evidence, "write k/a=1"),
+                find(evidence, "write k/a=2 k/b=3"),
+            );
             let outcome = evidence.operations[first].outcome.clone();
-            let Outcome::Answered { answer, .. } = outcome else { panic!("answered") };
+            let Outcome::Answered { answer, .. } = outcome else {
+                panic!("answered")
+            };
             *found(&mut evidence.operations[second]).0 = answer.revision;
         },
         &[Kind::RevisionTwice],
@@ -146,7 +184,9 @@ const LIES: &[Lie] = &[
     (
         "a swap that was done against its guard",
         |evidence| {
-            let Request::Write { guards, .. } = &mut evidence.operations[3].request else { panic!("a swap") };
+            let Request::Write { guards, .. } = &mut evidence.operations[3].request else {
+                panic!("a swap")
+            };
             guards[0].seen = None;
         },
         &[Kind::WrongGuard],
@@ -172,7 +212,10 @@ const LIES: &[Lie] = &[
         |evidence| {
             let place = find(evidence, "write k/b=6");
             let at = evidence.operations[place].invoked + 1;
-            evidence.operations[place].outcome = Outcome::Refused { at, reason: "no".into() };
+            evidence.operations[place].outcome = Outcome::Refused {
+                at,
+                reason: "no".into(),
+            };
         },
         &[Kind::RefusedButDone],
     ),
@@ -235,7 +278,11 @@ const LIES: &[Lie] = &[
             let session = &mut evidence.watchings[0].sessions[0];
             let before_progress = session.seen.len() - 1;
             let mut seen = session.seen[before_progress - 1].clone();
-            seen.message = Message::Events { revision: last, events: apart, more: false };
+            seen.message = Message::Events {
+                revision: last,
+                events: apart,
+                more: false,
+            };
             session.seen.insert(before_progress, seen);
         },
         &[Kind::WatchSplit],
@@ -262,7 +309,10 @@ const LIES: &[Lie] = &[
         |evidence| {
             let session = &mut evidence.watchings[0].sessions[0];
             let last = session.seen.last_mut().expect("a progress message");
-            last.message = Message::Cancelled { compacted: 3, reason: "compacted".into() };
+            last.message = Message::Cancelled {
+                compacted: 3,
+                reason: "compacted".into(),
+            };
         },
         &[Kind::WatchCancel],
     ),
@@ -302,7 +352,10 @@ fn every_lie_is_found() {
         let mut evidence = story().evidence();
         lie(&mut evidence);
         let found = kinds(&evidence);
-        assert!(expected.iter().any(|kind| found.contains(kind)), "{name}: found {found:?}, not {expected:?}");
+        assert!(
+            expected.iter().any(|kind| found.contains(kind)),
+            "{name}: found {found:?}, not {expected:?}"
+        );
     }
 }
 
@@ -319,7 +372,9 @@ fn the_search_alone_finds_stale_reads_and_lost_writes() {
     story.write(&[put("k/z", "20")]);
     story.read(&[all()]);
     let mut lost = story.evidence();
-    let Reply::Read(spans) = found(last_read(&mut lost)).1 else { panic!("a read") };
+    let Reply::Read(spans) = found(last_read(&mut lost)).1 else {
+        panic!("a read")
+    };
     spans[0].retain(|record| record.key != "k/z");
     assert!(kinds(&lost).contains(&Kind::NotLinearizable));
 }

@@ -1,7 +1,8 @@
-//! Wing & Gong's search for an order of concurrent operations on one register, with Lowe's memory of what was tried.
+//! Wing & Gong's search for an order of concurrent operations on one register, with Lowe's memory
+//! of what was tried.
 //!
-//! An operation may see what the register holds, may leave something in it, or both. Those that must be in the order
-//! have an end; those without may be left out.
+//! An operation may see what the register holds, may leave something in it, or both. Those that
+//! must be in the order have an end; those without may be left out.
 
 use std::collections::HashSet;
 
@@ -63,9 +64,16 @@ impl Timeline {
             }
             what.push((number, begins));
         }
-        let next = (1..=count).map(|index| if index == count { NONE } else { index }).collect();
+        let next = (1..=count)
+            .map(|index| if index == count { NONE } else { index })
+            .collect();
         let before = (0..count).map(|index| index.wrapping_sub(1)).collect();
-        Self { next, before, what, indices }
+        Self {
+            next,
+            before,
+            what,
+            indices,
+        }
     }
 
     fn unlink(&mut self, index: usize) {
@@ -102,8 +110,9 @@ impl Timeline {
     }
 }
 
-/// A number for each step; a set of steps is known by the sum of its numbers without carries. With 128 bits, two sets
-/// that are mistaken for each other are not to be expected in the life of a machine.
+/// A number for each step; a set of steps is known by the sum of its numbers without carries. With
+/// 128 bits, two sets that are mistaken for each other are not to be expected in the life of a
+/// machine.
 fn mark(step: usize) -> u128 {
     let mix = |mut word: u64| {
         word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -114,7 +123,8 @@ fn mark(step: usize) -> u128 {
     (u128::from(mix(seed)) << 64) | u128::from(mix(seed ^ 0x5851_f42d_4c95_7f2d))
 }
 
-/// Looks for an order that begins with `initial`, looking at no more than `budget` positions, however often the same.
+/// Looks for an order that begins with `initial`, looking at no more than `budget` positions,
+/// however often the same.
 pub fn search(initial: Value, steps: &[Step], budget: usize) -> Found {
     let mut timeline = Timeline::new(steps);
     let mut missing = steps.iter().filter(|step| step.ends.is_some()).count();
@@ -150,7 +160,9 @@ pub fn search(initial: Value, steps: &[Step], budget: usize) -> Found {
         if missing < fewest {
             (fewest, stuck) = (missing, step);
         }
-        let Some((last, before)) = path.pop() else { return Found::Nothing { stuck } };
+        let Some((last, before)) = path.pop() else {
+            return Found::Nothing { stuck };
+        };
         (value, taken) = (before, taken ^ mark(last));
         timeline.lower(last);
         missing += usize::from(steps[last].ends.is_some());
@@ -166,19 +178,39 @@ mod tests {
     use super::*;
 
     fn read(begins: Moment, ends: Moment, sees: Value) -> Step {
-        Step { begins, ends: Some(ends), sees: Some(sees), leaves: None }
+        Step {
+            begins,
+            ends: Some(ends),
+            sees: Some(sees),
+            leaves: None,
+        }
     }
 
     fn write(begins: Moment, ends: Moment, leaves: Value) -> Step {
-        Step { begins, ends: Some(ends), sees: None, leaves: Some(leaves) }
+        Step {
+            begins,
+            ends: Some(ends),
+            sees: None,
+            leaves: Some(leaves),
+        }
     }
 
     fn swap(begins: Moment, ends: Moment, sees: Value, leaves: Value) -> Step {
-        Step { begins, ends: Some(ends), sees: Some(sees), leaves: Some(leaves) }
+        Step {
+            begins,
+            ends: Some(ends),
+            sees: Some(sees),
+            leaves: Some(leaves),
+        }
     }
 
     fn open(begins: Moment, leaves: Value) -> Step {
-        Step { begins, ends: None, sees: None, leaves: Some(leaves) }
+        Step {
+            begins,
+            ends: None,
+            sees: None,
+            leaves: Some(leaves),
+        }
     }
 
     #[test]
@@ -186,16 +218,52 @@ mod tests {
         let table: [(&str, Vec<Step>, bool); 12] = [
             ("nothing", vec![], true),
             ("a read of the beginning", vec![read(1, 2, 0)], true),
-            ("a write and its read", vec![write(1, 2, 5), read(3, 4, 5)], true),
+            (
+                "a write and its read",
+                vec![write(1, 2, 5), read(3, 4, 5)],
+                true,
+            ),
             ("a stale read", vec![write(1, 2, 5), read(3, 4, 0)], false),
-            ("a read beside the write sees either", vec![write(1, 4, 5), read(2, 3, 0), read(2, 3, 5)], true),
-            ("and not first the new and then the old", vec![write(1, 6, 5), read(2, 3, 5), read(4, 5, 0)], false),
-            ("a lost write", vec![write(1, 2, 5), write(3, 4, 6), read(5, 6, 5)], false),
-            ("writes side by side in either order", vec![write(1, 4, 5), write(1, 4, 6), read(5, 6, 5)], true),
-            ("an open write may never be", vec![open(1, 5), read(2, 3, 0), read(8, 9, 0)], true),
-            ("an open write may come late", vec![open(1, 5), read(2, 3, 0), read(4, 5, 5)], true),
-            ("but not before it was asked for", vec![read(1, 2, 5), open(3, 5)], false),
-            ("only one of two swaps of the same", vec![swap(1, 4, 0, 5), swap(1, 4, 0, 6), read(5, 6, 5)], false),
+            (
+                "a read beside the write sees either",
+                vec![write(1, 4, 5), read(2, 3, 0), read(2, 3, 5)],
+                true,
+            ),
+            (
+                "and not first the new and then the old",
+                vec![write(1, 6, 5), read(2, 3, 5), read(4, 5, 0)],
+                false,
+            ),
+            (
+                "a lost write",
+                vec![write(1, 2, 5), write(3, 4, 6), read(5, 6, 5)],
+                false,
+            ),
+            (
+                "writes side by side in either order",
+                vec![write(1, 4, 5), write(1, 4, 6), read(5, 6, 5)],
+                true,
+            ),
+            (
+                "an open write may never be",
+                vec![open(1, 5), read(2, 3, 0), read(8, 9, 0)],
+                true,
+            ),
+            (
+                "an open write may come late",
+                vec![open(1, 5), read(2, 3, 0), read(4, 5, 5)],
+                true,
+            ),
+            (
+                "but not before it was asked for",
+                vec![read(1, 2, 5), open(3, 5)],
+                false,
+            ),
+            (
+                "only one of two swaps of the same",
+                vec![swap(1, 4, 0, 5), swap(1, 4, 0, 6), read(5, 6, 5)],
+                false,
+            ),
         ];
         for (name, steps, expected) in table {
             let found = search(0, &steps, 10_000);
@@ -205,23 +273,38 @@ mod tests {
 
     #[test]
     fn a_budget_is_kept() {
-        let steps: Vec<Step> = (0..40).map(|value| write(1, 100, value + 1)).chain([read(101, 102, 99)]).collect();
+        let steps: Vec<Step> = (0..40)
+            .map(|value| write(1, 100, value + 1))
+            .chain([read(101, 102, 99)])
+            .collect();
         assert_eq!(search(0, &steps, 1_000), Found::GaveUp);
     }
 
     /// Tries every order.
     fn brute_force(value: Value, steps: &[Step], taken: u32) -> bool {
         let left = |number: usize| taken & (1 << number) == 0;
-        if steps.iter().enumerate().all(|(number, step)| !left(number) || step.ends.is_none()) {
+        if steps
+            .iter()
+            .enumerate()
+            .all(|(number, step)| !left(number) || step.ends.is_none())
+        {
             return true;
         }
-        steps.iter().enumerate().filter(|(number, _)| left(*number)).any(|(number, step)| {
-            let overtakes = steps.iter().enumerate().any(|(other, earlier)| {
-                other != number && left(other) && earlier.ends.is_some_and(|ends| ends < step.begins)
-            });
-            let fits = step.sees.is_none_or(|sees| sees == value);
-            !overtakes && fits && brute_force(step.leaves.unwrap_or(value), steps, taken | 1 << number)
-        })
+        steps
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| left(*number))
+            .any(|(number, step)| {
+                let overtakes = steps.iter().enumerate().any(|(other, earlier)| {
+                    other != number
+                        && left(other)
+                        && earlier.ends.is_some_and(|ends| ends < step.begins)
+                });
+                let fits = step.sees.is_none_or(|sees| sees == value);
+                !overtakes
+                    && fits
+                    && brute_force(step.leaves.unwrap_or(value), steps, taken | 1 << number)
+            })
     }
 
     proptest! {

@@ -12,7 +12,13 @@ pub struct State {
 
 impl State {
     pub fn new(revision: Revision, records: impl IntoIterator<Item = Record>) -> Self {
-        Self { revision, records: records.into_iter().map(|record| (record.key.clone(), record)).collect() }
+        Self {
+            revision,
+            records: records
+                .into_iter()
+                .map(|record| (record.key.clone(), record))
+                .collect(),
+        }
     }
 
     pub fn get(&self, key: &str) -> Option<&Record> {
@@ -22,9 +28,11 @@ impl State {
     pub fn read(&self, span: &Span) -> Vec<Record> {
         match span {
             Span::One(key) => self.get(key).cloned().into_iter().collect(),
-            Span::Range(start, end) => {
-                self.records.range(start.clone()..end.clone()).map(|(_, record)| record.clone()).collect()
-            }
+            Span::Range(start, end) => self
+                .records
+                .range(start.clone()..end.clone())
+                .map(|(_, record)| record.clone())
+                .collect(),
         }
     }
 
@@ -49,7 +57,11 @@ impl State {
                     version: before.map_or(1, |before| before.version + 1),
                 }),
             };
-            Some(Event { key: change.key().to_owned(), revision, put })
+            Some(Event {
+                key: change.key().to_owned(),
+                revision,
+                put,
+            })
         };
         changes.iter().filter_map(effect).collect()
     }

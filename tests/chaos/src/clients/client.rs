@@ -47,7 +47,9 @@ impl Client {
             }
             let Some(open) = &connection else {
                 let members = self.load.urls.len();
-                let index = self.stays_with.unwrap_or_else(|| self.generator.dice().random_range(0..members));
+                let index = self
+                    .stays_with
+                    .unwrap_or_else(|| self.generator.dice().random_range(0..members));
                 connection = Connection::open(index, &self.load.urls[index]).await.ok();
                 if connection.is_none() {
                     tokio::time::sleep(PAUSE).await;

@@ -57,11 +57,19 @@ pub struct Connection {
 impl Connection {
     pub async fn open(index: usize, url: &str) -> crate::Result<Self> {
         let channel = connect(url).await?;
-        Ok(Self { id: NEXT.fetch_add(1, Ordering::Relaxed), place: index, channel })
+        Ok(Self {
+            id: NEXT.fetch_add(1, Ordering::Relaxed),
+            place: index,
+            channel,
+        })
     }
 
     /// The response, and the term in which it was given.
-    pub async fn ask(&self, request: &Request, timeout: Duration) -> Result<(Answer, u64), Failure> {
+    pub async fn ask(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<(Answer, u64), Failure> {
         match tokio::time::timeout(timeout, self.call(request)).await {
             Ok(answered) => answered,
             Err(_) => Err(Failure::Lost(format!("no answer within {timeout:?}"))),
@@ -72,25 +80,34 @@ impl Connection {
     async fn call(&self, request: &Request) -> Result<(Answer, u64), Failure> {
         let mut kv = KvClient::new(self.channel.clone());
         match request {
-            Request::Read { spans, revision, serializable } if spans.len() == 1 => {
-                let response = kv.range(translate::range(&spans[0], *revision, *serializable)).await?.into_inner();
+            Request::Read {
+                spans,
+                revision,
+                serializable,
+            } if spans.len() == 1 => {
+                let response = kv
+                    .range(translate::range(&spans[0], *revision, *serializable))
+                    .await?
+                    .into_inner();
                 let records: Vec<Record> = response.kvs.iter().map(translate::record).collect();
                 if response.count != records.len() as i64 || response.more {
                     return Err(Malformed("count").into());
                 }
                 with_header(response.header, Reply::Read(vec![records]))
             }
-            Request::Write { guards, changes } if guards.is_empty() && changes.len() == 1 => match &changes[0] {
-                Change::Put { key, value } => {
-                    let response = kv.put(translate::put(key, value)).await?.into_inner();
-                    with_header(response.header, Reply::Written(Vec::new()))
+            Request::Write { guards, changes } if guards.is_empty() && changes.len() == 1 => {
+                match &changes[0] {
+                    Change::Put { key, value } => {
+                        let response = kv.put(translate::put(key, value)).await?.into_inner();
+                        with_header(response.header, Reply::Written(Vec::new()))
+                    }
+                    Change::Delete { key } => {
+                        let response = kv.delete_range(translate::delete(key)).await?.into_inner();
+                        let taken = translate::taken_by(&response)?;
+                        with_header(response.header, Reply::Written(vec![(key.clone(), taken)]))
+                    }
                 }
-                Change::Delete { key } => {
-                    let response = kv.delete_range(translate::delete(key)).await?.into_inner();
-                    let taken = translate::taken_by(&response)?;
-                    with_header(response.header, Reply::Written(vec![(key.clone(), taken)]))
-                }
-            },
+            }
             request => {
                 let mut response = kv.txn(translate::transaction(request)).await?.into_inner();
                 let header = response.header.take();
@@ -100,7 +117,16 @@ impl Connection {
     }
 }
 
-fn with_header(header: Option<etcd::ResponseHeader>, reply: Reply) -> Result<(Answer, u64), Failure> {
+fn with_header(
+    header: Option<etcd::ResponseHeader>,
+    reply: Reply,
+) -> Result<(Answer, u64), Failure> {
     let header = header.ok_or(Malformed("header"))?;
-    Ok((Answer { revision: header.revision, reply }, header.raft_term))
+    Ok((
+        Answer {
+            revision: header.revision,
+            reply,
+        },
+        header.raft_term,
+    ))
 }

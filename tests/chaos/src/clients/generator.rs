@@ -40,8 +40,13 @@ const ALL: Mix = &[
     (Sort::Past, 3),
 ];
 
-/// A write without a response keeps a client from asking on; who only reads goes on where a member is cut off.
-const READS: Mix = &[(Sort::Get, 60), (Sort::Range, 25), (Sort::ReadTransaction, 15)];
+/// A write without a response keeps a client from asking on; who only reads goes on where a member
+/// is cut off.
+const READS: Mix = &[
+    (Sort::Get, 60),
+    (Sort::Range, 25),
+    (Sort::ReadTransaction, 15),
+];
 
 pub struct Generator {
     client: u32,
@@ -55,12 +60,22 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(client: u32, dice: StdRng) -> Self {
-        Self { client, mix: ALL, dice, written: 0, known: HashMap::new(), revision: 0 }
+        Self {
+            client,
+            mix: ALL,
+            dice,
+            written: 0,
+            known: HashMap::new(),
+            revision: 0,
+        }
     }
 
     /// Returns a generator for a client that only reads.
     pub fn reader(client: u32, dice: StdRng) -> Self {
-        Self { mix: READS, ..Self::new(client, dice) }
+        Self {
+            mix: READS,
+            ..Self::new(client, dice)
+        }
     }
 
     pub fn dice(&mut self) -> &mut StdRng {
@@ -68,13 +83,26 @@ impl Generator {
     }
 
     pub fn request(&mut self) -> Request {
-        let sort = self.mix.choose_weighted(&mut self.dice, |(_, weight)| *weight).map_or(Sort::Get, |(sort, _)| *sort);
-        let read = |spans, revision, serializable| Request::Read { spans, revision, serializable };
+        let sort = self
+            .mix
+            .choose_weighted(&mut self.dice, |(_, weight)| *weight)
+            .map_or(Sort::Get, |(sort, _)| *sort);
+        let read = |spans, revision, serializable| Request::Read {
+            spans,
+            revision,
+            serializable,
+        };
         match sort {
-            Sort::Put => Request::Write { guards: Vec::new(), changes: self.puts(1) },
+            Sort::Put => Request::Write {
+                guards: Vec::new(),
+                changes: self.puts(1),
+            },
             Sort::Delete => {
                 let key = self.key();
-                Request::Write { guards: Vec::new(), changes: vec![Change::Delete { key }] }
+                Request::Write {
+                    guards: Vec::new(),
+                    changes: vec![Change::Delete { key }],
+                }
             }
             Sort::Swap => {
                 let changes = self.puts(1);
@@ -85,9 +113,15 @@ impl Generator {
                 let count = self.dice.random_range(2..=4);
                 let mut changes = self.puts(count);
                 if self.dice.random_bool(0.3) {
-                    changes[0] = Change::Delete { key: changes[0].key().to_owned() };
+                    changes[0] = Change::Delete {
+                        key: changes[0].key().to_owned(),
+                    };
                 }
-                let guarded = if self.dice.random_bool(0.3) { vec![changes[1].key().to_owned()] } else { Vec::new() };
+                let guarded = if self.dice.random_bool(0.3) {
+                    vec![changes[1].key().to_owned()]
+                } else {
+                    Vec::new()
+                };
                 let guards = guarded.into_iter().map(|key| self.guard(key)).collect();
                 Request::Write { guards, changes }
             }
@@ -98,7 +132,11 @@ impl Generator {
                 read(keys.into_iter().map(Span::One).collect(), None, false)
             }
             Sort::Serializable => {
-                let span = if self.dice.random_bool(0.5) { Span::One(self.key()) } else { all_keys() };
+                let span = if self.dice.random_bool(0.5) {
+                    Span::One(self.key())
+                } else {
+                    all_keys()
+                };
                 read(vec![span], None, true)
             }
             Sort::Past => {
@@ -113,15 +151,28 @@ impl Generator {
     pub fn learn(&mut self, request: &Request, answer: &Answer) {
         self.revision = self.revision.max(answer.revision);
         match (request, &answer.reply) {
-            (Request::Read { spans, revision: None, .. }, Reply::Read(found)) => {
+            (
+                Request::Read {
+                    spans,
+                    revision: None,
+                    ..
+                },
+                Reply::Read(found),
+            ) => {
                 for (span, records) in spans.iter().zip(found) {
                     if let Span::One(key) = span {
                         self.known.insert(key.clone(), None);
                     }
-                    self.known.extend(records.iter().map(|record| (record.key.clone(), Some(record.clone()))));
+                    self.known.extend(
+                        records
+                            .iter()
+                            .map(|record| (record.key.clone(), Some(record.clone()))),
+                    );
                 }
             }
-            (Request::Write { .. }, Reply::Guarded(found)) => self.known.extend(found.iter().cloned()),
+            (Request::Write { .. }, Reply::Guarded(found)) => {
+                self.known.extend(found.iter().cloned())
+            }
             _ => {}
         }
     }
@@ -133,7 +184,10 @@ impl Generator {
     /// Different ones.
     fn keys(&mut self, count: usize) -> Vec<String> {
         let indices = rand::seq::index::sample(&mut self.dice, KEYS, count);
-        indices.into_iter().map(|index| format!("k/{index:02}")).collect()
+        indices
+            .into_iter()
+            .map(|index| format!("k/{index:02}"))
+            .collect()
     }
 
     /// Puts of values that nobody has used, to different keys.
@@ -141,7 +195,10 @@ impl Generator {
         let keys = self.keys(count);
         let put = |key| {
             self.written += 1;
-            Change::Put { key, value: format!("{}-{}", self.client, self.written) }
+            Change::Put {
+                key,
+                value: format!("{}-{}", self.client, self.written),
+            }
         };
         keys.into_iter().map(put).collect()
     }
@@ -170,7 +227,9 @@ mod tests {
         assert_ne!(requests(1), requests(2));
         let mut values = HashSet::new();
         for request in requests(1) {
-            let Request::Write { changes, .. } = request else { continue };
+            let Request::Write { changes, .. } = request else {
+                continue;
+            };
             let keys: HashSet<&str> = changes.iter().map(Change::key).collect();
             assert_eq!(keys.len(), changes.len(), "a key is in one change at most");
             for change in &changes {
@@ -184,8 +243,13 @@ mod tests {
     #[test]
     fn a_reader_writes_nothing() {
         let mut reader = Generator::reader(3, StdRng::seed_from_u64(1));
-        assert!(
-            (0..1_000).all(|_| matches!(reader.request(), Request::Read { revision: None, serializable: false, .. }))
-        );
+        assert!((0..1_000).all(|_| matches!(
+            reader.request(),
+            Request::Read {
+                revision: None,
+                serializable: false,
+                ..
+            }
+        )));
     }
 }

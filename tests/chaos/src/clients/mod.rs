@@ -1,4 +1,5 @@
-//! Clients of all members: they ask, they watch, they compact, and all that they see is written down.
+//! Clients of all members: they ask, they watch, they compact, and all that they see is written
+//! down.
 
 mod client;
 mod compactor;

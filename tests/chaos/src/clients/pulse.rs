@@ -42,7 +42,10 @@ impl Pulse {
 
     /// The leader of this term was just killed.
     pub fn leader_killed(&self, term: u64) {
-        self.inner().awaited = Some(Awaited { since: Instant::now(), term });
+        self.inner().awaited = Some(Awaited {
+            since: Instant::now(),
+            term,
+        });
     }
 
     /// What is measured now would not be about the leader alone.

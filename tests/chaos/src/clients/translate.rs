@@ -29,13 +29,26 @@ pub fn record(kv: &mvccpb::KeyValue) -> Record {
 pub fn sighting(event: &mvccpb::Event) -> Result<Sighting, Malformed> {
     let kv = event.kv.as_ref().ok_or(Malformed("record"))?;
     let put = (event.r#type() == mvccpb::event::EventType::Put).then(|| record(kv));
-    let event_seen = Event { key: text(&kv.key), revision: kv.mod_revision, put };
-    Ok(Sighting { event: event_seen, previous: event.prev_kv.as_ref().map(record) })
+    let event_seen = Event {
+        key: text(&kv.key),
+        revision: kv.mod_revision,
+        put,
+    };
+    Ok(Sighting {
+        event: event_seen,
+        previous: event.prev_kv.as_ref().map(record),
+    })
 }
 
 pub fn range(span: &Span, revision: Option<Revision>, serializable: bool) -> etcd::RangeRequest {
     let (key, range_end) = bounds(span);
-    etcd::RangeRequest { key, range_end, revision: revision.unwrap_or(0), serializable, ..Default::default() }
+    etcd::RangeRequest {
+        key,
+        range_end,
+        revision: revision.unwrap_or(0),
+        serializable,
+        ..Default::default()
+    }
 }
 
 pub fn bounds(span: &Span) -> (bytes::Bytes, bytes::Bytes) {
@@ -46,15 +59,25 @@ pub fn bounds(span: &Span) -> (bytes::Bytes, bytes::Bytes) {
 }
 
 pub fn put(key: &str, value: &str) -> etcd::PutRequest {
-    etcd::PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() }
+    etcd::PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        ..Default::default()
+    }
 }
 
 pub fn delete(key: &str) -> etcd::DeleteRangeRequest {
-    etcd::DeleteRangeRequest { key: key.to_owned().into(), prev_kv: true, ..Default::default() }
+    etcd::DeleteRangeRequest {
+        key: key.to_owned().into(),
+        prev_kv: true,
+        ..Default::default()
+    }
 }
 
 fn operation(request: Asked) -> etcd::RequestOp {
-    etcd::RequestOp { request: Some(request) }
+    etcd::RequestOp {
+        request: Some(request),
+    }
 }
 
 fn change(change: &Change) -> etcd::RequestOp {
@@ -77,13 +100,25 @@ fn guard(guard: &Guard) -> etcd::Compare {
 /// A transaction: where its guards do not hold, it reads what they guard.
 pub fn transaction(request: &Request) -> etcd::TxnRequest {
     match request {
-        Request::Read { spans, revision, serializable } => {
+        Request::Read {
+            spans,
+            revision,
+            serializable,
+        } => {
             let read = |span| operation(Asked::RequestRange(range(span, *revision, *serializable)));
-            etcd::TxnRequest { success: spans.iter().map(read).collect(), ..Default::default() }
+            etcd::TxnRequest {
+                success: spans.iter().map(read).collect(),
+                ..Default::default()
+            }
         }
         Request::Write { guards, changes } => {
-            let read =
-                |guard: &Guard| operation(Asked::RequestRange(range(&Span::One(guard.key.clone()), None, false)));
+            let read = |guard: &Guard| {
+                operation(Asked::RequestRange(range(
+                    &Span::One(guard.key.clone()),
+                    None,
+                    false,
+                )))
+            };
             etcd::TxnRequest {
                 compare: guards.iter().map(guard).collect(),
                 success: changes.iter().map(change).collect(),
@@ -106,15 +141,23 @@ pub fn reply(request: &Request, response: etcd::TxnResponse) -> Result<Reply, Ma
     match request {
         Request::Read { spans, .. } => {
             let found = ranges(response)?;
-            if found.len() == spans.len() { Ok(Reply::Read(found)) } else { Err(Malformed("number of ranges")) }
+            if found.len() == spans.len() {
+                Ok(Reply::Read(found))
+            } else {
+                Err(Malformed("number of ranges"))
+            }
         }
         Request::Write { guards, .. } if !response.succeeded => {
             let found = ranges(response)?;
             if found.len() != guards.len() {
                 return Err(Malformed("number of ranges"));
             }
-            let there = |(guard, records): (&Guard, Vec<Record>)| (guard.key.clone(), records.into_iter().next());
-            Ok(Reply::Guarded(guards.iter().zip(found).map(there).collect()))
+            let there = |(guard, records): (&Guard, Vec<Record>)| {
+                (guard.key.clone(), records.into_iter().next())
+            };
+            Ok(Reply::Guarded(
+                guards.iter().zip(found).map(there).collect(),
+            ))
         }
         Request::Write { changes, .. } => {
             if response.responses.len() != changes.len() {
@@ -151,17 +194,60 @@ mod tests {
     #[test]
     fn a_guarded_write_reads_what_stands_in_its_way() {
         let request = Request::Write {
-            guards: vec![Guard { key: "k/a".into(), seen: None }],
-            changes: vec![Change::Put { key: "k/a".into(), value: "1".into() }, Change::Delete { key: "k/b".into() }],
+            guards: vec![Guard {
+                key: "k/a".into(),
+                seen: None,
+            }],
+            changes: vec![
+                Change::Put {
+                    key: "k/a".into(),
+                    value: "1".into(),
+                },
+                Change::Delete { key: "k/b".into() },
+            ],
         };
         let transaction = transaction(&request);
-        assert_eq!((transaction.compare.len(), transaction.success.len(), transaction.failure.len()), (1, 2, 1));
-        let kv = mvccpb::KeyValue { key: "k/a".into(), value: "0".into(), mod_revision: 7, ..Default::default() };
-        let range = etcd::RangeResponse { kvs: vec![kv], ..Default::default() };
-        let response = etcd::ResponseOp { response: Some(Answered::ResponseRange(range)) };
-        let refused = etcd::TxnResponse { responses: vec![response], ..Default::default() };
-        let Ok(Reply::Guarded(found)) = reply(&request, refused) else { panic!("it was guarded") };
-        assert_eq!(found[0].1.as_ref().map(|record| record.mod_revision), Some(7));
-        assert!(reply(&request, etcd::TxnResponse { succeeded: true, ..Default::default() }).is_err());
+        assert_eq!(
+            (
+                transaction.compare.len(),
+                transaction.success.len(),
+                transaction.failure.len()
+            ),
+            (1, 2, 1)
+        );
+        let kv = mvccpb::KeyValue {
+            key: "k/a".into(),
+            value: "0".into(),
+            mod_revision: 7,
+            ..Default::default()
+        };
+        let range = etcd::RangeResponse {
+            kvs: vec![kv],
+            ..Default::default()
+        };
+        let response = etcd::ResponseOp {
+            response: Some(Answered::ResponseRange(range)),
+        };
+        let refused = etcd::TxnResponse {
+            responses: vec![response],
+            ..Default::default()
+        };
+        let Ok(Reply::Guarded(found)) = reply(&request, refused) else {
+            panic!("it was guarded")
+        };
+        assert_eq!(
+            found[0].1.as_ref().map(|record| record.mod_revision),
+            Some(7)
+        );
+        assert!(
+            reply(
+                &request,
+                etcd::TxnResponse {
+                    succeeded: true,
+                    ..Default::default()
+                }
+            )
+            .is_err()
+        );
     }
 }

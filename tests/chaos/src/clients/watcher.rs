@@ -1,4 +1,5 @@
-//! Watchers. Each keeps a cache of some keys by list and watch, over one connection after the other.
+//! Watchers. Each keeps a cache of some keys by list and watch, over one connection after the
+//! other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,11 +17,14 @@ use tonic::Streaming;
 
 use super::translate::{Malformed, bounds, sighting};
 use super::{Connection, Load};
-use crate::history::{Message, Outcome, Record, Reply, Request, Revision, Seen, Session, Span, Watching};
+use crate::history::{
+    Message, Outcome, Record, Reply, Request, Revision, Seen, Session, Span, Watching,
+};
 
 /// A list, or a watch's beginning, takes this long at most.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A quiet watch is asked how far it is after this time, and given up when it has not responded as long again.
+/// A quiet watch is asked how far it is after this time, and given up when it has not responded as
+/// long again.
 const QUIET: Duration = Duration::from_millis(700);
 
 /// How a watcher goes about it.
@@ -28,7 +32,8 @@ const QUIET: Duration = Duration::from_millis(700);
 pub enum Habit {
     /// Goes on with each watch as long as it lasts, and resumes where it ended.
     Steady,
-    /// Leaves its watches now and then, often stays away so long that the history is compacted, and then lists again.
+    /// Leaves its watches now and then, often stays away so long that the history is compacted, and
+    /// then lists again.
     Fickle,
     /// Wants only what comes, and never resumes.
     Live,
@@ -83,7 +88,9 @@ impl Watcher {
                 continue;
             };
             if next.is_none() && self.habit != Habit::Live {
-                let Some(listed) = self.list(&connection).await else { continue };
+                let Some(listed) = self.list(&connection).await else {
+                    continue;
+                };
                 next = Some(listed.0 + 1);
                 list = Some(listed);
                 if self.dice.random_bool(0.5) {
@@ -115,16 +122,27 @@ impl Watcher {
                 Ended::Lost | Ended::Compacted => {}
             }
         }
-        Watching { name: self.name, span: self.span, sessions }
+        Watching {
+            name: self.name,
+            span: self.span,
+            sessions,
+        }
     }
 
     async fn list(&self, connection: &Connection) -> Option<List> {
-        let request = Request::Read { spans: vec![self.span.clone()], revision: None, serializable: false };
+        let request = Request::Read {
+            spans: vec![self.span.clone()],
+            revision: None,
+            serializable: false,
+        };
         let recorder = &self.load.recorder;
         let index = recorder.begin(self.number, connection.id, request.clone());
         let asked = connection.ask(&request, TIMEOUT).await;
         let Ok((answer, _)) = asked else {
-            recorder.end(index, |at| Outcome::Refused { at, reason: "the list was lost".to_owned() });
+            recorder.end(index, |at| Outcome::Refused {
+                at,
+                reason: "the list was lost".to_owned(),
+            });
             return None;
         };
         let records = match &answer.reply {
@@ -144,7 +162,9 @@ impl Watcher {
     ) -> (Session, Ended) {
         let stays = match self.habit {
             Habit::Steady => Duration::from_secs(3600),
-            Habit::Fickle | Habit::Live => Duration::from_millis(self.dice.random_range(200..4_000)),
+            Habit::Fickle | Habit::Live => {
+                Duration::from_millis(self.dice.random_range(200..4_000))
+            }
         };
         let leave = Instant::now() + stays;
         let Some((requests, mut responses)) = self.open(connection, &session).await else {
@@ -166,7 +186,11 @@ impl Watcher {
             if goal.is_none() && leave <= now && reached.is_some() {
                 return (session, Ended::Left);
             }
-            let quiet = if goal.is_some() { Duration::from_millis(100) } else { QUIET };
+            let quiet = if goal.is_some() {
+                Duration::from_millis(100)
+            } else {
+                QUIET
+            };
             let message = tokio::select! {
                 message = tokio::time::timeout(quiet, responses.message()) => message,
                 _ = self.goal.changed(), if goal.is_none() => continue,
@@ -176,9 +200,13 @@ impl Watcher {
                     asked_since = None;
                     let message = message_of(&response);
                     reached = message.reaches(reached);
-                    self.reached.fetch_max(reached.unwrap_or(0), Ordering::AcqRel);
+                    self.reached
+                        .fetch_max(reached.unwrap_or(0), Ordering::AcqRel);
                     let cancelled = matches!(message, Message::Cancelled { .. });
-                    session.seen.push(Seen { at: self.load.recorder.clock().moment(), message });
+                    session.seen.push(Seen {
+                        at: self.load.recorder.clock().moment(),
+                        message,
+                    });
                     if cancelled {
                         return (session, Ended::Compacted);
                     }
@@ -191,7 +219,9 @@ impl Watcher {
                     None => {
                         asked_since = Some(Instant::now());
                         let progress = RequestUnion::ProgressRequest(etcd::WatchProgressRequest {});
-                        let request = etcd::WatchRequest { request_union: Some(progress) };
+                        let request = etcd::WatchRequest {
+                            request_union: Some(progress),
+                        };
                         if requests.send(request).await.is_err() {
                             return (session, Ended::Lost);
                         }
@@ -205,7 +235,10 @@ impl Watcher {
         &mut self,
         connection: &Connection,
         session: &Session,
-    ) -> Option<(mpsc::Sender<etcd::WatchRequest>, Streaming<etcd::WatchResponse>)> {
+    ) -> Option<(
+        mpsc::Sender<etcd::WatchRequest>,
+        Streaming<etcd::WatchResponse>,
+    )> {
         let (requests, stream) = mpsc::channel(8);
         let (key, range_end) = bounds(&self.span);
         let create = etcd::WatchCreateRequest {
@@ -216,10 +249,13 @@ impl Watcher {
             fragment: self.dice.random_bool(0.3),
             ..Default::default()
         };
-        let create = etcd::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let create = etcd::WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        };
         requests.send(create).await.ok()?;
         let mut client = WatchClient::new(connection.channel.clone());
-        let opening = tokio::time::timeout(TIMEOUT, client.watch(ReceiverStream::new(stream))).await;
+        let opening =
+            tokio::time::timeout(TIMEOUT, client.watch(ReceiverStream::new(stream))).await;
         Some((requests, opening.ok()?.ok()?.into_inner()))
     }
 }
@@ -227,7 +263,10 @@ impl Watcher {
 fn message_of(response: &etcd::WatchResponse) -> Message {
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     if response.canceled {
-        return Message::Cancelled { compacted: response.compact_revision, reason: response.cancel_reason.clone() };
+        return Message::Cancelled {
+            compacted: response.compact_revision,
+            reason: response.cancel_reason.clone(),
+        };
     }
     if response.created {
         return Message::Created { revision };
@@ -236,7 +275,14 @@ fn message_of(response: &etcd::WatchResponse) -> Message {
         return Message::Progress { revision };
     }
     match response.events.iter().map(sighting).collect() {
-        Ok(events) => Message::Events { revision, events, more: response.fragment },
-        Err(malformed) => Message::Cancelled { compacted: 0, reason: Malformed::to_string(&malformed) },
+        Ok(events) => Message::Events {
+            revision,
+            events,
+            more: response.fragment,
+        },
+        Err(malformed) => Message::Cancelled {
+            compacted: 0,
+            reason: Malformed::to_string(&malformed),
+        },
     }
 }

@@ -39,10 +39,19 @@ impl Disk {
     pub fn prepare(directory: &Path, small: bool) -> Result<Self> {
         if small {
             let size = format!("size={SMALL}");
-            mount(Some("chaos"), directory, Some("tmpfs"), MsFlags::empty(), Some(size.as_str()))
-                .map_err(|error| Error::tried("mount a tmpfs on", directory.display(), error))?;
+            mount(
+                Some("chaos"),
+                directory,
+                Some("tmpfs"),
+                MsFlags::empty(),
+                Some(size.as_str()),
+            )
+            .map_err(|error| Error::tried("mount a tmpfs on", directory.display(), error))?;
         }
-        Ok(Self { directory: directory.to_owned(), small })
+        Ok(Self {
+            directory: directory.to_owned(),
+            small,
+        })
     }
 
     fn filler(&self) -> PathBuf {

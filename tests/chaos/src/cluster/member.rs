@@ -30,14 +30,23 @@ pub struct Member {
     pub flags: Vec<String>,
     child: Option<Child>,
     stopped: bool,
-    /// Goes up when the member is wiped: a new member must not have the old one's name for its data.
+    /// Goes up when the member is wiped: a new member must not have the old one's name for its
+    /// data.
     generation: u32,
 }
 
 impl Member {
     pub fn new(index: usize, directory: PathBuf) -> Self {
         let name = format!("m{}", index + 1);
-        Self { name, place: index, directory, flags: Vec::new(), child: None, stopped: false, generation: 1 }
+        Self {
+            name,
+            place: index,
+            directory,
+            flags: Vec::new(),
+            child: None,
+            stopped: false,
+            generation: 1,
+        }
     }
 
     pub fn client_url(&self) -> String {
@@ -79,14 +88,24 @@ impl Member {
         let log_file = self.log_file();
         let opened = File::options().create(true).append(true).open(&log_file);
         let log = opened.map_err(|error| Error::tried("open", log_file.display(), error))?;
-        let errors = log.try_clone().map_err(|error| Error::tried("open", log_file.display(), error))?;
+        let errors = log
+            .try_clone()
+            .map_err(|error| Error::tried("open", log_file.display(), error))?;
         let mut command = Command::new(&shape.binary);
         command
             .args(["--name", &self.name, "--data-dir"])
             .arg(self.data_dir())
-            .args(["--listen-client-urls", &self.client_url(), "--listen-peer-urls", &self.peer_url()])
+            .args([
+                "--listen-client-urls",
+                &self.client_url(),
+                "--listen-peer-urls",
+                &self.peer_url(),
+            ])
             .args(["--initial-advertise-peer-urls", &self.peer_url()])
-            .args(["--disk-reserve-bytes", &if shape.small_disks { RESERVE } else { 1 << 20 }.to_string()])
+            .args([
+                "--disk-reserve-bytes",
+                &if shape.small_disks { RESERVE } else { 1 << 20 }.to_string(),
+            ])
             .args(&shape.flags)
             .args(&self.flags)
             .envs(shape.environment.iter().cloned())
@@ -94,7 +113,9 @@ impl Member {
             .stdout(log)
             .stderr(errors);
         bind(&mut command, Some(namespace));
-        let child = command.spawn().map_err(|error| Error::tried("start", shape.binary.display(), error))?;
+        let child = command
+            .spawn()
+            .map_err(|error| Error::tried("start", shape.binary.display(), error))?;
         self.child = Some(child);
         self.stopped = false;
         Ok(())
@@ -122,7 +143,9 @@ impl Member {
     }
 
     fn signal(&self, signal: Signal) -> Result<()> {
-        let Some(child) = &self.child else { return Ok(()) };
+        let Some(child) = &self.child else {
+            return Ok(());
+        };
         match kill(Pid::from_raw(child.id() as i32), signal) {
             Ok(()) | Err(nix::Error::ESRCH) => Ok(()),
             Err(error) => Err(Error::tried("signal", &self.name, error)),

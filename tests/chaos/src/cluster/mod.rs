@@ -1,7 +1,8 @@
 //! A cluster of real raftstore processes, each in a network namespace and a directory of its own.
 //!
-//! The namespaces, links and mounts belong to this process and to nobody else: they have no names outside, and the
-//! kernel takes them back when it ends, whatever its end. The members are killed with it.
+//! The namespaces, links and mounts belong to this process and to nobody else: they have no names
+//! outside, and the kernel takes them back when it ends, whatever its end. The members are killed
+//! with it.
 
 mod bound;
 mod disk;
@@ -46,11 +47,19 @@ impl Cluster {
     /// Makes the slots and starts the members.
     pub fn start(shape: Shape, directory: &Path) -> Result<Self> {
         let network = Network::new(shape.members)?;
-        let mut cluster = Self { network, members: Vec::new(), disks: Vec::new(), shape };
+        let mut cluster = Self {
+            network,
+            members: Vec::new(),
+            disks: Vec::new(),
+            shape,
+        };
         for index in 0..cluster.shape.members {
             let own = directory.join(format!("m{}", index + 1));
-            std::fs::create_dir_all(&own).map_err(|error| Error::tried("make", own.display(), error))?;
-            cluster.disks.push(Disk::prepare(&own, cluster.shape.small_disks)?);
+            std::fs::create_dir_all(&own)
+                .map_err(|error| Error::tried("make", own.display(), error))?;
+            cluster
+                .disks
+                .push(Disk::prepare(&own, cluster.shape.small_disks)?);
             cluster.members.push(Member::new(index, own));
         }
         let founders: Vec<String> = cluster.members.iter().map(Member::as_founder).collect();

@@ -1,7 +1,7 @@
 //! The members' network: a namespace each, joined by a bridge that drops what it is told to drop.
 //!
-//! Clients sit at the bridge and reach every member at all times: a member that is cut off from the others still responds,
-//! and must not respond wrongly.
+//! Clients sit at the bridge and reach every member at all times: a member that is cut off from the
+//! others still responds, and must not respond wrongly.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -20,8 +20,9 @@ const SUBNET: &str = "10.77.0";
 
 /// Takes this process out of the machine's network and mounts, before it has any other thread.
 pub fn isolate() -> Result<()> {
-    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
-        .map_err(|error| Error::tried("leave", "the machine's namespaces (root is needed)", error))?;
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).map_err(|error| {
+        Error::tried("leave", "the machine's namespaces (root is needed)", error)
+    })?;
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     mount(None::<&str>, "/", None::<&str>, private, None::<&str>)
         .map_err(|error| Error::tried("keep", "mounts to this process", error))?;
@@ -47,7 +48,9 @@ impl Network {
         for index in 0..members {
             let namespace = new_namespace()?;
             let path = path_of(&namespace);
-            ip(&format!("link add name m{index} type veth peer name inner{index}"))?;
+            ip(&format!(
+                "link add name m{index} type veth peer name inner{index}"
+            ))?;
             ip(&format!("link set m{index} master bridge up"))?;
             ip(&format!("link set inner{index} netns {path}"))?;
             for words in [
@@ -59,7 +62,10 @@ impl Network {
             }
             namespaces.push(namespace);
         }
-        Ok(Self { namespaces, cuts: BTreeSet::new() })
+        Ok(Self {
+            namespaces,
+            cuts: BTreeSet::new(),
+        })
     }
 
     pub fn namespace(&self, index: usize) -> &File {
@@ -96,10 +102,18 @@ impl Network {
             .map_err(|error| Error::tried("run", "nft", error))?;
         let script = rules(&self.cuts);
         if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(script.as_bytes()).map_err(|error| Error::tried("write to", "nft", error))?;
+            stdin
+                .write_all(script.as_bytes())
+                .map_err(|error| Error::tried("write to", "nft", error))?;
         }
-        let status = child.wait().map_err(|error| Error::tried("wait for", "nft", error))?;
-        if status.success() { Ok(()) } else { Err(Error::new(format!("nft refused: {script}"))) }
+        let status = child
+            .wait()
+            .map_err(|error| Error::tried("wait for", "nft", error))?;
+        if status.success() {
+            Ok(())
+        } else {
+            Err(Error::new(format!("nft refused: {script}")))
+        }
     }
 }
 
@@ -121,7 +135,9 @@ fn new_namespace() -> Result<File> {
         unshare(CloneFlags::CLONE_NEWNET)?;
         File::open("/proc/thread-self/ns/net")
     });
-    let made = made.join().map_err(|_| Error::new("a thread panicked that makes a namespace"))?;
+    let made = made
+        .join()
+        .map_err(|_| Error::new("a thread panicked that makes a namespace"))?;
     made.map_err(|error| Error::tried("make", "a network namespace", error))
 }
 
@@ -142,7 +158,10 @@ fn run(program: &str, words: &str) -> Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    Err(Error::new(format!("{program} {words}: {}", String::from_utf8_lossy(&output.stderr).trim())))
+    Err(Error::new(format!(
+        "{program} {words}: {}",
+        String::from_utf8_lossy(&output.stderr).trim()
+    )))
 }
 
 #[cfg(test)]

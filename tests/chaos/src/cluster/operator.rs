@@ -18,10 +18,12 @@ const CALL: Duration = Duration::from_secs(5);
 
 /// A new connection.
 pub async fn connect(url: &str) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| Error::tried("use", url, error))?;
+    let endpoint =
+        Endpoint::from_shared(url.to_owned()).map_err(|error| Error::tried("use", url, error))?;
     let endpoint = endpoint.connect_timeout(CONNECT).tcp_nodelay(true);
     let connected = tokio::time::timeout(CONNECT, endpoint.connect()).await;
-    let connected = connected.map_err(|_| Error::new(format!("{url} does not take a connection")))?;
+    let connected =
+        connected.map_err(|_| Error::new(format!("{url} does not take a connection")))?;
     connected.map_err(|error| Error::tried("connect to", url, error))
 }
 
@@ -30,17 +32,25 @@ pub struct Operator {
     channel: Channel,
 }
 
-async fn bounded<T>(call: impl Future<Output = std::result::Result<tonic::Response<T>, Status>>) -> Result<T> {
+async fn bounded<T>(
+    call: impl Future<Output = std::result::Result<tonic::Response<T>, Status>>,
+) -> Result<T> {
     match tokio::time::timeout(CALL, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(Error::new(format!("{:?}: {}", status.code(), status.message()))),
+        Ok(Err(status)) => Err(Error::new(format!(
+            "{:?}: {}",
+            status.code(),
+            status.message()
+        ))),
         Err(_) => Err(Error::new("no answer")),
     }
 }
 
 impl Operator {
     pub async fn of(url: &str) -> Result<Self> {
-        Ok(Self { channel: connect(url).await? })
+        Ok(Self {
+            channel: connect(url).await?,
+        })
     }
 
     fn kv(&self) -> KvClient<Channel> {
@@ -61,27 +71,48 @@ impl Operator {
 
     /// The store's revision, by a linearizable read.
     pub async fn revision(&self) -> Result<Revision> {
-        let read = etcd::RangeRequest { key: "nothing".into(), ..Default::default() };
+        let read = etcd::RangeRequest {
+            key: "nothing".into(),
+            ..Default::default()
+        };
         let response = bounded(self.kv().range(read)).await?;
-        response.header.map(|header| header.revision).ok_or_else(|| Error::new("an answer without a header"))
+        response
+            .header
+            .map(|header| header.revision)
+            .ok_or_else(|| Error::new("an answer without a header"))
     }
 
     pub async fn compact(&self, revision: Revision) -> Result<()> {
-        bounded(self.kv().compact(etcd::CompactionRequest { revision, physical: false })).await.map(drop)
+        bounded(self.kv().compact(etcd::CompactionRequest {
+            revision,
+            physical: false,
+        }))
+        .await
+        .map(drop)
     }
 
     pub async fn hash(&self, revision: Revision) -> Result<(u32, Revision)> {
-        let response = bounded(self.maintenance().hash_kv(etcd::HashKvRequest { revision })).await?;
+        let response =
+            bounded(self.maintenance().hash_kv(etcd::HashKvRequest { revision })).await?;
         Ok((response.hash, response.compact_revision))
     }
 
     pub async fn move_leader(&self, target_id: u64) -> Result<()> {
-        bounded(self.maintenance().move_leader(etcd::MoveLeaderRequest { target_id })).await.map(drop)
+        bounded(
+            self.maintenance()
+                .move_leader(etcd::MoveLeaderRequest { target_id }),
+        )
+        .await
+        .map(drop)
     }
 
     pub async fn disarm(&self) -> Result<()> {
         let alarm = etcd::AlarmType::Nospace as i32;
-        let request = etcd::AlarmRequest { action: AlarmAction::Deactivate as i32, member_id: 0, alarm };
+        let request = etcd::AlarmRequest {
+            action: AlarmAction::Deactivate as i32,
+            member_id: 0,
+            alarm,
+        };
         bounded(self.maintenance().alarm(request)).await.map(drop)
     }
 
@@ -92,16 +123,29 @@ impl Operator {
     }
 
     pub async fn remove(&self, id: u64) -> Result<()> {
-        bounded(self.cluster().member_remove(etcd::MemberRemoveRequest { id })).await.map(drop)
+        bounded(
+            self.cluster()
+                .member_remove(etcd::MemberRemoveRequest { id }),
+        )
+        .await
+        .map(drop)
     }
 
     /// As a learner.
     pub async fn add(&self, peer_url: &str) -> Result<()> {
-        let request = etcd::MemberAddRequest { peer_ur_ls: vec![peer_url.to_owned()], is_learner: true };
+        let request = etcd::MemberAddRequest {
+            peer_ur_ls: vec![peer_url.to_owned()],
+            is_learner: true,
+        };
         bounded(self.cluster().member_add(request)).await.map(drop)
     }
 
     pub async fn promote(&self, id: u64) -> Result<()> {
-        bounded(self.cluster().member_promote(etcd::MemberPromoteRequest { id })).await.map(drop)
+        bounded(
+            self.cluster()
+                .member_promote(etcd::MemberPromoteRequest { id }),
+        )
+        .await
+        .map(drop)
     }
 }

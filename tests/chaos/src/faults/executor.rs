@@ -12,10 +12,11 @@ use crate::clients::Pulse;
 use crate::cluster::{Cluster, Operator, Process};
 use crate::{Error, Result};
 
-/// The store must be whole again within this time after all faults are gone. Far more than it takes: what is measured
-/// is told in the summary.
+/// The store must be whole again within this time after all faults are gone. Far more than it
+/// takes: what is measured is told in the summary.
 const HEALING: Duration = Duration::from_secs(60);
-/// A store in which votes were forgotten may never be whole again, and need not: what is looked for is found.
+/// A store in which votes were forgotten may never be whole again, and need not: what is looked for
+/// is found.
 const HEALING_OF_A_BROKEN_ONE: Duration = Duration::from_secs(5);
 /// Replacing a member is given up after this time; the round's end goes on with it.
 const REPLACING: Duration = Duration::from_secs(20);
@@ -65,7 +66,17 @@ impl Executor {
     pub fn new(cluster: Cluster, monitor: Monitor, pulse: Arc<Pulse>, verbose: bool) -> Self {
         let (violations, replacing, started) = (Vec::new(), None, Instant::now());
         let (excused, ending) = (Vec::new(), Vec::new());
-        Self { cluster, monitor, pulse, verbose, violations, replacing, excused, ending, started }
+        Self {
+            cluster,
+            monitor,
+            pulse,
+            verbose,
+            violations,
+            replacing,
+            excused,
+            ending,
+            started,
+        }
     }
 
     fn say(&self, text: &str) {
@@ -90,7 +101,11 @@ impl Executor {
                     let ended = undo[number].clone();
                     for member_of in ended.members() {
                         // Two faults may hold one member down.
-                        if let Some(found) = self.excused.iter().position(|excused| *excused == member_of) {
+                        if let Some(found) = self
+                            .excused
+                            .iter()
+                            .position(|excused| *excused == member_of)
+                        {
                             self.excused.swap_remove(found);
                         }
                     }
@@ -108,7 +123,8 @@ impl Executor {
         self.cluster.may_die()
     }
 
-    /// Waits for a task that needs the store. A kill point can end a member at any time, also after the healing.
+    /// Waits for a task that needs the store. A kill point can end a member at any time, also after
+    /// the healing.
     pub(crate) async fn wait_for<T>(&mut self, task: &tokio::task::JoinHandle<T>) -> Result<()> {
         while self.may_die() && !task.is_finished() {
             self.wait(Instant::now() + PAUSE).await?;
@@ -122,7 +138,8 @@ impl Executor {
             let turn = until.min(Instant::now() + PAUSE);
             tokio::time::sleep_until(turn).await;
             for member_of in 0..self.cluster.members.len() {
-                let is_excused = self.excused.contains(&member_of) || self.replacing == Some(member_of);
+                let is_excused =
+                    self.excused.contains(&member_of) || self.replacing == Some(member_of);
                 if is_excused || self.cluster.members[member_of].process() != Process::Dead {
                     continue;
                 }
@@ -130,7 +147,10 @@ impl Executor {
                 let is_ending = self.ending.iter().any(|(ending, _)| *ending == member_of);
                 self.ending.retain(|(ending, _)| *ending != member_of);
                 if !is_ending && !self.cluster.may_die() {
-                    let text = format!("{} ended by itself: see its log", self.cluster.members[member_of].name);
+                    let text = format!(
+                        "{} ended by itself: see its log",
+                        self.cluster.members[member_of].name
+                    );
                     self.violations.push(Violation::new(Kind::Died, text));
                 }
                 self.pulse.forget();
@@ -154,13 +174,21 @@ impl Executor {
     async fn begin(&mut self, fault: Fault) -> Result<Undo> {
         let leadership = self.monitor.newest();
         let others_run = |cluster: &mut Cluster, except: usize| {
-            let running = |member: &mut crate::cluster::Member| member.process() == Process::Running;
-            cluster.members.iter_mut().enumerate().all(|(index, member)| index == except || running(member))
+            let running =
+                |member: &mut crate::cluster::Member| member.process() == Process::Running;
+            cluster
+                .members
+                .iter_mut()
+                .enumerate()
+                .all(|(index, member)| index == except || running(member))
         };
         Ok(match fault {
             Fault::Kill(target) => {
                 let index = self.member_of(target);
-                self.say(&format!("kill {} ({target:?})", self.cluster.members[index].name));
+                self.say(&format!(
+                    "kill {} ({target:?})",
+                    self.cluster.members[index].name
+                ));
                 let alone = others_run(&mut self.cluster, index) && self.cluster.network.is_whole();
                 self.cluster.members[index].kill();
                 if leadership.place == Some(index) && alone {
@@ -171,12 +199,18 @@ impl Executor {
             Fault::KillAll => {
                 self.say("kill all");
                 self.pulse.forget();
-                self.cluster.members.iter_mut().for_each(crate::cluster::Member::kill);
+                self.cluster
+                    .members
+                    .iter_mut()
+                    .for_each(crate::cluster::Member::kill);
                 Undo::Start((0..self.cluster.members.len()).collect())
             }
             Fault::Stop(target) => {
                 let index = self.member_of(target);
-                self.say(&format!("stop {} ({target:?})", self.cluster.members[index].name));
+                self.say(&format!(
+                    "stop {} ({target:?})",
+                    self.cluster.members[index].name
+                ));
                 self.pulse.forget();
                 self.cluster.members[index].stop()?;
                 Undo::Resume(index)
@@ -184,14 +218,20 @@ impl Executor {
             Fault::Partition(target, cut) => {
                 let index = self.member_of(target);
                 let cuts = cuts(index, self.cluster.members.len(), cut);
-                self.say(&format!("cut {cut:?} {} ({target:?})", self.cluster.members[index].name));
+                self.say(&format!(
+                    "cut {cut:?} {} ({target:?})",
+                    self.cluster.members[index].name
+                ));
                 self.pulse.forget();
                 self.cluster.network.cut(cuts.iter().copied())?;
                 Undo::Mend(cuts)
             }
             Fault::Disk(target, fullness) => {
                 let index = self.member_of(target);
-                self.say(&format!("fill the disk of {} ({fullness:?})", self.cluster.members[index].name));
+                self.say(&format!(
+                    "fill the disk of {} ({fullness:?})",
+                    self.cluster.members[index].name
+                ));
                 self.pulse.forget();
                 self.cluster.disks[index].fill(fullness)?;
                 Undo::Free(index)
@@ -203,7 +243,10 @@ impl Executor {
             }
             Fault::Move(to) => {
                 let to = self.member_of(Target::Follower(to));
-                self.say(&format!("hand leadership to {}", self.cluster.members[to].name));
+                self.say(&format!(
+                    "hand leadership to {}",
+                    self.cluster.members[to].name
+                ));
                 if let Err(error) = self.move_leader(to).await {
                     self.say(&format!("it was not handed on: {error}"));
                 }
@@ -229,7 +272,10 @@ impl Executor {
                 self.cluster.network.mend(cuts)?;
             }
             Undo::Free(member_of) => {
-                self.say(&format!("free the disk of {}", self.cluster.members[member_of].name));
+                self.say(&format!(
+                    "free the disk of {}",
+                    self.cluster.members[member_of].name
+                ));
                 self.free(member_of)?;
                 // Members that met the end of their disks may have ended.
                 self.start(member_of)?;
@@ -276,15 +322,25 @@ impl Executor {
     }
 
     async fn move_leader(&self, to: usize) -> Result<()> {
-        let leader = self.monitor.newest().place.ok_or_else(|| Error::new("nobody leads"))?;
+        let leader = self
+            .monitor
+            .newest()
+            .place
+            .ok_or_else(|| Error::new("nobody leads"))?;
         let operator = Operator::of(&self.cluster.members[leader].client_url()).await?;
         let members = operator.members().await?;
         let peer_url = self.cluster.members[to].peer_url();
-        let id = members.iter().find(|member| member.peer_ur_ls.contains(&peer_url)).map(|member| member.id);
-        operator.move_leader(id.ok_or_else(|| Error::new("it is no member"))?).await
+        let id = members
+            .iter()
+            .find(|member| member.peer_ur_ls.contains(&peer_url))
+            .map(|member| member.id);
+        operator
+            .move_leader(id.ok_or_else(|| Error::new("it is no member"))?)
+            .await
     }
 
-    /// Removes a member, wipes it, adds it as a new one and makes it a voter: what an operator does when a disk is lost.
+    /// Removes a member, wipes it, adds it as a new one and makes it a voter: what an operator does
+    /// when a disk is lost.
     async fn replace(&mut self, target: Target) -> Result<()> {
         let index = match self.replacing {
             Some(index) => index,
@@ -312,16 +368,22 @@ impl Executor {
             tokio::time::sleep(PAUSE).await;
         }
         self.replacing = None;
-        self.say(&format!("{} is a voter again", self.cluster.members[index].name));
+        self.say(&format!(
+            "{} is a voter again",
+            self.cluster.members[index].name
+        ));
         Ok(())
     }
 
-    /// Checks how far the replacement is and does what comes next. Ok when there is nothing left to do.
+    /// Checks how far the replacement is and does what comes next. Ok when there is nothing left to
+    /// do.
     async fn replace_step(&mut self, index: usize) -> Result<()> {
         let peer_url = self.cluster.members[index].peer_url();
         let operator = self.any_other(index).await?;
         let members = operator.members().await?;
-        let named = members.iter().find(|member| member.peer_ur_ls.contains(&peer_url));
+        let named = members
+            .iter()
+            .find(|member| member.peer_ur_ls.contains(&peer_url));
         let runs = self.cluster.members[index].process() != Process::Dead;
         let next = |text: &str| Err(Error::new(text));
         match named {
@@ -335,8 +397,18 @@ impl Executor {
                 next("added")
             }
             Some(_) if !runs => {
-                let all: Vec<String> = self.cluster.members.iter().map(crate::cluster::Member::as_founder).collect();
-                let flags = ["--initial-cluster", &all.join(","), "--initial-cluster-state", "existing"];
+                let all: Vec<String> = self
+                    .cluster
+                    .members
+                    .iter()
+                    .map(crate::cluster::Member::as_founder)
+                    .collect();
+                let flags = [
+                    "--initial-cluster",
+                    &all.join(","),
+                    "--initial-cluster-state",
+                    "existing",
+                ];
                 self.cluster.members[index].flags = flags.map(str::to_owned).to_vec();
                 self.cluster.launch(index)?;
                 next("started")
@@ -362,7 +434,8 @@ impl Executor {
         Err(Error::new("no other member answers"))
     }
 
-    /// Takes back every fault and waits until every member responds to reads and there is no alarm. How long that took.
+    /// Takes back every fault and waits until every member responds to reads and there is no alarm.
+    /// How long that took.
     pub async fn heal(&mut self) -> Result<Duration> {
         self.say("heal");
         let begun = Instant::now();
@@ -407,14 +480,19 @@ impl Executor {
         }
     }
 
-    /// A member of a debug build does not come back if its leader lacks an entry that it has committed: openraft asserts that.
+    /// A member of a debug build does not come back if its leader lacks an entry that it has
+    /// committed: openraft asserts that.
     fn failed_raft_assertion(&self) -> Option<Violation> {
         self.cluster.members.iter().find_map(|member| {
             let log = std::fs::read(member.log_file()).ok()?;
             let log = String::from_utf8_lossy(&log);
-            let mut lines =
-                log.lines().skip_while(|line| !(line.contains("panicked at") && line.contains("/openraft-")));
-            Some(Violation::new(Kind::RaftAssertion, format!("{}: {}", member.name, lines.nth(1)?)))
+            let mut lines = log
+                .lines()
+                .skip_while(|line| !(line.contains("panicked at") && line.contains("/openraft-")));
+            Some(Violation::new(
+                Kind::RaftAssertion,
+                format!("{}: {}", member.name, lines.nth(1)?),
+            ))
         })
     }
 
@@ -450,7 +528,9 @@ impl Executor {
 fn cuts(index: usize, members: usize, cut: Cut) -> Vec<(usize, usize)> {
     let others = (0..members).filter(|other| *other != index);
     match cut {
-        Cut::Around => others.flat_map(|other| [(index, other), (other, index)]).collect(),
+        Cut::Around => others
+            .flat_map(|other| [(index, other), (other, index)])
+            .collect(),
         Cut::From => others.map(|other| (index, other)).collect(),
         Cut::To => others.map(|other| (other, index)).collect(),
         Cut::OneLink => {

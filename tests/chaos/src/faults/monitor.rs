@@ -39,7 +39,11 @@ pub struct Monitor {
 
 impl Monitor {
     pub fn new(urls: Arc<Vec<String>>) -> Self {
-        Self { urls, seen: Arc::default(), newest: watch::Sender::default() }
+        Self {
+            urls,
+            seen: Arc::default(),
+            newest: watch::Sender::default(),
+        }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -61,8 +65,15 @@ impl Monitor {
             };
             let own = status.header.map_or(0, |header| header.member_id);
             if status.leader == own && own != 0 {
-                self.seen().leaders.entry(status.raft_term).or_default().insert(own);
-                let told = Leadership { place: Some(index), term: status.raft_term };
+                self.seen()
+                    .leaders
+                    .entry(status.raft_term)
+                    .or_default()
+                    .insert(own);
+                let told = Leadership {
+                    place: Some(index),
+                    term: status.raft_term,
+                };
                 self.newest.send_if_modified(|newest| {
                     let newer = told.term > newest.term;
                     if newer {
@@ -96,10 +107,17 @@ impl Monitor {
     pub fn violations(&self) -> Vec<Violation> {
         let seen = self.seen();
         let twice = seen.leaders.iter().filter(|(_, leaders)| leaders.len() > 1);
-        let twice = twice.map(|(term, leaders)| (Kind::TwoLeaders, format!("term {term}: {leaders:x?}")));
+        let twice =
+            twice.map(|(term, leaders)| (Kind::TwoLeaders, format!("term {term}: {leaders:x?}")));
         let went_back = seen.went_back.iter().map(|(member, led, term)| {
-            (Kind::TermWentBack, format!("member {member:x} was in term {term} after it had led term {led}"))
+            (
+                Kind::TermWentBack,
+                format!("member {member:x} was in term {term} after it had led term {led}"),
+            )
         });
-        twice.chain(went_back).map(|(kind, text)| Violation::new(kind, text)).collect()
+        twice
+            .chain(went_back)
+            .map(|(kind, text)| Violation::new(kind, text))
+            .collect()
     }
 }

@@ -79,7 +79,11 @@ fn milliseconds(dice: &mut StdRng, from: u64, to: u64) -> Duration {
 }
 
 fn target(dice: &mut StdRng) -> Target {
-    if dice.random_bool(0.6) { Target::Leader } else { Target::Follower(dice.random_range(1..5)) }
+    if dice.random_bool(0.6) {
+        Target::Leader
+    } else {
+        Target::Follower(dice.random_range(1..5))
+    }
 }
 
 fn fault(dice: &mut StdRng, kind: FaultKind) -> Fault {
@@ -92,7 +96,11 @@ fn fault(dice: &mut StdRng, kind: FaultKind) -> Fault {
             Fault::Partition(target(dice), *cuts.choose(dice).unwrap_or(&Cut::Around))
         }
         FaultKind::Disk => {
-            let fullness = if dice.random_bool(0.5) { Fullness::Brim } else { Fullness::BelowReserve };
+            let fullness = if dice.random_bool(0.5) {
+                Fullness::Brim
+            } else {
+                Fullness::BelowReserve
+            };
             Fault::Disk(target(dice), fullness)
         }
         FaultKind::Replace => Fault::Replace(target(dice)),
@@ -100,7 +108,8 @@ fn fault(dice: &mut StdRng, kind: FaultKind) -> Fault {
     }
 }
 
-/// The steps of a round of this length, in order. Every kind is in it if there is time for all. Some faults overlap.
+/// The steps of a round of this length, in order. Every kind is in it if there is time for all.
+/// Some faults overlap.
 pub fn schedule(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut steps: Vec<Step> = Vec::new();
@@ -116,11 +125,21 @@ pub fn schedule(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
         let lasts = milliseconds(&mut dice, 300, 4_000);
         begun.push((now, now + lasts, fault(&mut dice, kind)));
         let overlaps = dice.random_bool(0.25);
-        now += if overlaps { lasts / 2 } else { lasts + milliseconds(&mut dice, 300, 2_000) };
+        now += if overlaps {
+            lasts / 2
+        } else {
+            lasts + milliseconds(&mut dice, 300, 2_000)
+        };
     }
     for (number, (begins, ends, fault)) in begun.into_iter().enumerate() {
-        steps.push(Step { at: begins, action: Action::Begin(fault) });
-        steps.push(Step { at: ends.min(length), action: Action::End(number) });
+        steps.push(Step {
+            at: begins,
+            action: Action::Begin(fault),
+        });
+        steps.push(Step {
+            at: ends.min(length),
+            action: Action::End(number),
+        });
     }
     // Stable: a fault begins before it ends, also at one moment.
     steps.sort_by_key(|step| step.at);
@@ -176,8 +195,14 @@ mod tests {
             }
             ended.sort_unstable();
             assert_eq!(ended, (0..begun.len()).collect::<Vec<_>>());
-            assert!(begun.iter().any(|fault| matches!(fault, Fault::Replace(_))), "seed {seed}");
-            assert!(begun.iter().any(|fault| matches!(fault, Fault::KillAll)), "seed {seed}");
+            assert!(
+                begun.iter().any(|fault| matches!(fault, Fault::Replace(_))),
+                "seed {seed}"
+            );
+            assert!(
+                begun.iter().any(|fault| matches!(fault, Fault::KillAll)),
+                "seed {seed}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! What clients asked of the store and what they were told: the evidence that [`crate::checker`] weighs.
+//! What clients asked of the store and what they were told: the evidence that [`crate::checker`]
+//! weighs.
 //!
-//! A [`Moment`] is a position in the one order in which this process saw requests leave and responses come. An operation that
-//! returned before another was invoked has the smaller moment; that is all that real-time order means here.
+//! A [`Moment`] is a position in the one order in which this process saw requests leave and
+//! responses come. An operation that returned before another was invoked has the smaller moment;
+//! that is all that real-time order means here.
 
 mod recorder;
 mod request;
@@ -104,13 +106,19 @@ impl Operation {
         self.outcome == Outcome::Open
     }
 
-    /// The revision that this operation made, if it was acknowledged and changed anything. A delete of what is not
-    /// there makes none.
+    /// The revision that this operation made, if it was acknowledged and changed anything. A delete
+    /// of what is not there makes none.
     pub fn made_revision(&self) -> Option<Revision> {
-        let Request::Write { changes, .. } = &self.request else { return None };
+        let Request::Write { changes, .. } = &self.request else {
+            return None;
+        };
         let answer = self.answer()?;
-        let Reply::Written(taken) = &answer.reply else { return None };
-        let puts = changes.iter().any(|change| matches!(change, Change::Put { .. }));
+        let Reply::Written(taken) = &answer.reply else {
+            return None;
+        };
+        let puts = changes
+            .iter()
+            .any(|change| matches!(change, Change::Put { .. }));
         (puts || taken.iter().any(|(_, record)| record.is_some())).then_some(answer.revision)
     }
 }
@@ -127,10 +135,17 @@ impl std::fmt::Display for Operation {
         match &self.outcome {
             Outcome::Answered { at, answer } => {
                 let (invoked, revision) = (self.invoked, answer.revision);
-                write!(formatter, " answered at revision {revision}, moments {invoked} to {at}")
+                write!(
+                    formatter,
+                    " answered at revision {revision}, moments {invoked} to {at}"
+                )
             }
             Outcome::Refused { reason, .. } => write!(formatter, " refused: {reason}"),
-            Outcome::Open => write!(formatter, " never answered, invoked at moment {}", self.invoked),
+            Outcome::Open => write!(
+                formatter,
+                " never answered, invoked at moment {}",
+                self.invoked
+            ),
         }
     }
 }

@@ -15,7 +15,10 @@ pub struct Clock {
 
 impl Default for Clock {
     fn default() -> Self {
-        Self { started: Instant::now(), next: AtomicU64::new(1) }
+        Self {
+            started: Instant::now(),
+            next: AtomicU64::new(1),
+        }
     }
 }
 
@@ -39,14 +42,18 @@ pub struct Recorder {
 
 impl Recorder {
     pub fn new(clock: Arc<Clock>) -> Self {
-        Self { clock, operations: Arc::default() }
+        Self {
+            clock,
+            operations: Arc::default(),
+        }
     }
 
     pub fn clock(&self) -> &Arc<Clock> {
         &self.clock
     }
 
-    /// Notes that the request leaves now. Until [`Recorder::end`] the operation is open. Returns its index.
+    /// Notes that the request leaves now. Until [`Recorder::end`] the operation is open. Returns
+    /// its index.
     pub fn begin(&self, client: u32, connection: u64, request: Request) -> usize {
         let mut operations = self.operations();
         let invoked = self.clock.moment();
@@ -78,6 +85,8 @@ impl Recorder {
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {
         // A client that panicked left the list whole: each change of it is one call.
-        self.operations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.operations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,7 +17,9 @@ impl Span {
     pub fn prefix(prefix: &str) -> Self {
         let mut end = prefix.to_owned();
         // The prefixes here are ASCII letters and slashes: the next one is a letter, too.
-        let last = end.pop().map_or('\u{1}', |last| char::from_u32(last as u32 + 1).unwrap_or('~'));
+        let last = end.pop().map_or('\u{1}', |last| {
+            char::from_u32(last as u32 + 1).unwrap_or('~')
+        });
         end.push(last);
         Self::Range(prefix.to_owned(), end)
     }
@@ -74,14 +76,25 @@ pub enum Request {
         serializable: bool,
     },
     /// All changes at one revision if all guards hold, else none. A key is in one change at most.
-    Write { guards: Vec<Guard>, changes: Vec<Change> },
+    Write {
+        guards: Vec<Guard>,
+        changes: Vec<Change>,
+    },
 }
 
 impl fmt::Display for Request {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Read { spans, revision, serializable } => {
-                write!(formatter, "{}read", if *serializable { "serializable " } else { "" })?;
+            Self::Read {
+                spans,
+                revision,
+                serializable,
+            } => {
+                write!(
+                    formatter,
+                    "{}read",
+                    if *serializable { "serializable " } else { "" }
+                )?;
                 for span in spans {
                     match span {
                         Span::One(key) => write!(formatter, " {key}")?,
@@ -99,7 +112,12 @@ impl fmt::Display for Request {
                     }
                 }
                 for guard in guards {
-                    write!(formatter, " if {} is at {}", guard.key, guard.mod_revision())?;
+                    write!(
+                        formatter,
+                        " if {} is at {}",
+                        guard.key,
+                        guard.mod_revision()
+                    )?;
                 }
                 Ok(())
             }

@@ -16,7 +16,11 @@ pub enum Message {
     /// The watch stands, as of this revision.
     Created { revision: Revision },
     /// `more`: the next message goes on with the same revision's events (a fragment).
-    Events { revision: Revision, events: Vec<Sighting>, more: bool },
+    Events {
+        revision: Revision,
+        events: Vec<Sighting>,
+        more: bool,
+    },
     /// Everything up to this revision was shown.
     Progress { revision: Revision },
     /// The store ended the watch; `compacted` is not 0 if it was because the history is gone.
@@ -32,7 +36,8 @@ pub struct Seen {
 /// One watch on one connection, from its creation to its end, of whatever cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// The list that came before: its revision and what it held. Without one, the session goes on where the last ended.
+    /// The list that came before: its revision and what it held. Without one, the session goes on
+    /// where the last ended.
     pub list: Option<(Revision, Vec<Record>)>,
     /// The revision that was asked for; 0 is from now on.
     pub start: Revision,
@@ -65,9 +70,14 @@ impl Session {
         (self.start > 0).then_some(self.start - 1)
     }
 
-    /// Everything up to this revision was shown: what a next session resumes after. `None` if nothing is sure.
+    /// Everything up to this revision was shown: what a next session resumes after. `None` if
+    /// nothing is sure.
     pub fn reached(&self) -> Option<Revision> {
-        self.seen.iter().fold(self.reached_at_first(), |reached, seen| seen.message.reaches(reached))
+        self.seen
+            .iter()
+            .fold(self.reached_at_first(), |reached, seen| {
+                seen.message.reaches(reached)
+            })
     }
 }
 
@@ -77,7 +87,11 @@ impl Message {
         let now = match self {
             Self::Created { revision } if before.is_none() => *revision,
             // A fragment is a part of a revision: resuming after it would lose the rest.
-            Self::Events { events, more: false, .. } => match events.last() {
+            Self::Events {
+                events,
+                more: false,
+                ..
+            } => match events.last() {
                 Some(last) => last.event.revision,
                 None => return before,
             },

@@ -25,14 +25,18 @@ impl ApiServer {
     pub fn start(program: &Path, stores: &[String], directory: &Path) -> Result<Self> {
         let file = |name: &str, content: &str| {
             let path = directory.join(name);
-            std::fs::write(&path, content).map_err(|error| Error::tried("write", path.display(), error))?;
+            std::fs::write(&path, content)
+                .map_err(|error| Error::tried("write", path.display(), error))?;
             Ok::<_, Error>(path.display().to_string())
         };
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
             .map_err(|error| Error::tried("make", "a key", error))?;
         let public = file("service-account.pub", &key.public_key_pem())?;
         let private = file("service-account.key", &key.serialize_pem())?;
-        let tokens = file("tokens.csv", &format!("{TOKEN},admin,admin,system:masters\n"))?;
+        let tokens = file(
+            "tokens.csv",
+            &format!("{TOKEN},admin,admin,system:masters\n"),
+        )?;
         let log_file = directory.join("kube-apiserver.log");
         let failed = |error| Error::tried("open", log_file.display(), error);
         let log = File::create(&log_file).map_err(failed)?;
@@ -40,19 +44,30 @@ impl ApiServer {
         let mut command = Command::new(program);
         command
             .arg(format!("--etcd-servers={}", stores.join(",")))
-            .arg(format!("--cert-dir={}", directory.join("certificates").display()))
+            .arg(format!(
+                "--cert-dir={}",
+                directory.join("certificates").display()
+            ))
             .arg(format!("--service-account-key-file={public}"))
             .arg(format!("--service-account-signing-key-file={private}"))
-            .args([format!("--token-auth-file={tokens}"), format!("--secure-port={PORT}")])
+            .args([
+                format!("--token-auth-file={tokens}"),
+                format!("--secure-port={PORT}"),
+            ])
             // Without a default route it finds no address itself.
             .args(["--bind-address=127.0.0.1", "--advertise-address=10.77.0.1"])
-            .args(["--service-account-issuer=https://kubernetes.default.svc", "--authorization-mode=RBAC"])
+            .args([
+                "--service-account-issuer=https://kubernetes.default.svc",
+                "--authorization-mode=RBAC",
+            ])
             .arg("--service-cluster-ip-range=10.96.0.0/16")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors);
         bind(&mut command, None);
-        let child = command.spawn().map_err(|error| Error::tried("start", program.display(), error))?;
+        let child = command
+            .spawn()
+            .map_err(|error| Error::tried("start", program.display(), error))?;
         Ok(Self { child })
     }
 
@@ -66,10 +81,14 @@ impl ApiServer {
                 Ok(told) | Err(told) => told,
             };
             if let Some(status) = self.ended() {
-                return Err(Error::new(format!("the API server ended with {status}: see kube-apiserver.log")));
+                return Err(Error::new(format!(
+                    "the API server ended with {status}: see kube-apiserver.log"
+                )));
             }
             if Instant::now() > deadline {
-                return Err(Error::new(format!("the API server does not become ready: {told}")));
+                return Err(Error::new(format!(
+                    "the API server does not become ready: {told}"
+                )));
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -20,17 +20,27 @@ pub struct Kubectl {
 
 impl Kubectl {
     pub fn new(program: &Path, directory: &Path) -> Self {
-        Self { program: program.to_owned(), cache: directory.join("kubectl"), namespace: "default".to_owned() }
+        Self {
+            program: program.to_owned(),
+            cache: directory.join("kubectl"),
+            namespace: "default".to_owned(),
+        }
     }
 
     pub fn within(&self, namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned(), ..self.clone() }
+        Self {
+            namespace: namespace.to_owned(),
+            ..self.clone()
+        }
     }
 
     fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command
-            .args([format!("--server=https://127.0.0.1:{PORT}"), format!("--token={TOKEN}")])
+            .args([
+                format!("--server=https://127.0.0.1:{PORT}"),
+                format!("--token={TOKEN}"),
+            ])
             .arg("--insecure-skip-tls-verify")
             .arg(format!("--cache-dir={}", self.cache.display()))
             .arg(format!("--namespace={}", self.namespace))
@@ -45,20 +55,35 @@ impl Kubectl {
 
     /// A kubectl that runs on.
     pub fn start(&self, words: &[&str]) -> Result<Child> {
-        self.command(words).spawn().map_err(|error| Error::tried("run", self.program.display(), error))
+        self.command(words)
+            .spawn()
+            .map_err(|error| Error::tried("run", self.program.display(), error))
     }
 
     /// What it prints, or what it says is wrong.
-    pub fn attempt(&self, words: &[&str], input: &str) -> Result<std::result::Result<String, String>> {
+    pub fn attempt(
+        &self,
+        words: &[&str],
+        input: &str,
+    ) -> Result<std::result::Result<String, String>> {
         let mut child = self.start(words)?;
         if let Some(mut stdin) = child.stdin.take() {
             // A binary that does not read to the end says why itself.
             let _ = stdin.write_all(input.as_bytes());
         }
-        let Output { status, stdout, stderr } =
-            child.wait_with_output().map_err(|error| Error::tried("wait for", "kubectl", error))?;
+        let Output {
+            status,
+            stdout,
+            stderr,
+        } = child
+            .wait_with_output()
+            .map_err(|error| Error::tried("wait for", "kubectl", error))?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().to_owned();
-        Ok(if status.success() { Ok(text(stdout)) } else { Err(text(stderr)) })
+        Ok(if status.success() {
+            Ok(text(stdout))
+        } else {
+            Err(text(stderr))
+        })
     }
 
     /// Must succeed.
@@ -68,12 +93,16 @@ impl Kubectl {
 
     /// Must succeed, with this for its standard input.
     pub fn fed(&self, words: &[&str], input: &str) -> Result<String> {
-        self.attempt(words, input)?.map_err(|told| Error::new(format!("kubectl {}: {told}", words.join(" "))))
+        self.attempt(words, input)?
+            .map_err(|told| Error::new(format!("kubectl {}: {told}", words.join(" "))))
     }
 
     /// The names of the configmaps that are there.
     pub fn names(&self) -> Result<BTreeSet<String>> {
         let names = self.run(&["get", "configmaps", "--output=name"])?;
-        Ok(names.lines().map(|name| name.trim_start_matches("configmap/").to_owned()).collect())
+        Ok(names
+            .lines()
+            .map(|name| name.trim_start_matches("configmap/").to_owned())
+            .collect())
     }
 }

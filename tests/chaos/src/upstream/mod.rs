@@ -1,7 +1,9 @@
-//! Upstream's kube-apiserver on the members, and kubectl through it, while they are killed, cut off and stopped.
+//! Upstream's kube-apiserver on the members, and kubectl through it, while they are killed, cut off
+//! and stopped.
 //!
-//! What a store promises to an API server is more than etcd's responses one by one: it starts on it, keeps its caches by
-//! list and watch over every change of leader, and what it acknowledges to kubectl must be there in the end.
+//! What a store promises to an API server is more than etcd's responses one by one: it starts on
+//! it, keeps its caches by list and watch over every change of leader, and what it acknowledges to
+//! kubectl must be there in the end.
 
 mod api_server;
 mod checker;
@@ -33,15 +35,25 @@ const NAMESPACE: &str = "chaos";
 
 /// Work that blocks, aside from the members' timers.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    spawn_blocking(work).await.map_err(|error| Error::tried("work", "aside", error))?
+    spawn_blocking(work)
+        .await
+        .map_err(|error| Error::tried("work", "aside", error))?
 }
 
-/// Starts members and API server, takes a tour, then writes and watches through one round of faults.
-pub async fn run(program: &Path, options: &Options, plan: Plan, directory: &Path) -> Result<Summary> {
+/// Starts members and API server, takes a tour, then writes and watches through one round of
+/// faults.
+pub async fn run(
+    program: &Path,
+    options: &Options,
+    plan: Plan,
+    directory: &Path,
+) -> Result<Summary> {
     let cluster = Cluster::start(plan.shape(options)?, directory)?;
     let urls = Arc::new(cluster.client_urls());
     let monitor = Monitor::new(urls.clone());
-    let followers: Vec<_> = (0..urls.len()).map(|index| tokio::spawn(monitor.clone().follow(index))).collect();
+    let followers: Vec<_> = (0..urls.len())
+        .map(|index| tokio::spawn(monitor.clone().follow(index)))
+        .collect();
     let pulse = Arc::new(Pulse::default());
     let mut executor = Executor::new(cluster, monitor.clone(), pulse.clone(), options.verbose);
     let mut summary = Summary::new(plan.seed);
@@ -53,11 +65,18 @@ pub async fn run(program: &Path, options: &Options, plan: Plan, directory: &Path
     println!("the API server is ready");
     let visitor = kubectl.clone();
     aside(move || tour::take(&visitor)).await?;
-    println!("the tour went well: chunked lists, a deployment patched, a kind of its own, deletions");
+    println!(
+        "the tour went well: chunked lists, a deployment patched, a kind of its own, deletions"
+    );
 
     kubectl.run(&["create", "namespace", NAMESPACE])?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = Writer::new(kubectl.within(NAMESPACE), stop.clone(), monitor.clone(), pulse.clone());
+    let writer = Writer::new(
+        kubectl.within(NAMESPACE),
+        stop.clone(),
+        monitor.clone(),
+        pulse.clone(),
+    );
     let writer = tokio::spawn(aside(move || writer.run()));
     let (watching, stopped) = (kubectl.within(NAMESPACE), stop.clone());
     let watcher = tokio::spawn(aside(move || watch::follow(&watching, &stopped)));
@@ -87,7 +106,9 @@ pub async fn run(program: &Path, options: &Options, plan: Plan, directory: &Path
     summary.leader_changes = monitor.changes();
     summary.failovers = pulse.failovers();
     summary.longest_silence = pulse.longest();
-    summary.violations.extend(checker::check(&written, &kept, &followed));
+    summary
+        .violations
+        .extend(checker::check(&written, &kept, &followed));
     summary.violations.extend(executor.violations);
     summary.violations.extend(monitor.violations());
     Ok(summary)

@@ -39,8 +39,12 @@ pub fn follow(kubectl: &Kubectl, stop: &AtomicBool) -> Result<Followed> {
     let mut version = 1;
     let mut deadline = None;
     loop {
-        if stop.load(Ordering::Acquire) && *deadline.get_or_insert(Instant::now() + TIMEOUT) < Instant::now() {
-            followed.failure = Some(format!("the watch did not get to its end; it was at version {version}"));
+        if stop.load(Ordering::Acquire)
+            && *deadline.get_or_insert(Instant::now() + TIMEOUT) < Instant::now()
+        {
+            followed.failure = Some(format!(
+                "the watch did not get to its end; it was at version {version}"
+            ));
             return Ok(followed);
         }
         let path = format!(
@@ -73,13 +77,19 @@ fn session(lines: impl BufRead, version: &mut u64, followed: &mut Followed) -> R
             followed.failure = Some(object.to_string());
             return Ok(true);
         }
-        let told = object["metadata"]["resourceVersion"].as_str().and_then(|told| told.parse().ok());
+        let told = object["metadata"]["resourceVersion"]
+            .as_str()
+            .and_then(|told| told.parse().ok());
         *version = told.ok_or_else(|| Error::new(format!("an event without a version: {line}")))?;
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         if name == LAST {
             return Ok(true);
         }
-        followed.events.push(Sight { kind: kind.to_owned(), name: name.to_owned(), version: *version });
+        followed.events.push(Sight {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            version: *version,
+        });
     }
     Ok(false)
 }

@@ -35,8 +35,19 @@ pub struct Written {
 }
 
 impl Writer {
-    pub fn new(kubectl: Kubectl, stop: Arc<AtomicBool>, monitor: Monitor, pulse: Arc<Pulse>) -> Self {
-        Self { kubectl, stop, monitor, pulse, written: Written::default() }
+    pub fn new(
+        kubectl: Kubectl,
+        stop: Arc<AtomicBool>,
+        monitor: Monitor,
+        pulse: Arc<Pulse>,
+    ) -> Self {
+        Self {
+            kubectl,
+            stop,
+            monitor,
+            pulse,
+            written: Written::default(),
+        }
     }
 
     pub fn run(mut self) -> Result<Written> {

@@ -3,7 +3,8 @@
 //!     end-to-end [WORD ...]     runs the scenarios whose names contain a word; all without one
 //!     end-to-end --long WORD    the same among those that take minutes, or Docker
 //!
-//! `deploy/test` runs it in a sandbox, where no other cluster can take a slot or a name that a scenario checks.
+//! `deploy/test` runs it in a sandbox, where no other cluster can take a slot or a name that a
+//! scenario checks.
 
 use std::process::ExitCode;
 
@@ -19,6 +20,10 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let scenarios = if words.first().is_some_and(|word| word == "--long") { long() } else { all() };
+    let scenarios = if words.first().is_some_and(|word| word == "--long") {
+        long()
+    } else {
+        all()
+    };
     run_all(&mut world, scenarios, &words, World::report)
 }

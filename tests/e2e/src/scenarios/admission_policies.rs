@@ -5,10 +5,13 @@ use serde_json::{Value, json};
 
 use super::World;
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::beside("policies-validate", validate), Scenario::beside("policies-mutate", mutate)];
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::beside("policies-validate", validate),
+    Scenario::beside("policies-mutate", mutate),
+];
 
-/// Makes a policy with a binding, both only about the kubectl's own namespace, whose name is also theirs.
+/// Makes a policy with a binding, both only about the kubectl's own namespace, whose name is also
+/// theirs.
 fn bind(kubectl: &Kubectl, sort: &str, namespace: &str, spec: Value, binding: Value) -> Result<()> {
     let mut spec = spec;
     spec["matchConstraints"] = json!({
@@ -29,12 +32,18 @@ fn bind(kubectl: &Kubectl, sort: &str, namespace: &str, spec: Value, binding: Va
             "metadata": {"name": namespace}, "spec": binding,
         },
     ]});
-    kubectl.feed("create --filename=-", &objects.to_string()).map(drop)
+    kubectl
+        .feed("create --filename=-", &objects.to_string())
+        .map(drop)
 }
 
 fn unbind(kubectl: &Kubectl, sort: &str, namespace: &str) -> Result<()> {
     let resource = format!("{sort}admissionpolicy");
-    kubectl.run(&format!("delete {resource}/{namespace} {resource}binding/{namespace}")).map(drop)
+    kubectl
+        .run(&format!(
+            "delete {resource}/{namespace} {resource}binding/{namespace}"
+        ))
+        .map(drop)
 }
 
 fn validate(world: &World) -> Result<()> {
@@ -51,27 +60,56 @@ fn validate(world: &World) -> Result<()> {
         }],
     });
     let reference = json!({"name": "limits", "parameterNotFoundAction": "Deny"});
-    bind(&kubectl, "Validating", NAME, spec, json!({"paramRef": reference, "validationActions": ["Deny"]}))?;
+    bind(
+        &kubectl,
+        "Validating",
+        NAME,
+        spec,
+        json!({"paramRef": reference, "validationActions": ["Deny"]}),
+    )?;
     let create = |name: &str, entries: usize| {
-        let entries: Vec<String> = (0..entries).map(|entry| format!("--from-literal=e{entry}=x")).collect();
+        let entries: Vec<String> = (0..entries)
+            .map(|entry| format!("--from-literal=e{entry}=x"))
+            .collect();
         format!("create configmap {name} {}", entries.join(" "))
     };
     let said = "ValidatingAdmissionPolicy 'policies-validate' with binding 'policies-validate' denied request: \
                 large has 4 entries";
     eventually("the policy refuses", || {
         let output = kubectl.attempt(&format!("{} --dry-run=server", create("large", 4)), None)?;
-        if output.stderr.contains(said) { Ok(()) } else { Err(format!("{output:?}").into()) }
+        if output.stderr.contains(said) {
+            Ok(())
+        } else {
+            Err(format!("{output:?}").into())
+        }
     })?;
     kubectl.run(&create("small", 3))?;
-    let types = format!("get validatingadmissionpolicy {NAME} --output=jsonpath={{.status.typeChecking}}");
-    assert_eq!(kubectl.run(&types)?.trim(), "{}", "the expressions fit their types");
+    let types =
+        format!("get validatingadmissionpolicy {NAME} --output=jsonpath={{.status.typeChecking}}");
+    assert_eq!(
+        kubectl.run(&types)?.trim(),
+        "{}",
+        "the expressions fit their types"
+    );
 
     let warn = r#"{"spec":{"validationActions":["Warn"]}}"#;
-    kubectl.run_words(&["patch", "validatingadmissionpolicybinding", NAME, "--type=merge", "--patch", warn])?;
+    kubectl.run_words(&[
+        "patch",
+        "validatingadmissionpolicybinding",
+        NAME,
+        "--type=merge",
+        "--patch",
+        warn,
+    ])?;
     eventually("the policy warns", || {
         let output = kubectl.attempt(&format!("{} --dry-run=server", create("large", 4)), None)?;
-        let is_warning = output.succeeded() && output.stderr.contains("Warning: Validation failed for");
-        if is_warning { Ok(()) } else { Err(format!("{output:?}").into()) }
+        let is_warning =
+            output.succeeded() && output.stderr.contains("Warning: Validation failed for");
+        if is_warning {
+            Ok(())
+        } else {
+            Err(format!("{output:?}").into())
+        }
     })?;
     unbind(&kubectl, "validating", NAME)
 }
@@ -96,7 +134,11 @@ fn mutate(world: &World) -> Result<()> {
         kubectl.run("create configmap changed --from-literal=a=b")?;
         let changed = kubectl.get("configmap changed")?;
         let is_labelled = changed["metadata"]["labels"]["by"].is_string();
-        if is_labelled && changed["data"]["name"] == "changed" { Ok(()) } else { Err(changed.to_string().into()) }
+        if is_labelled && changed["data"]["name"] == "changed" {
+            Ok(())
+        } else {
+            Err(changed.to_string().into())
+        }
     })?;
     unbind(&kubectl, "mutating", NAME)
 }

@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 use super::World;
 use super::asking::nodes;
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::beside("application-guestbook", guestbook), Scenario::beside("application-shop", shop)];
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::beside("application-guestbook", guestbook),
+    Scenario::beside("application-shop", shop),
+];
 
 /// Writes to the leader and reads from the followers, by their names.
 const GUESTBOOK: &str = "#!/bin/sh
@@ -42,7 +44,13 @@ http {
 ";
 
 /// A Deployment and the Service of its name.
-fn deployed(kubectl: &Kubectl, name: &str, replicas: u8, pod: &Value, service: &Value) -> Result<()> {
+fn deployed(
+    kubectl: &Kubectl,
+    name: &str,
+    replicas: u8,
+    pod: &Value,
+    service: &Value,
+) -> Result<()> {
     let labels = json!({ "app": name });
     let mut service = service.clone();
     service["selector"] = labels.clone();
@@ -52,19 +60,31 @@ fn deployed(kubectl: &Kubectl, name: &str, replicas: u8, pod: &Value, service: &
             "replicas": replicas, "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod },
         } },
     ] });
-    kubectl.feed("apply --filename=-", &objects.to_string()).map(drop)
+    kubectl
+        .feed("apply --filename=-", &objects.to_string())
+        .map(drop)
 }
 
 fn guestbook(world: &World) -> Result<()> {
     let kubectl = world.namespace("guestbook")?;
     let image = world.image("redis:1")?;
     let store = |more: &[&str]| {
-        let command = [&["redis-server", "--protected-mode", "no", "--save", ""], more].concat();
+        let command = [
+            &["redis-server", "--protected-mode", "no", "--save", ""],
+            more,
+        ]
+        .concat();
         json!({ "containers": [{ "name": "redis", "image": image, "command": command, "ports": [{ "containerPort": 6379 }] }] })
     };
     let ports = json!({ "ports": [{ "port": 6379 }] });
     deployed(&kubectl, "leader", 1, &store(&[]), &ports)?;
-    deployed(&kubectl, "followers", 2, &store(&["--replicaof", "leader", "6379"]), &ports)?;
+    deployed(
+        &kubectl,
+        "followers",
+        2,
+        &store(&["--replicaof", "leader", "6379"]),
+        &ports,
+    )?;
     let script = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "script" }, "data": { "guestbook": GUESTBOOK } });
     kubectl.feed("apply --filename=-", &script.to_string())?;
     let front = json!({
@@ -75,7 +95,13 @@ fn guestbook(world: &World) -> Result<()> {
         }],
         "volumes": [{ "name": "script", "configMap": { "name": "script", "defaultMode": 0o755 } }],
     });
-    deployed(&kubectl, "front", 3, &front, &json!({ "type": "NodePort", "ports": [{ "port": 80 }] }))?;
+    deployed(
+        &kubectl,
+        "front",
+        3,
+        &front,
+        &json!({ "type": "NodePort", "ports": [{ "port": 80 }] }),
+    )?;
     for name in ["leader", "followers", "front"] {
         kubectl.run(&format!("rollout status deployment/{name} --timeout=180s"))?;
     }
@@ -84,17 +110,29 @@ fn guestbook(world: &World) -> Result<()> {
     let page = |node: &str, query: &str| -> Result<String> {
         let address = format!("http://{node}:{port}/cgi-bin/guestbook?{query}");
         let response = run("busybox", &["wget", "-q", "-O", "-", &address], None)?;
-        if response.succeeded() { Ok(response.stdout) } else { Err(response.stderr.into()) }
+        if response.succeeded() {
+            Ok(response.stdout)
+        } else {
+            Err(response.stderr.into())
+        }
     };
     let nodes = nodes(&kubectl)?;
     eventually("a guest signs", || {
         let counted = page(&nodes[0], "sign=ada")?;
-        if counted.trim().parse::<u32>().is_ok() { Ok(()) } else { Err(counted.into()) }
+        if counted.trim().parse::<u32>().is_ok() {
+            Ok(())
+        } else {
+            Err(counted.into())
+        }
     })?;
     for node in &nodes {
         eventually("everybody reads it", || {
             let guests = page(node, "")?;
-            if guests.contains("ada") { Ok(()) } else { Err(guests.into()) }
+            if guests.contains("ada") {
+                Ok(())
+            } else {
+                Err(guests.into())
+            }
         })?;
     }
     kubectl.run("delete deployment,service --all").map(drop)
@@ -110,7 +148,13 @@ fn shop(world: &World) -> Result<()> {
             "imagePullSecrets": [{ "name": "pull" }],
             "containers": [{ "name": "server", "image": peer, "args": ["peer", "serve", port],
                 "readinessProbe": { "tcpSocket": { "port": number }, "periodSeconds": 1, "timeoutSeconds": 10 } }] });
-        deployed(&kubectl, name, 1, &pod, &json!({ "ports": [{ "name": "grpc", "port": number }] }))?;
+        deployed(
+            &kubectl,
+            name,
+            1,
+            &pod,
+            &json!({ "ports": [{ "name": "grpc", "port": number }] }),
+        )?;
     }
     let configuration = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "front" }, "data": { "nginx.conf": SHOP } });
     kubectl.feed("apply --filename=-", &configuration.to_string())?;
@@ -138,15 +182,37 @@ fn shop(world: &World) -> Result<()> {
     kubectl.feed("create --filename=-", &customer.to_string())?;
     kubectl.run("wait --for=jsonpath={.status.phase}=Succeeded pod/customer --timeout=180s")?;
     let bought = kubectl.run("logs customer")?;
-    assert!(bought.contains("catalogue-") && bought.contains("cart-"), "{bought}");
+    assert!(
+        bought.contains("catalogue-") && bought.contains("cart-"),
+        "{bought}"
+    );
 
     let address = eventually("the shop has an address", || {
-        let address = kubectl.run("get service front --output=jsonpath={.status.loadBalancer.ingress[0].ip}")?;
-        if address.is_empty() { Err("none yet".into()) } else { Ok(address) }
+        let address = kubectl
+            .run("get service front --output=jsonpath={.status.loadBalancer.ingress[0].ip}")?;
+        if address.is_empty() {
+            Err("none yet".into())
+        } else {
+            Ok(address)
+        }
     })?;
     eventually("it is reached from outside", || {
-        let response = run("busybox", &["wget", "-q", "-O", "-", &format!("http://{address}:8088/cart")], None)?;
-        if response.stdout.contains("cart-") { Ok(()) } else { Err(format!("{response:?}").into()) }
+        let response = run(
+            "busybox",
+            &[
+                "wget",
+                "-q",
+                "-O",
+                "-",
+                &format!("http://{address}:8088/cart"),
+            ],
+            None,
+        )?;
+        if response.stdout.contains("cart-") {
+            Ok(())
+        } else {
+            Err(format!("{response:?}").into())
+        }
     })?;
     kubectl.run("delete deployment,service --all").map(drop)
 }

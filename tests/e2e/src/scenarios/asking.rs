@@ -26,34 +26,62 @@ pub struct Reply {
 }
 
 impl World {
-    /// So many responses from `HOST:PORT`, each over a connection of its own; `protocol` is `tcp` or `udp`.
-    pub fn ask(&self, asker: &Asker, protocol: &str, target: &str, times: usize) -> Result<Vec<Reply>> {
+    /// So many responses from `HOST:PORT`, each over a connection of its own; `protocol` is `tcp`
+    /// or `udp`.
+    pub fn ask(
+        &self,
+        asker: &Asker,
+        protocol: &str,
+        target: &str,
+        times: usize,
+    ) -> Result<Vec<Reply>> {
         let output = self.peer(asker, &["ask", protocol, target, &times.to_string()])?;
         if !output.succeeded() {
             return Err(format!("{target}: {}", output.stderr).into());
         }
         let response = |line: &str| {
             let (who, client) = line.split_once(' ')?;
-            Some(Reply { who: who.to_owned(), client: client.to_owned() })
+            Some(Reply {
+                who: who.to_owned(),
+                client: client.to_owned(),
+            })
         };
-        output.stdout.lines().map(|line| response(line).ok_or_else(|| line.to_owned().into())).collect()
+        output
+            .stdout
+            .lines()
+            .map(|line| response(line).ok_or_else(|| line.to_owned().into()))
+            .collect()
     }
 
     /// Asks until those, and nobody else, were seen to respond.
-    pub fn served_by(&self, asker: &Asker, protocol: &str, target: &str, wanted: &BTreeSet<String>) -> Result<()> {
+    pub fn served_by(
+        &self,
+        asker: &Asker,
+        protocol: &str,
+        target: &str,
+        wanted: &BTreeSet<String>,
+    ) -> Result<()> {
         const ENOUGH_TO_MEET_ALL: usize = 40;
         eventually(&format!("{target} is served by {wanted:?}"), || {
             let responses = self.ask(asker, protocol, target, ENOUGH_TO_MEET_ALL)?;
-            let seen: BTreeSet<String> = responses.into_iter().map(|response| response.who).collect();
-            if seen == *wanted { Ok(()) } else { Err(format!("{seen:?} responded").into()) }
+            let seen: BTreeSet<String> =
+                responses.into_iter().map(|response| response.who).collect();
+            if seen == *wanted {
+                Ok(())
+            } else {
+                Err(format!("{seen:?} responded").into())
+            }
         })
     }
 
-    /// Asks until it is refused at once, not left to wait. A node's own datagram comes back as one that may not be sent.
+    /// Asks until it is refused at once, not left to wait. A node's own datagram comes back as one
+    /// that may not be sent.
     pub fn refused(&self, asker: &Asker, protocol: &str, target: &str) -> Result<()> {
-        eventually(&format!("{target} refuses"), || match self.ask(asker, protocol, target, 1) {
-            Err(error) if REFUSED.iter().any(|text| error.to_string().contains(text)) => Ok(()),
-            other => Err(format!("{other:?}").into()),
+        eventually(&format!("{target} refuses"), || {
+            match self.ask(asker, protocol, target, 1) {
+                Err(error) if REFUSED.iter().any(|text| error.to_string().contains(text)) => Ok(()),
+                other => Err(format!("{other:?}").into()),
+            }
         })
     }
 
@@ -61,10 +89,16 @@ impl World {
     pub fn peer(&self, asker: &Asker, words: &[&str]) -> Result<Output> {
         let program = program("peer")?.display().to_string();
         match asker {
-            Asker::Pod(kubectl, pod) => kubectl.attempt_words(&[&["exec", pod, "--", "peer"], words].concat(), None),
+            Asker::Pod(kubectl, pod) => {
+                kubectl.attempt_words(&[&["exec", pod, "--", "peer"], words].concat(), None)
+            }
             Asker::Node(number) => {
                 let network = format!("--net={}", self.cluster.network(*number)?);
-                run("nsenter", &[&[network.as_str(), &program], words].concat(), None)
+                run(
+                    "nsenter",
+                    &[&[network.as_str(), &program], words].concat(),
+                    None,
+                )
             }
             Asker::Outside => run(program, words, None),
         }

@@ -37,7 +37,13 @@ fn objects(world: &World) -> Result<()> {
         r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"stale"},"data":{"n":"1"}}"#,
     )?;
     let first = kubectl.get("configmap stale")?;
-    kubectl.run_words(&["patch", "configmap", "stale", "--patch", r#"{"data":{"n":"2"}}"#])?;
+    kubectl.run_words(&[
+        "patch",
+        "configmap",
+        "stale",
+        "--patch",
+        r#"{"data":{"n":"2"}}"#,
+    ])?;
     let said = kubectl.refused("replace --filename=-", Some(&first.to_string()))?;
     assert!(
         said.contains("the object has been modified; please apply your changes to the latest version and try again"),
@@ -45,25 +51,48 @@ fn objects(world: &World) -> Result<()> {
     );
     assert_eq!(kubectl.get("configmap stale")?["data"]["n"], "2");
     let left = kubectl.run("get configmaps,pods,deployments --output=name")?;
-    assert_eq!(left.lines().filter(|name| !name.contains("kube-root-ca")).count(), 1, "{left}");
+    assert_eq!(
+        left.lines()
+            .filter(|name| !name.contains("kube-root-ca"))
+            .count(),
+        1,
+        "{left}"
+    );
     Ok(())
 }
 
 fn refused(kubectl: &Kubectl, object: &str, because: &str) -> Result<()> {
     let said = kubectl.refused("create --validate=strict --filename=-", Some(object))?;
-    if said.contains(because) { Ok(()) } else { Err(format!("{because:?} was to be said, but: {said}").into()) }
+    if said.contains(because) {
+        Ok(())
+    } else {
+        Err(format!("{because:?} was to be said, but: {said}").into())
+    }
 }
 
 fn sizes(world: &World) -> Result<()> {
     let kubectl = world.namespace("bad-sizes")?;
     let object = |value: &str| {
-        format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"large"}},"data":{{"k":{value}}}}}"#)
+        format!(
+            r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"large"}},"data":{{"k":{value}}}}}"#
+        )
     };
-    let raw =
-        |body: &str| kubectl.refused("create --raw /api/v1/namespaces/bad-sizes/configmaps --filename=-", Some(body));
+    let raw = |body: &str| {
+        kubectl.refused(
+            "create --raw /api/v1/namespaces/bad-sizes/configmaps --filename=-",
+            Some(body),
+        )
+    };
     let said = raw(&object(&format!("\"{}\"", "x".repeat(3 << 20))))?;
-    assert!(said.contains("too large") || said.contains("Too long"), "{said}");
-    let said = raw(&object(&format!("{}{}", "[".repeat(10_000), "]".repeat(10_000))))?;
+    assert!(
+        said.contains("too large") || said.contains("Too long"),
+        "{said}"
+    );
+    let said = raw(&object(&format!(
+        "{}{}",
+        "[".repeat(10_000),
+        "]".repeat(10_000)
+    )))?;
     assert!(!said.is_empty());
     assert_eq!(kubectl.attempt("get configmap large", None)?.code, 1);
     Ok(())
@@ -71,18 +100,26 @@ fn sizes(world: &World) -> Result<()> {
 
 fn images(world: &World) -> Result<()> {
     let kubectl = world.namespace("bad-images")?;
-    kubectl.run(&format!("run missing --image={}", world.image("nginx:no-such-tag")?))?;
+    kubectl.run(&format!(
+        "run missing --image={}",
+        world.image("nginx:no-such-tag")?
+    ))?;
     // kubectl run would refuse the name itself.
     let malformed = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"malformed"},"spec":{"containers":[{"name":"main","image":"upper/Case:tag"}]}}"#;
     kubectl.feed("create --filename=-", malformed)?;
-    for (pod, reasons) in
-        [("missing", ["ErrImagePull", "ImagePullBackOff"]), ("malformed", ["InvalidImageName", "InvalidImageName"])]
-    {
+    for (pod, reasons) in [
+        ("missing", ["ErrImagePull", "ImagePullBackOff"]),
+        ("malformed", ["InvalidImageName", "InvalidImageName"]),
+    ] {
         for reason in reasons {
             eventually(&format!("{pod} waits with {reason}"), || {
                 let seen = kubectl.get(&format!("pod {pod}"))?;
                 let waiting = &seen["status"]["containerStatuses"][0]["state"]["waiting"]["reason"];
-                if waiting == reason { Ok(()) } else { Err(format!("reason {waiting}").into()) }
+                if waiting == reason {
+                    Ok(())
+                } else {
+                    Err(format!("reason {waiting}").into())
+                }
             })?;
         }
     }

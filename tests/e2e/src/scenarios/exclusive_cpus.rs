@@ -1,4 +1,5 @@
-//! The CPU manager's static policy, on a node that has one CPU to give away. Its own processes are confined to one CPU.
+//! The CPU manager's static policy, on a node that has one CPU to give away. Its own processes are
+//! confined to one CPU.
 
 use keelson_harness::{Network, Result, Scenario, Shape, catching, eventually};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -10,7 +11,11 @@ use super::pods::{create, event, idle, phase, shell};
 use super::{World, life_cycle};
 
 pub const LONG: Scenario<World> = Scenario::apart("exclusive-cpus", || {
-    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    let mut world = World::of(Shape {
+        nodes: 1,
+        members: 1,
+        network: Network::Namespaces,
+    })?;
     on_one_cpu(|| life_cycle::up(&mut world))?;
     catching(|| story(&world)).map_err(|error| format!("{error}\n{}", world.report()).into())
 });
@@ -23,7 +28,11 @@ const CPUS: &str = "for range in $(grep Cpus_allowed_list /proc/1/status | cut -
 fn on_one_cpu(function: impl FnOnce() -> Result<()>) -> Result<()> {
     let (this_thread, mut one) = (Pid::from_raw(0), CpuSet::new());
     let all = sched_getaffinity(this_thread)?;
-    one.set((0..CpuSet::count()).find(|cpu| all.is_set(*cpu) == Ok(true)).ok_or("the thread has no CPU")?)?;
+    one.set(
+        (0..CpuSet::count())
+            .find(|cpu| all.is_set(*cpu) == Ok(true))
+            .ok_or("the thread has no CPU")?,
+    )?;
     sched_setaffinity(this_thread, &one)?;
     let outcome = function();
     sched_setaffinity(this_thread, &all)?;
@@ -35,19 +44,29 @@ fn story(world: &World) -> Result<()> {
     let start = |name: &str, limits| {
         let mut spec = idle(world)?;
         spec["containers"][0]["resources"] = json!({ "limits": limits });
-        spec["containers"][0]["command"] = json!(["sh", "-c", format!("{CPUS} > /at-start; exec sleep 3600")]);
+        spec["containers"][0]["command"] =
+            json!(["sh", "-c", format!("{CPUS} > /at-start; exec sleep 3600")]);
         create(&kubectl, name, spec)?;
         phase(&kubectl, name, "Running")?;
-        eventually("the pod has noted its CPUs", || shell(&kubectl, name, "grep . /at-start"))
+        eventually("the pod has noted its CPUs", || {
+            shell(&kubectl, name, "grep . /at-start")
+        })
     };
     let has = |name: &str, wanted: &str| {
         eventually(&format!("{name} has the CPUs {wanted}"), || {
             let cpus = shell(&kubectl, name, CPUS)?;
-            if cpus == wanted { Ok(()) } else { Err(cpus.into()) }
+            if cpus == wanted {
+                Ok(())
+            } else {
+                Err(cpus.into())
+            }
         })
     };
     let configure = |flags| -> Result<()> {
-        std::fs::write(world.cluster.configuration().join("config.yaml"), json!({ "nodeagent": flags }).to_string())?;
+        std::fs::write(
+            world.cluster.configuration().join("config.yaml"),
+            json!({ "nodeagent": flags }).to_string(),
+        )?;
         let up = world.cluster.keelson("up", &[])?;
         assert!(up.succeeded(), "{up:?}");
         Ok(())
@@ -59,22 +78,32 @@ fn story(world: &World) -> Result<()> {
         all,
         "an exec session has all CPUs"
     );
-    configure(json!({ "cpu-manager-policy": "static", "reserved-cpus": reserved, "swap-behavior": "LimitedSwap" }))?;
+    configure(
+        json!({ "cpu-manager-policy": "static", "reserved-cpus": reserved, "swap-behavior": "LimitedSwap" }),
+    )?;
     kubectl.run("wait --for=jsonpath={.status.allocatable.cpu}=1 nodes --all --timeout=120s")?;
 
     let whole = json!({ "cpu": "1", "memory": "64Mi" });
     assert_eq!(start("first", whole.clone())?, last);
     assert_eq!(shell(&kubectl, "early", CPUS)?, reserved);
-    let quota = shell(&kubectl, "first", "cd /sys/fs/cgroup; cat cpu/cpu.cfs_quota_us 2>/dev/null || cat cpu.max")?;
+    let quota = shell(
+        &kubectl,
+        "first",
+        "cd /sys/fs/cgroup; cat cpu/cpu.cfs_quota_us 2>/dev/null || cat cpu.max",
+    )?;
     assert!(quota == "-1" || quota.starts_with("max"), "{quota}");
 
-    kill(Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?), Signal::SIGKILL)?;
+    kill(
+        Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?),
+        Signal::SIGKILL,
+    )?;
     assert_eq!(start("late", json!({}))?, reserved);
     for (amounts, reason, text) in [
         (json!({ "memory": "96Mi" }), "ResizeCompleted", "96Mi"),
         (json!({ "cpu": "500m" }), "ResizeInfeasible", "static"),
     ] {
-        let container = json!({ "name": "main", "resources": { "requests": amounts, "limits": amounts } });
+        let container =
+            json!({ "name": "main", "resources": { "requests": amounts, "limits": amounts } });
         kubectl.run(&format!(
             "patch pod first --subresource=resize --patch={}",
             json!({ "spec": { "containers": [container] } })

@@ -24,13 +24,17 @@ fn is_of_another_node(process: &str) -> bool {
     process.contains("-node-") && !process.ends_with("-node-1")
 }
 
-/// Every chosen process is killed once, each while a rollout runs. Every rollout completes, a bystander's containers run on
-/// untouched, and every write that was acknowledged is there at the end.
+/// Every chosen process is killed once, each while a rollout runs. Every rollout completes, a
+/// bystander's containers run on untouched, and every write that was acknowledged is there at the
+/// end.
 fn kill_each(world: &mut World, namespace: &str, is_chosen: fn(&str) -> bool) -> Result<()> {
     let kubectl = world.namespace(namespace)?;
     let images = [world.image("nginx:1")?, world.image("nginx:2")?];
     for name in ["bystander", "subject"] {
-        kubectl.run(&format!("create deployment {name} --image={} --replicas=3", images[0]))?;
+        kubectl.run(&format!(
+            "create deployment {name} --image={} --replicas=3",
+            images[0]
+        ))?;
         kubectl.run(&format!("rollout status deployment/{name} --timeout=180s"))?;
     }
     // All replicas are replaced at once: so many rollouts take their time.
@@ -38,7 +42,13 @@ fn kill_each(world: &mut World, namespace: &str, is_chosen: fn(&str) -> bool) ->
     kubectl.run_words(&["patch", "deployment", "subject", "--patch", at_once])?;
     let before = containers(&kubectl)?;
     let mut acknowledged = Vec::new();
-    for (round, process) in world.cluster.processes()?.iter().filter(|process| is_chosen(process)).enumerate() {
+    for (round, process) in world
+        .cluster
+        .processes()?
+        .iter()
+        .filter(|process| is_chosen(process))
+        .enumerate()
+    {
         let image = &images[(round + 1) % 2];
         kubectl.run(&format!("set image deployment/subject nginx={image}"))?;
         let pid = world.cluster.pid_of(process)?;
@@ -50,20 +60,27 @@ fn kill_each(world: &mut World, namespace: &str, is_chosen: fn(&str) -> bool) ->
         let note = format!("round-{round}");
         kubectl.write_until_acknowledged(&note, process)?;
         acknowledged.push((note, process.clone()));
-        eventually(&format!("the rollout completes after {process} was killed"), || {
-            kubectl.run("rollout status deployment/subject --timeout=60s")
-        })?;
+        eventually(
+            &format!("the rollout completes after {process} was killed"),
+            || kubectl.run("rollout status deployment/subject --timeout=60s"),
+        )?;
         // A rollout does not need every process. 0 is recorded for one that is just being started.
-        eventually(&format!("{process} is started again"), || match world.cluster.pid_of(process)? {
-            now if now == pid || now == 0 => Err(format!("its process ID is {now}").into()),
-            _ => Ok(()),
+        eventually(&format!("{process} is started again"), || {
+            match world.cluster.pid_of(process)? {
+                now if now == pid || now == 0 => Err(format!("its process ID is {now}").into()),
+                _ => Ok(()),
+            }
         })?;
     }
     for (note, process) in &acknowledged {
         let found = kubectl.get(&format!("configmap {note}"))?;
         assert_eq!(found["data"]["word"].as_str(), Some(process.as_str()));
     }
-    assert_eq!(containers(&kubectl)?, before, "the bystander's containers ran on");
+    assert_eq!(
+        containers(&kubectl)?,
+        before,
+        "the bystander's containers ran on"
+    );
     kubectl.run("delete deployment bystander subject").map(drop)
 }
 
@@ -72,7 +89,14 @@ fn containers(kubectl: &Kubectl) -> Result<BTreeMap<String, Value>> {
     let mut all = BTreeMap::new();
     for pod in pods_of(kubectl, "app=bystander")? {
         let status = &pod["status"]["containerStatuses"][0];
-        all.insert(name_of(&pod)?, serde_json::json!([status["containerID"], status["restartCount"]]));
+        all.insert(
+            name_of(&pod)?,
+            serde_json::json!([status["containerID"], status["restartCount"]]),
+        );
     }
-    if all.len() == 3 { Ok(all) } else { Err(format!("three bystanders, not {}", all.len()).into()) }
+    if all.len() == 3 {
+        Ok(all)
+    } else {
+        Err(format!("three bystanders, not {}", all.len()).into())
+    }
 }

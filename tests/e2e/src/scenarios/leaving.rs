@@ -9,7 +9,10 @@ use super::World;
 use super::asking::Asker;
 use super::services::{service, text};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("services-of-pods-that-are-leaving", leaving)];
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside(
+    "services-of-pods-that-are-leaving",
+    leaving,
+)];
 
 fn leaving(world: &World) -> Result<()> {
     let kubectl = world.namespace("leaving")?;
@@ -25,7 +28,10 @@ fn leaving(world: &World) -> Result<()> {
     for (name, publishes_unready) in [("strict", false), ("tolerant", true)] {
         let spec = json!({ "selector": { "app": "web" }, "ports": [{ "port": 80 }],
             "publishNotReadyAddresses": publishes_unready });
-        targets.push(format!("{}:80", text(&service(&kubectl, name, &spec)?, "/spec/clusterIP")?));
+        targets.push(format!(
+            "{}:80",
+            text(&service(&kubectl, name, &spec)?, "/spec/clusterIP")?
+        ));
     }
     let [strict, tolerant] = [&targets[0], &targets[1]];
     kubectl.run("wait --for=condition=Ready pod/web --timeout=120s")?;
@@ -36,7 +42,11 @@ fn leaving(world: &World) -> Result<()> {
     let slices = "get endpointslices --selector=kubernetes.io/service-name=strict --output=jsonpath={.items[*].endpoints[*].conditions}";
     eventually("the endpoint is leaving", || {
         let conditions = kubectl.run(slices)?;
-        if conditions.contains(r#""terminating":true"#) { Ok(()) } else { Err(conditions.into()) }
+        if conditions.contains(r#""terminating":true"#) {
+            Ok(())
+        } else {
+            Err(conditions.into())
+        }
     })?;
     for target in [strict, tolerant] {
         world.served_by(&node, "tcp", target, &web)?;

@@ -97,7 +97,10 @@ pub fn all() -> Vec<Scenario<World>> {
     on_the_cluster.extend(sharing::scenarios());
     on_the_cluster.extend(faults::SCENARIOS);
     on_the_cluster.extend(workloads::scenarios());
-    on_the_cluster.push(Scenario::alone("down-and-up-again", life_cycle::down_and_up_again));
+    on_the_cluster.push(Scenario::alone(
+        "down-and-up-again",
+        life_cycle::down_and_up_again,
+    ));
     on_the_cluster.extend(lost_quorum::SCENARIOS);
     // Scenarios that run in parallel come first: a scenario that runs alone would split them up.
     on_the_cluster.sort_by_key(Scenario::runs_alone);
@@ -105,7 +108,10 @@ pub fn all() -> Vec<Scenario<World>> {
     let mut scenarios = vec![Scenario::alone("up", life_cycle::up)];
     scenarios.extend(on_the_cluster);
     scenarios.push(Scenario::alone("purge", life_cycle::purge));
-    scenarios.push(Scenario::apart("two-clusters-at-once", life_cycle::two_at_once));
+    scenarios.push(Scenario::apart(
+        "two-clusters-at-once",
+        life_cycle::two_at_once,
+    ));
     scenarios.extend([other_plugins::SCENARIO, default_runtime::SCENARIO]);
     scenarios.extend(between_nodes::SCENARIOS);
     scenarios.extend(operations::SCENARIOS);
@@ -147,9 +153,19 @@ pub fn long() -> Vec<Scenario<World>> {
         .chain(liveness::LONG)
         .chain(hangs::LONG)
         .chain(incarnations::LONG)
-        .chain([exclusive_cpus::LONG, paths::LONG, store_power::LONG, tenfold::LONG])
+        .chain([
+            exclusive_cpus::LONG,
+            paths::LONG,
+            store_power::LONG,
+            tenfold::LONG,
+        ])
         .chain(rollouts::LONG)
         .chain(disks::LONG)
-        .chain([custom_names::LONG, rented_machines::LONG, service_cidrs::LONG, together::LONG])
+        .chain([
+            custom_names::LONG,
+            rented_machines::LONG,
+            service_cidrs::LONG,
+            together::LONG,
+        ])
         .collect()
 }

@@ -19,14 +19,19 @@ pub const SCENARIOS: [Scenario<World>; 4] = [
 /// A pod that only asks.
 pub(super) fn client(world: &World, kubectl: &Kubectl) -> Result<()> {
     kubectl.run(&format!("run client --image={}", world.image("peer:1")?))?;
-    kubectl.run("wait --for=condition=Ready pod/client --timeout=120s").map(drop)
+    kubectl
+        .run("wait --for=condition=Ready pod/client --timeout=120s")
+        .map(drop)
 }
 
 /// How a pod finds addresses: with the C libraries of most images.
 const RESOLVERS: [&[&str]; 2] = [&["peer", "find"], &["musl-find"]];
 
 fn find(kubectl: &Kubectl, resolver: &[&str], name: &str) -> Result<Output> {
-    kubectl.attempt_words(&[&["exec", "client", "--"], resolver, &[name]].concat(), None)
+    kubectl.attempt_words(
+        &[&["exec", "client", "--"], resolver, &[name]].concat(),
+        None,
+    )
 }
 
 /// Waits until every resolver finds those addresses for a name.
@@ -35,7 +40,11 @@ pub(super) fn finds(kubectl: &Kubectl, name: &str, wanted: &BTreeSet<String>) ->
         eventually(&format!("{name} is {wanted:?} for {}", resolver[0]), || {
             let found = find(kubectl, resolver, name)?;
             let seen: BTreeSet<String> = found.stdout.lines().map(str::to_owned).collect();
-            if found.succeeded() && seen == *wanted { Ok(()) } else { Err(format!("{found:?}").into()) }
+            if found.succeeded() && seen == *wanted {
+                Ok(())
+            } else {
+                Err(format!("{found:?}").into())
+            }
         })?;
     }
     Ok(())
@@ -46,7 +55,10 @@ fn does_not_find(kubectl: &Kubectl, name: &str) -> Result<()> {
     for resolver in RESOLVERS {
         let found = find(kubectl, resolver, name)?;
         let said = ["Name or service not known", "Name does not resolve"];
-        assert!(said.iter().any(|text| found.stderr.contains(text)), "{name}: {found:?}");
+        assert!(
+            said.iter().any(|text| found.stderr.contains(text)),
+            "{name}: {found:?}"
+        );
     }
     Ok(())
 }
@@ -56,7 +68,10 @@ pub fn services(world: &World) -> Result<()> {
     let elsewhere = world.namespace("elsewhere")?;
     client(world, &kubectl)?;
     client(world, &elsewhere)?;
-    kubectl.run(&format!("create deployment web --image={} --replicas=2", world.image("nginx:1")?))?;
+    kubectl.run(&format!(
+        "create deployment web --image={} --replicas=2",
+        world.image("nginx:1")?
+    ))?;
     let ports = json!([{ "name": "http", "port": 80 }]);
     let object = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": "web" },
         "spec": { "selector": { "app": "web" }, "ports": ports } });
@@ -75,17 +90,28 @@ pub fn services(world: &World) -> Result<()> {
     ] {
         eventually(&format!("http://{name} responds"), || {
             let response = asker.run(&format!("exec client -- wget -q -O - http://{name}"))?;
-            if response == "hello from version 1\n" { Ok(()) } else { Err(response.into()) }
+            if response == "hello from version 1\n" {
+                Ok(())
+            } else {
+                Err(response.into())
+            }
         })?;
     }
     let address = kubectl.run("get service web --output=jsonpath={.spec.clusterIP}")?;
     finds(&kubectl, "web", &BTreeSet::from([address.clone()]))?;
-    finds(&kubectl, "kubernetes.default", &BTreeSet::from(["10.96.0.1".to_owned()]))?;
+    finds(
+        &kubectl,
+        "kubernetes.default",
+        &BTreeSet::from(["10.96.0.1".to_owned()]),
+    )?;
     // A short name is of the pod's own namespace.
     does_not_find(&elsewhere, "web")?;
 
     for (question, response) in [
-        ("-type=srv _http._tcp.web.named.svc.cluster.local", "80 web.named.svc.cluster.local"),
+        (
+            "-type=srv _http._tcp.web.named.svc.cluster.local",
+            "80 web.named.svc.cluster.local",
+        ),
         (address.as_str(), "name = web.named.svc.cluster.local"),
     ] {
         let printed = kubectl.run(&format!("exec client -- nslookup {question}"))?;
@@ -97,7 +123,8 @@ pub fn services(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// A headless Service is the addresses of its pods, and those with a host name have names of their own.
+/// A headless Service is the addresses of its pods, and those with a host name have names of their
+/// own.
 fn pods(world: &World) -> Result<()> {
     let kubectl = world.namespace("headless")?;
     client(world, &kubectl)?;
@@ -113,8 +140,15 @@ fn pods(world: &World) -> Result<()> {
     kubectl.run("wait --for=condition=Ready pod/first pod/second --timeout=120s")?;
     let mut addresses = BTreeSet::new();
     for pod in pods_of(&kubectl, "app=member")? {
-        let address = pod["status"]["podIP"].as_str().ok_or("a running pod has an address")?.to_owned();
-        finds(&kubectl, &format!("{}.all", name_of(&pod)?), &BTreeSet::from([address.clone()]))?;
+        let address = pod["status"]["podIP"]
+            .as_str()
+            .ok_or("a running pod has an address")?
+            .to_owned();
+        finds(
+            &kubectl,
+            &format!("{}.all", name_of(&pod)?),
+            &BTreeSet::from([address.clone()]),
+        )?;
         let dashed = format!("{}.headless.pod.cluster.local", address.replace('.', "-"));
         finds(&kubectl, &dashed, &BTreeSet::from([address.clone()]))?;
         addresses.insert(address);
@@ -123,12 +157,15 @@ fn pods(world: &World) -> Result<()> {
     kubectl.run("delete service,pod --all").map(drop)
 }
 
-/// Names that are not the cluster's are asked of the node's name servers, and found by the node's search path too.
+/// Names that are not the cluster's are asked of the node's name servers, and found by the node's
+/// search path too.
 fn outside(world: &World) -> Result<()> {
     let kubectl = world.namespace("outside")?;
     client(world, &kubectl)?;
     let (name, address) = OUTSIDE;
-    kubectl.run(&format!("create service externalname alias --external-name={name}"))?;
+    kubectl.run(&format!(
+        "create service externalname alias --external-name={name}"
+    ))?;
     let address = BTreeSet::from([address.to_owned()]);
     for name in [name, "ship", "alias"] {
         finds(&kubectl, name, &address)?;
@@ -137,29 +174,66 @@ fn outside(world: &World) -> Result<()> {
     kubectl.run("delete service,pod --all").map(drop)
 }
 
-/// Every way to ask that a whole resolver has, on a node. What is printed is what the server said, and no warning.
+/// Every way to ask that a whole resolver has, on a node. What is printed is what the server said,
+/// and no warning.
 fn dig(world: &World) -> Result<()> {
     const API: &str = "kubernetes.default.svc.cluster.local";
     let network = format!("--net={}", world.cluster.network(1)?);
     let table: [(&[&str], &[&str]); 8] = [
-        (&[API], &["status: NOERROR", "EDNS: version: 0, flags:;", "10.96.0.1"]),
-        (&["+dnssec", API], &["status: NOERROR", "EDNS: version: 0, flags: do;", "10.96.0.1"]),
-        (&["+tcp", "+noedns", API], &["status: NOERROR", "ADDITIONAL: 0", "10.96.0.1"]),
-        (&["+edns=1", "+noednsnegotiation", API], &["status: BADVERS", "EDNS: version: 0"]),
         (
-            &["-t", "srv", "_https._tcp.kubernetes.default.svc.cluster.local"],
+            &[API],
+            &["status: NOERROR", "EDNS: version: 0, flags:;", "10.96.0.1"],
+        ),
+        (
+            &["+dnssec", API],
+            &[
+                "status: NOERROR",
+                "EDNS: version: 0, flags: do;",
+                "10.96.0.1",
+            ],
+        ),
+        (
+            &["+tcp", "+noedns", API],
+            &["status: NOERROR", "ADDITIONAL: 0", "10.96.0.1"],
+        ),
+        (
+            &["+edns=1", "+noednsnegotiation", API],
+            &["status: BADVERS", "EDNS: version: 0"],
+        ),
+        (
+            &[
+                "-t",
+                "srv",
+                "_https._tcp.kubernetes.default.svc.cluster.local",
+            ],
             &["status: NOERROR", "443 kubernetes.default"],
         ),
-        (&["-t", "aaaa", API], &["status: NOERROR", "ANSWER: 0", "SOA"]),
-        (&["nobody.default.svc.cluster.local"], &["status: NXDOMAIN", "SOA"]),
+        (
+            &["-t", "aaaa", API],
+            &["status: NOERROR", "ANSWER: 0", "SOA"],
+        ),
+        (
+            &["nobody.default.svc.cluster.local"],
+            &["status: NXDOMAIN", "SOA"],
+        ),
         (&["-x", "10.96.0.1"], &["status: NOERROR", API]),
     ];
     for (words, expected) in table {
-        let common = [network.as_str(), "dig", "@10.96.0.10", "+tries=1", "+time=5"];
+        let common = [
+            network.as_str(),
+            "dig",
+            "@10.96.0.10",
+            "+tries=1",
+            "+time=5",
+        ];
         let output = run("nsenter", &[&common[..], words].concat(), None)?;
         let text = &output.stdout;
-        let is_well = !text.contains("malformed") && !text.contains("recursion requested but not available");
-        assert!(output.succeeded() && is_well && expected.iter().all(|part| text.contains(part)), "{words:?}: {text}");
+        let is_well =
+            !text.contains("malformed") && !text.contains("recursion requested but not available");
+        assert!(
+            output.succeeded() && is_well && expected.iter().all(|part| text.contains(part)),
+            "{words:?}: {text}"
+        );
     }
     Ok(())
 }

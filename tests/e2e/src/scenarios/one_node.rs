@@ -1,22 +1,31 @@
-//! What `deploy/up` makes without options: one node, which is the machine itself, in the machine's own network.
+//! What `deploy/up` makes without options: one node, which is the machine itself, in the machine's
+//! own network.
 
 use keelson_harness::{
-    Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own, program, run,
+    Collector, Network, Result, Scenario, Shape, catching, eventually, on_a_machine_of_its_own,
+    program, run,
 };
 use serde_json::{Value, json};
 
 use super::{World, add_ons, in_cluster, life_cycle, names, pods, readme, services};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("one-node-that-is-the-machine", one_node)];
+pub const SCENARIOS: [Scenario<World>; 1] =
+    [Scenario::apart("one-node-that-is-the-machine", one_node)];
 
-const ONE_NODE: Shape = Shape { nodes: 1, members: 1, network: Network::Host };
+const ONE_NODE: Shape = Shape {
+    nodes: 1,
+    members: 1,
+    network: Network::Host,
+};
 
-/// The whole walk on one node behind a firewall, and the machine's network afterwards as it was before.
+/// The whole walk on one node behind a firewall, and the machine's network afterwards as it was
+/// before.
 fn one_node() -> Result<()> {
     on_a_machine_of_its_own(|| {
         let mut world = World::of(ONE_NODE)?;
         world.collector = Some(Collector::start()?);
-        catching(|| story(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
+        catching(|| story(&mut world))
+            .map_err(|error| format!("{error}\n{}", world.report()).into())
     })
 }
 
@@ -58,9 +67,21 @@ fn configure(world: &mut World) -> Result<()> {
     std::fs::write(&tokens, "from-a-file,somebody,1,system:masters\n")?;
     let files = [
         ("raftstore", "log-format: json\n".to_owned()),
-        ("apiserver", format!("token-auth-file: {}\nmax-requests-inflight: 300\n", tokens.display())),
-        ("controllers", "node-cidr-mask-size: 25\nconcurrent-gc-syncs: 10\n".to_owned()),
-        ("scheduler", "leader-elect-resource-name: another-scheduler\n".to_owned()),
+        (
+            "apiserver",
+            format!(
+                "token-auth-file: {}\nmax-requests-inflight: 300\n",
+                tokens.display()
+            ),
+        ),
+        (
+            "controllers",
+            "node-cidr-mask-size: 25\nconcurrent-gc-syncs: 10\n".to_owned(),
+        ),
+        (
+            "scheduler",
+            "leader-elect-resource-name: another-scheduler\n".to_owned(),
+        ),
         (
             "nodeagent",
             "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\nmaxPods: 42\n\
@@ -71,7 +92,9 @@ fn configure(world: &mut World) -> Result<()> {
     for (component, text) in files {
         let file = root.join(format!("{component}.yaml"));
         std::fs::write(&file, text)?;
-        world.own_flags.push(format!("{component}=--config={}", file.display()));
+        world
+            .own_flags
+            .push(format!("{component}=--config={}", file.display()));
     }
     Ok(())
 }
@@ -81,10 +104,19 @@ fn configured(world: &World) -> Result<()> {
     let kubectl = world.kubectl()?;
     let node = kubectl.get("node node-1")?;
     assert_eq!(
-        (&node["status"]["capacity"]["pods"], &node["spec"]["taints"][0]["key"]),
+        (
+            &node["status"]["capacity"]["pods"],
+            &node["spec"]["taints"][0]["key"]
+        ),
         (&json!("42"), &json!("tried"))
     );
-    assert!(node["spec"]["podCIDR"].as_str().is_some_and(|range| range.ends_with("/25")), "{}", node["spec"]);
+    assert!(
+        node["spec"]["podCIDR"]
+            .as_str()
+            .is_some_and(|range| range.ends_with("/25")),
+        "{}",
+        node["spec"]
+    );
     eventually("the scheduler's Lease has another name", || {
         kubectl.run("get leases another-scheduler --namespace=kube-system")
     })?;
@@ -93,7 +125,12 @@ fn configured(world: &World) -> Result<()> {
         "get nodes --kubeconfig=/dev/null --server={address} --token=from-a-file --certificate-authority={}",
         world.cluster.configuration().join("pki/ca.crt").display()
     ))?;
-    let log = std::fs::read_to_string(world.cluster.root().join("var/log/keelson/raftstore-member-1.log"))?;
+    let log = std::fs::read_to_string(
+        world
+            .cluster
+            .root()
+            .join("var/log/keelson/raftstore-member-1.log"),
+    )?;
     let line = log.lines().next().unwrap_or_default();
     assert!(serde_json::from_str::<Value>(line).is_ok(), "{line}");
     Ok(())
@@ -103,22 +140,36 @@ fn configured(world: &World) -> Result<()> {
 fn host_changes(world: &World) -> Result<()> {
     let shell = |script: &str| -> Result<String> {
         let output = run("sh", &["-ec", script], None)?;
-        if output.succeeded() { Ok(output.stdout) } else { Err(format!("{script}: {}", output.stderr).into()) }
+        if output.succeeded() {
+            Ok(output.stdout)
+        } else {
+            Err(format!("{script}: {}", output.stderr).into())
+        }
     };
     let root = world.cluster.root().display().to_string();
     let says = |command: &str, text: &str, expected: bool| {
-        eventually(&format!("whether {command} says {text:?} is {expected}"), || {
-            let words: Vec<&str> = command.split(' ').chain(["--root", &root]).collect();
-            let output = run(program("keelson")?, &words, None)?;
-            let said = output.stdout + &output.stderr;
-            if said.contains(text) == expected { Ok(()) } else { Err(said.into()) }
-        })
+        eventually(
+            &format!("whether {command} says {text:?} is {expected}"),
+            || {
+                let words: Vec<&str> = command.split(' ').chain(["--root", &root]).collect();
+                let output = run(program("keelson")?, &words, None)?;
+                let said = output.stdout + &output.stderr;
+                if said.contains(text) == expected {
+                    Ok(())
+                } else {
+                    Err(said.into())
+                }
+            },
+        )
     };
     let kubectl = world.namespace("host-changes")?;
-    eventually("a pod is created", || kubectl.run(&format!("run web --image={}", world.image("nginx:1")?)))?;
+    eventually("a pod is created", || {
+        kubectl.run(&format!("run web --image={}", world.image("nginx:1")?))
+    })?;
     kubectl.run("wait --for=condition=Ready pod/web --timeout=120s")?;
 
-    // The firewall keeps a pod from a port of its own node, until the command is typed that `why` and `doctor` name.
+    // The firewall keeps a pod from a port of its own node, until the command is typed that `why`
+    // and `doctor` name.
     let container = json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["httpd", "-f", "-p", "9100"],
         "ports": [{ "containerPort": 9100 }] });
     let spec = json!({ "hostNetwork": true, "terminationGracePeriodSeconds": 0, "containers": [container] });
@@ -128,9 +179,13 @@ fn host_changes(world: &World) -> Result<()> {
     let why = "why --namespace=host-changes --from=web --to=exporter:9100";
     let rule = "INPUT -s 10.244.0.0/16 -p tcp --dport 9100 -j ACCEPT";
     let opening = format!("iptables-nft -I {rule}");
-    [why, "doctor"].iter().try_for_each(|command| says(command, &opening, true))?;
+    [why, "doctor"]
+        .iter()
+        .try_for_each(|command| says(command, &opening, true))?;
     shell(&opening)?;
-    [why, "doctor"].iter().try_for_each(|command| says(command, "--dport", false))?;
+    [why, "doctor"]
+        .iter()
+        .try_for_each(|command| says(command, "--dport", false))?;
     says(&format!("{why} --try"), "came about", true)?;
     shell(&format!("iptables-nft -D {rule}"))?;
     kubectl.run("delete pod,service exporter --wait=false")?;
@@ -140,7 +195,9 @@ fn host_changes(world: &World) -> Result<()> {
         nft 'add table inet later; add chain inet later in { type filter hook input priority 0; }
             add rule inet later in iif lo accept; add rule inet later in ct state established accept; add rule inet later in reject'",
     )?;
-    eventually("the machine forwards again", || shell("grep 1 /proc/sys/net/ipv4/ip_forward"))?;
+    eventually("the machine forwards again", || {
+        shell("grep 1 /proc/sys/net/ipv4/ip_forward")
+    })?;
     says("doctor", "PASS DNS from a pod", true)?;
     says("doctor", "PASS API from a pod", true)?;
     shell("nft insert rule inet later in udp dport 53 drop")?;
@@ -149,7 +206,12 @@ fn host_changes(world: &World) -> Result<()> {
     shell(
         "nft 'delete table inet later; add table inet firewalld; add chain inet firewalld c; add rule inet firewalld c accept'",
     )?;
-    for command in ["status", "doctor", "why", "why --namespace=host-changes pod/web"] {
+    for command in [
+        "status",
+        "doctor",
+        "why",
+        "why --namespace=host-changes pod/web",
+    ] {
         says(command, "--add-source=10.244.0.0/16", true)?;
     }
     shell("nft delete table inet firewalld")?;
@@ -160,31 +222,56 @@ fn host_changes(world: &World) -> Result<()> {
 /// One trace reaches the OTLP collector from every process that had a hand in a deployment.
 fn exported(world: &World) -> Result<()> {
     let kubectl = world.namespace("exported")?;
-    kubectl.run(&format!("create deployment traced --image={}", world.image("nginx:1")?))?;
+    kubectl.run(&format!(
+        "create deployment traced --image={}",
+        world.image("nginx:1")?
+    ))?;
     kubectl.run("rollout status deployment/traced --timeout=180s")?;
     let deployment = kubectl.get("deployment traced")?;
-    assert!(!deployment.to_string().contains("traceparent"), "clients see nothing of it: {deployment}");
-    let words = ["deployment/traced".to_owned(), "--namespace=exported".to_owned()];
+    assert!(
+        !deployment.to_string().contains("traceparent"),
+        "clients see nothing of it: {deployment}"
+    );
+    let words = [
+        "deployment/traced".to_owned(),
+        "--namespace=exported".to_owned(),
+    ];
     let trace = &eventually("the deployment has a trace", || {
         let timeline = world.cluster.keelson("trace", &words)?.stdout;
-        Ok(timeline.split_whitespace().nth(2).ok_or("no trace is named")?.to_owned())
+        Ok(timeline
+            .split_whitespace()
+            .nth(2)
+            .ok_or("no trace is named")?
+            .to_owned())
     })?;
-    let collector = world.collector.as_ref().ok_or("the scenario has a collector")?;
+    let collector = world
+        .collector
+        .as_ref()
+        .ok_or("the scenario has a collector")?;
     eventually("every process exports its spans of the trace", || {
         let services = collector.services(trace);
-        for process in ["apiserver", "controllers", "nodeagent", "raftstore", "scheduler"] {
+        for process in [
+            "apiserver",
+            "controllers",
+            "nodeagent",
+            "raftstore",
+            "scheduler",
+        ] {
             if !services.contains(process) {
                 return Err(format!("no span of {process}; spans of {services:?}").into());
             }
         }
         Ok(())
     })?;
-    kubectl.run("delete deployment traced --wait=false").map(drop)
+    kubectl
+        .run("delete deployment traced --wait=false")
+        .map(drop)
 }
 
 /// The machine's links, addresses and routes, and its packet filter.
 fn network() -> Result<Vec<String>> {
-    let seen = |program: &str, words: &[&str]| -> Result<String> { Ok(run(program, words, None)?.stdout) };
+    let seen =
+        |program: &str, words: &[&str]| -> Result<String> { Ok(run(program, words, None)?.stdout) };
     Ok(vec![
         seen("ip", &["-o", "link"])?,
         seen("ip", &["-o", "-4", "addr"])?,

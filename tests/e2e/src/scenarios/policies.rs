@@ -1,4 +1,5 @@
-//! How many of an application's pods there are, and who has to make room: budgets, quotas, load, priorities.
+//! How many of an application's pods there are, and who has to make room: budgets, quotas, load,
+//! priorities.
 
 use keelson_harness::{Kubectl, Result, Scenario, eventually};
 use serde_json::json;
@@ -19,25 +20,43 @@ pub const SCENARIOS: [Scenario<World>; 6] = [
 fn says(kubectl: &Kubectl, words: &str, text: &str) -> Result<()> {
     eventually(&format!("kubectl {words} says {text:?}"), || {
         let printed = kubectl.run(words)?;
-        if printed.contains(text) { Ok(()) } else { Err(printed.into()) }
+        if printed.contains(text) {
+            Ok(())
+        } else {
+            Err(printed.into())
+        }
     })
 }
 
 fn drain(world: &World) -> Result<()> {
     let kubectl = world.namespace("drained")?;
-    kubectl.run(&format!("create deployment kept --image={} --replicas=3", world.image("nginx:1")?))?;
+    kubectl.run(&format!(
+        "create deployment kept --image={} --replicas=3",
+        world.image("nginx:1")?
+    ))?;
     kubectl.run("rollout status deployment/kept --timeout=180s")?;
     kubectl.run("create poddisruptionbudget kept --selector=app=kept --min-available=3")?;
-    says(&kubectl, "get poddisruptionbudget kept --output=jsonpath={.status.currentHealthy}", "3")?;
+    says(
+        &kubectl,
+        "get poddisruptionbudget kept --output=jsonpath={.status.currentHealthy}",
+        "3",
+    )?;
     let node = kubectl.run("get pods --output=jsonpath={.items[0].spec.nodeName}")?;
     let drain = format!("drain {node} --ignore-daemonsets --pod-selector=app=kept");
     let refused = kubectl.refused(&format!("{drain} --timeout=2s"), None)?;
-    assert!(refused.contains("Cannot evict pod as it would violate the pod's disruption budget."), "{refused}");
-    kubectl.run(r#"patch poddisruptionbudget kept --type=merge --patch={"spec":{"minAvailable":2}}"#)?;
+    assert!(
+        refused.contains("Cannot evict pod as it would violate the pod's disruption budget."),
+        "{refused}"
+    );
+    kubectl.run(
+        r#"patch poddisruptionbudget kept --type=merge --patch={"spec":{"minAvailable":2}}"#,
+    )?;
     let drained = kubectl.run(&format!("{drain} --timeout=180s"))?;
     assert!(drained.contains("drained"), "{drained}");
     kubectl.run(&format!("uncordon {node}"))?;
-    kubectl.run("delete namespace drained --wait=false").map(drop)
+    kubectl
+        .run("delete namespace drained --wait=false")
+        .map(drop)
 }
 
 fn replication_controller(world: &World) -> Result<()> {
@@ -49,9 +68,17 @@ fn replication_controller(world: &World) -> Result<()> {
     } });
     kubectl.feed("create --filename=-", &controller.to_string())?;
     kubectl.run("scale replicationcontroller web --replicas=2")?;
-    says(&kubectl, "get replicationcontroller web --output=jsonpath={.status.readyReplicas}", "2")?;
+    says(
+        &kubectl,
+        "get replicationcontroller web --output=jsonpath={.status.readyReplicas}",
+        "2",
+    )?;
     kubectl.run("delete replicationcontroller web")?;
-    says(&kubectl, "get pods --output=jsonpath=<{.items[*].metadata.name}>", "<>")
+    says(
+        &kubectl,
+        "get pods --output=jsonpath=<{.items[*].metadata.name}>",
+        "<>",
+    )
 }
 
 fn quotas_and_limits(world: &World) -> Result<()> {
@@ -60,14 +87,23 @@ fn quotas_and_limits(world: &World) -> Result<()> {
     says(&kubectl, "describe quota few", "requests.cpu  0     200m")?;
     let image = world.image("nginx:1")?;
     let silent = kubectl.refused(&format!("run silent --image={image}"), None)?;
-    assert!(silent.contains("failed quota: few: must specify requests.cpu for: silent"), "{silent}");
+    assert!(
+        silent.contains("failed quota: few: must specify requests.cpu for: silent"),
+        "{silent}"
+    );
     let limits = json!({ "apiVersion": "v1", "kind": "LimitRange", "metadata": { "name": "usual" }, "spec": {
         "limits": [{ "type": "Container", "defaultRequest": { "cpu": "10m" }, "default": { "cpu": "1" } }],
     } });
     kubectl.feed("create --filename=-", &limits.to_string())?;
-    kubectl.run(&format!("create deployment web --image={image} --replicas=2"))?;
+    kubectl.run(&format!(
+        "create deployment web --image={image} --replicas=2"
+    ))?;
     says(&kubectl, "describe quota few", "requests.cpu  10m   200m")?;
-    says(&kubectl, "get events --field-selector=reason=FailedCreate", "exceeded quota: few, requested: pods=1")?;
+    says(
+        &kubectl,
+        "get events --field-selector=reason=FailedCreate",
+        "exceeded quota: few, requested: pods=1",
+    )?;
     kubectl.run("delete deployment web")?;
     says(&kubectl, "describe quota few", "requests.cpu  0     200m")
 }
@@ -88,21 +124,42 @@ fn autoscaling(world: &World) -> Result<()> {
     eventually("what the pod uses is measured", || kubectl.run("top pods"))?;
     let nodes = kubectl.run("top nodes")?;
     assert!(nodes.contains("node-1"), "{nodes}");
-    says(&kubectl, "get deployment busy --output=jsonpath={.spec.replicas}", "2")?;
-    says(&kubectl, "get events --field-selector=reason=SuccessfulRescale", "above target")?;
-    kubectl.run("delete horizontalpodautoscaler,deployment busy").map(drop)
+    says(
+        &kubectl,
+        "get deployment busy --output=jsonpath={.spec.replicas}",
+        "2",
+    )?;
+    says(
+        &kubectl,
+        "get events --field-selector=reason=SuccessfulRescale",
+        "above target",
+    )?;
+    kubectl
+        .run("delete horizontalpodautoscaler,deployment busy")
+        .map(drop)
 }
 
 fn configuration(world: &World) -> Result<()> {
     let kubectl = world.namespace("configured")?;
     kubectl.run("create configmap settings --from-literal=colour=red")?;
-    kubectl.run(&format!("create deployment web --image={}", world.image("nginx:1")?))?;
+    kubectl.run(&format!(
+        "create deployment web --image={}",
+        world.image("nginx:1")?
+    ))?;
     kubectl.run("set env deployment/web --from=configmap/settings")?;
     kubectl.run("annotate deployment web keelson.dev/roll-on-config-change=true")?;
     kubectl.run("rollout status deployment/web --timeout=180s")?;
-    says(&kubectl, "get deployment web --output=jsonpath={.metadata.annotations}", "keelson.dev/config-seen")?;
+    says(
+        &kubectl,
+        "get deployment web --output=jsonpath={.metadata.annotations}",
+        "keelson.dev/config-seen",
+    )?;
     kubectl.run(r#"patch configmap settings --type=merge --patch={"data":{"colour":"blue"}}"#)?;
-    says(&kubectl, "get events --field-selector=reason=ConfigChanged", "settings")?;
+    says(
+        &kubectl,
+        "get events --field-selector=reason=ConfigChanged",
+        "settings",
+    )?;
     kubectl.run("rollout status deployment/web --timeout=180s")?;
     says(&kubectl, "exec deployment/web -- env", "COLOUR=blue")
 }
@@ -133,5 +190,9 @@ fn priorities(world: &World) -> Result<()> {
     kubectl.run("wait --for=condition=Ready pod/lifeboat --timeout=180s")?;
     let left = kubectl.run("get pods --output=name")?;
     assert!(!left.contains("barge"), "{left}");
-    says(&kubectl, "get events --field-selector=reason=Preempted", "Preempted by pod")
+    says(
+        &kubectl,
+        "get events --field-selector=reason=Preempted",
+        "Preempted by pod",
+    )
 }

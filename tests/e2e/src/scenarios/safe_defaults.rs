@@ -1,4 +1,5 @@
-//! What a cluster with no option set keeps closed: pods behind a stalled proxy, a kubeconfig's file, and a removed worker's Secrets.
+//! What a cluster with no option set keeps closed: pods behind a stalled proxy, a kubeconfig's
+//! file, and a removed worker's Secrets.
 
 use keelson_harness::{Machine, Result, Scenario, eventually, program};
 use serde_json::{Value, json};
@@ -21,7 +22,8 @@ fn on_two_machines() -> Result<()> {
     })
 }
 
-/// Returns a pod on the worker that has the values of the Secret `db` in its environment, if that exists.
+/// Returns a pod on the worker that has the values of the Secret `db` in its environment, if that
+/// exists.
 fn pod(name: &str) -> Value {
     let container = json!({ "name": "main", "image": IMAGE, "imagePullPolicy": "Never", "command": ["sleep", "1d"],
         "envFrom": [{ "secretRef": { "name": "db", "optional": true } }] });
@@ -31,13 +33,19 @@ fn pod(name: &str) -> Value {
 
 fn run_pod(server: &Machine, name: &str) -> Result<()> {
     eventually("the pod is created", || create(server, &pod(name)))?;
-    server.kubectl(&format!("wait pod/{name} --for=condition=Ready --timeout=120s")).map(drop)
+    server
+        .kubectl(&format!(
+            "wait pod/{name} --for=condition=Ready --timeout=120s"
+        ))
+        .map(drop)
 }
 
 fn a_kubeconfig_is_private(server: &Machine) -> Result<()> {
     let (keelson, root) = (program("keelson")?, server.cluster.root().display());
-    let line =
-        format!("umask 022; '{}' kubeconfig --root={root} >{root}/own; stat -c %a {root}/own", keelson.display());
+    let line = format!(
+        "umask 022; '{}' kubeconfig --root={root} >{root}/own; stat -c %a {root}/own",
+        keelson.display()
+    );
     assert_eq!(server.shell(&line)?, "600\n");
     Ok(())
 }
@@ -55,23 +63,38 @@ fn a_pod_waits_for_its_policies(server: &Machine, worker: &Machine) -> Result<()
     worker.suspend("nodeproxy")?;
     create(server, &policy)?;
     create(server, &pod("second"))?;
-    let events = "get events --field-selector=involvedObject.name=second --output=jsonpath={..reason}";
+    let events =
+        "get events --field-selector=involvedObject.name=second --output=jsonpath={..reason}";
     until(1, "WaitingForNetworkPolicy", || server.kubectl(events))?;
     assert!(!server.kubectl(events)?.contains("Started"));
     assert_eq!(get(server, "pod second")?["status"]["phase"], "Pending");
     worker.resume()?;
-    server.kubectl("wait pod/second --for=condition=Ready --timeout=120s").map(drop)
+    server
+        .kubectl("wait pod/second --for=condition=Ready --timeout=120s")
+        .map(drop)
 }
 
 fn a_removed_worker_keeps_no_secret(server: &Machine, worker: &Machine) -> Result<()> {
-    let search = || worker.shell(&format!("grep -rlF {PASSWORD} {}/var/lib || true", worker.cluster.root().display()));
-    server.kubectl(&format!("create secret generic db --from-literal=PASSWORD={PASSWORD}"))?;
+    let search = || {
+        worker.shell(&format!(
+            "grep -rlF {PASSWORD} {}/var/lib || true",
+            worker.cluster.root().display()
+        ))
+    };
+    server.kubectl(&format!(
+        "create secret generic db --from-literal=PASSWORD={PASSWORD}"
+    ))?;
     run_pod(server, "reader")?;
-    assert!(search()?.contains("meta.db"), "the search misses containerd's database");
+    assert!(
+        search()?.contains("meta.db"),
+        "the search misses containerd's database"
+    );
     server.keelson("node", &["remove", "beta", "--force"])?;
-    eventually("the worker has stopped", || match worker.cluster.processes()? {
-        left if left.is_empty() => Ok(()),
-        left => Err(left.join(", ").into()),
+    eventually("the worker has stopped", || {
+        match worker.cluster.processes()? {
+            left if left.is_empty() => Ok(()),
+            left => Err(left.join(", ").into()),
+        }
     })?;
     until(0, "/", search)?;
 

@@ -6,14 +6,17 @@ use serde_json::json;
 use super::World;
 use super::machines::{create, deployment, load_image, on_machines, until};
 
-pub const LONG: Scenario<World> = Scenario::apart("service-cidrs", || on_machines(["first"], story));
+pub const LONG: Scenario<World> =
+    Scenario::apart("service-cidrs", || on_machines(["first"], story));
 
 fn story(_: &Fleet, [server]: &mut [Machine; 1]) -> Result<()> {
     server.start("up --service-cidr=10.96.0.0/27")?;
     load_image(server)?;
     create(server, &deployment(1))?;
-    let expose = |words: &str| server.kubectl(&format!("expose deployment web --port=80 --name={words}"));
-    let is_rejected = |words: &str, why: &str| expose(words).is_err_and(|error| error.to_string().contains(why));
+    let expose =
+        |words: &str| server.kubectl(&format!("expose deployment web --port=80 --name={words}"));
+    let is_rejected =
+        |words: &str, why: &str| expose(words).is_err_and(|error| error.to_string().contains(why));
     let add = |name: &str, cidr: &str| {
         let (metadata, spec) = (json!({ "name": name }), json!({ "cidrs": [cidr] }));
         create(
@@ -22,9 +25,17 @@ fn story(_: &Fleet, [server]: &mut [Machine; 1]) -> Result<()> {
         )
     };
     let says = |name: &str, words| {
-        until(1, words, || server.kubectl(&format!("get servicecidr {name} --output=jsonpath={{.status}}")))
+        until(1, words, || {
+            server.kubectl(&format!(
+                "get servicecidr {name} --output=jsonpath={{.status}}"
+            ))
+        })
     };
-    let responds = || until(1, "web-", || server.kubectl("exec deployment/web -- timeout 3 wget -qO- http://further"));
+    let responds = || {
+        until(1, "web-", || {
+            server.kubectl("exec deployment/web -- timeout 3 wget -qO- http://further")
+        })
+    };
 
     add("of-nodes", "198.18.0.0/24")?;
     says("of-nodes", "Overlapping")?;
@@ -37,7 +48,9 @@ fn story(_: &Fleet, [server]: &mut [Machine; 1]) -> Result<()> {
     assert!(server.kubectl("get service further")?.contains("10.97.0."));
     responds()?;
     expose("intruder --external-ip=10.97.0.6")?;
-    until(1, "lies in the range", || server.kubectl("get events --field-selector=reason=AddressNotServed"))?;
+    until(1, "lies in the range", || {
+        server.kubectl("get events --field-selector=reason=AddressNotServed")
+    })?;
     assert!(!server.shell("nft list ruleset")?.contains("198.18.0.0/24"));
 
     server.kubectl("delete servicecidr more of-nodes --wait=false")?;

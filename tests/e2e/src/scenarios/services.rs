@@ -1,4 +1,5 @@
-//! Services reach their pods: by every kind of address, from every side, and by the rules that they set.
+//! Services reach their pods: by every kind of address, from every side, and by the rules that they
+//! set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,14 +21,25 @@ pub const SCENARIOS: [Scenario<World>; 6] = [
 ];
 
 /// A Deployment of pods that tell who they are; returns their names.
-fn serving(world: &World, kubectl: &Kubectl, name: &str, replicas: usize) -> Result<BTreeSet<String>> {
-    kubectl.run(&format!("create deployment {name} --image={} --replicas={replicas}", world.image("peer:1")?))?;
+fn serving(
+    world: &World,
+    kubectl: &Kubectl,
+    name: &str,
+    replicas: usize,
+) -> Result<BTreeSet<String>> {
+    kubectl.run(&format!(
+        "create deployment {name} --image={} --replicas={replicas}",
+        world.image("peer:1")?
+    ))?;
     kubectl.run(&format!("rollout status deployment/{name} --timeout=180s"))?;
     names(kubectl, name)
 }
 
 fn names(kubectl: &Kubectl, app: &str) -> Result<BTreeSet<String>> {
-    pods_of(kubectl, &format!("app={app}"))?.iter().map(name_of).collect()
+    pods_of(kubectl, &format!("app={app}"))?
+        .iter()
+        .map(name_of)
+        .collect()
 }
 
 pub fn service(kubectl: &Kubectl, name: &str, spec: &Value) -> Result<Value> {
@@ -49,13 +61,21 @@ fn every_side(world: &World) -> Result<()> {
     let pods = serving(world, &kubectl, "web", 3)?;
     let nodes = nodes(&kubectl)?;
     kubectl.run("expose deployment web --port=8080 --target-port=80 --type=LoadBalancer")?;
-    kubectl
-        .run(&format!("expose deployment web --name=lent --port=8081 --target-port=80 --external-ip={}", nodes[1]))?;
+    kubectl.run(&format!(
+        "expose deployment web --name=lent --port=8081 --target-port=80 --external-ip={}",
+        nodes[1]
+    ))?;
     let balanced = eventually("the load balancer has an address", || {
-        text(&kubectl.get("service web")?, "/status/loadBalancer/ingress/0/ip")
+        text(
+            &kubectl.get("service web")?,
+            "/status/loadBalancer/ingress/0/ip",
+        )
     })?;
     let web = kubectl.get("service web")?;
-    let (inside, port) = (text(&web, "/spec/clusterIP")?, text(&web, "/spec/ports/0/nodePort")?);
+    let (inside, port) = (
+        text(&web, "/spec/clusterIP")?,
+        text(&web, "/spec/ports/0/nodePort")?,
+    );
     let mut targets = vec![format!("{balanced}:8080"), format!("{}:8081", nodes[1])];
     targets.extend(nodes.iter().map(|node| format!("{node}:{port}")));
     let first = pods.first().ok_or("there are pods")?;
@@ -67,7 +87,12 @@ fn every_side(world: &World) -> Result<()> {
             world.served_by(&asker, "tcp", &format!("{inside}:8080"), &pods)?;
         }
     }
-    let responses = world.ask(&Asker::Pod(&kubectl, first), "tcp", &format!("{inside}:8080"), 10)?;
+    let responses = world.ask(
+        &Asker::Pod(&kubectl, first),
+        "tcp",
+        &format!("{inside}:8080"),
+        10,
+    )?;
     let own = text(&kubectl.get(&format!("pod {first}"))?, "/status/podIP")?;
     for response in responses.iter().filter(|response| response.who != *first) {
         assert_eq!(response.client, own, "a pod is seen under its own address");
@@ -83,11 +108,23 @@ fn policies(world: &World) -> Result<()> {
     let nodes = nodes(&kubectl)?;
 
     kubectl.run("expose deployment many --port=80 --session-affinity=ClientIP")?;
-    let sticky = format!("{}:80", text(&kubectl.get("service many")?, "/spec/clusterIP")?);
+    let sticky = format!(
+        "{}:80",
+        text(&kubectl.get("service many")?, "/spec/clusterIP")?
+    );
     let client = Asker::Pod(&kubectl, only);
-    eventually("the Service responds", || world.ask(&client, "tcp", &sticky, 1))?;
-    let seen: BTreeSet<_> = world.ask(&client, "tcp", &sticky, 20)?.into_iter().map(|response| response.who).collect();
-    assert!(seen.len() == 1 && seen.is_subset(&many), "one client has one pod: {seen:?}");
+    eventually("the Service responds", || {
+        world.ask(&client, "tcp", &sticky, 1)
+    })?;
+    let seen: BTreeSet<_> = world
+        .ask(&client, "tcp", &sticky, 20)?
+        .into_iter()
+        .map(|response| response.who)
+        .collect();
+    assert!(
+        seen.len() == 1 && seen.is_subset(&many),
+        "one client has one pod: {seen:?}"
+    );
 
     let ports = json!([{ "port": 80 }]);
     let local = service(
@@ -99,24 +136,59 @@ fn policies(world: &World) -> Result<()> {
         }),
     )?;
     let inside = format!("{}:80", text(&local, "/spec/clusterIP")?);
-    let (port, health) = (text(&local, "/spec/ports/0/nodePort")?, text(&local, "/spec/healthCheckNodePort")?);
+    let (port, health) = (
+        text(&local, "/spec/ports/0/nodePort")?,
+        text(&local, "/spec/healthCheckNodePort")?,
+    );
     let home = text(&kubectl.get(&format!("pod {only}"))?, "/status/hostIP")?;
     for (number, node) in (1..).zip(&nodes) {
         let target = format!("{node}:{port}");
         let is_home = *node == home;
-        eventually(&format!("the health check of {node} tells whether a pod is there"), || {
-            let response =
-                run("busybox", &["wget", "-q", "-O", "-", &format!("http://{node}:{health}/healthz")], None)?;
-            let expected = if is_home { response.succeeded() } else { response.stderr.contains("503") };
-            if expected { Ok(()) } else { Err(format!("{response:?}").into()) }
-        })?;
+        eventually(
+            &format!("the health check of {node} tells whether a pod is there"),
+            || {
+                let response = run(
+                    "busybox",
+                    &[
+                        "wget",
+                        "-q",
+                        "-O",
+                        "-",
+                        &format!("http://{node}:{health}/healthz"),
+                    ],
+                    None,
+                )?;
+                let expected = if is_home {
+                    response.succeeded()
+                } else {
+                    response.stderr.contains("503")
+                };
+                if expected {
+                    Ok(())
+                } else {
+                    Err(format!("{response:?}").into())
+                }
+            },
+        )?;
         if is_home {
-            let response = eventually("the pod's node responds", || world.ask(&Asker::Outside, "tcp", &target, 1))?;
-            assert_eq!(response[0].client, world.cluster.gateway()?, "the client is seen under its own address");
+            let response = eventually("the pod's node responds", || {
+                world.ask(&Asker::Outside, "tcp", &target, 1)
+            })?;
+            assert_eq!(
+                response[0].client,
+                world.cluster.gateway()?,
+                "the client is seen under its own address"
+            );
             world.served_by(&Asker::Node(number), "tcp", &inside, &one)?;
         } else {
-            assert!(world.ask(&Asker::Outside, "tcp", &target, 1).is_err(), "{node} has no pod and responds");
-            assert!(world.ask(&Asker::Node(number), "tcp", &inside, 1).is_err(), "{node} has no pod and is served");
+            assert!(
+                world.ask(&Asker::Outside, "tcp", &target, 1).is_err(),
+                "{node} has no pod and responds"
+            );
+            assert!(
+                world.ask(&Asker::Node(number), "tcp", &inside, 1).is_err(),
+                "{node} has no pod and is served"
+            );
         }
     }
     // The only pod behind a Service asks for it.
@@ -131,15 +203,27 @@ fn forgetting(world: &World) -> Result<()> {
     let ports = json!([{ "port": 80 }]);
     let affinity = json!({ "clientIP": { "timeoutSeconds": 2 } });
     let spec = json!({ "selector": { "app": "web" }, "ports": ports, "sessionAffinity": "ClientIP", "sessionAffinityConfig": affinity });
-    let target = format!("{}:80", text(&service(&kubectl, "web", &spec)?, "/spec/clusterIP")?);
+    let target = format!(
+        "{}:80",
+        text(&service(&kubectl, "web", &spec)?, "/spec/clusterIP")?
+    );
     let asker = Asker::Node(1);
-    let first = eventually("the Service responds", || world.ask(&asker, "tcp", &target, 11))?;
-    assert!(first.iter().all(|response| response.who == first[0].who), "{first:?}");
+    let first = eventually("the Service responds", || {
+        world.ask(&asker, "tcp", &target, 11)
+    })?;
+    assert!(
+        first.iter().all(|response| response.who == first[0].who),
+        "{first:?}"
+    );
     eventually("somebody else responds", || {
         // The time runs from the last connection on.
         std::thread::sleep(Duration::from_secs(3));
         let response = world.ask(&asker, "tcp", &target, 1)?;
-        if response[0].who == first[0].who { Err(format!("{response:?}").into()) } else { Ok(()) }
+        if response[0].who == first[0].who {
+            Err(format!("{response:?}").into())
+        } else {
+            Ok(())
+        }
     })?;
     kubectl.run("delete deployment,service --all").map(drop)
 }
@@ -149,15 +233,26 @@ fn flushed(world: &mut World) -> Result<()> {
     let kubectl = world.namespace("flushed")?;
     let pods = serving(world, &kubectl, "web", 2)?;
     kubectl.run("expose deployment web --port=80")?;
-    let target = format!("{}:80", text(&kubectl.get("service web")?, "/spec/clusterIP")?);
+    let target = format!(
+        "{}:80",
+        text(&kubectl.get("service web")?, "/spec/clusterIP")?
+    );
     let node = Asker::Node(1);
     world.served_by(&node, "tcp", &target, &pods)?;
     let network = format!("--net={}", world.cluster.network(1)?);
-    for table in
-        ["ip keelson-services", "bridge keelson-services", "ip keelson-cni", "ip keelson-dns", "ip keelson-policies"]
-    {
+    for table in [
+        "ip keelson-services",
+        "bridge keelson-services",
+        "ip keelson-cni",
+        "ip keelson-dns",
+        "ip keelson-policies",
+    ] {
         // The test's own table stays: it keeps packets on this machine.
-        let words = [&[network.as_str(), "nft", "delete", "table"][..], &table.split(' ').collect::<Vec<_>>()].concat();
+        let words = [
+            &[network.as_str(), "nft", "delete", "table"][..],
+            &table.split(' ').collect::<Vec<_>>(),
+        ]
+        .concat();
         run("nsenter", &words, None)?;
     }
     world.served_by(&node, "tcp", &target, &pods)?;
@@ -179,14 +274,26 @@ fn udp(world: &World) -> Result<()> {
         ] }),
     )?;
     let inside = format!("{}:80", text(&both, "/spec/clusterIP")?);
-    let outside = format!("{}:{}", nodes(&kubectl)?[0], text(&both, "/spec/ports/1/nodePort")?);
-    for (asker, target) in [(&client, &inside), (&Asker::Node(1), &inside), (&Asker::Outside, &outside)] {
+    let outside = format!(
+        "{}:{}",
+        nodes(&kubectl)?[0],
+        text(&both, "/spec/ports/1/nodePort")?
+    );
+    for (asker, target) in [
+        (&client, &inside),
+        (&Asker::Node(1), &inside),
+        (&Asker::Outside, &outside),
+    ] {
         world.served_by(asker, "udp", target, &pods)?;
     }
     world.served_by(&client, "tcp", &inside, &pods)?;
 
     kubectl.run("scale deployment both --replicas=0")?;
-    for (asker, target) in [(&client, &inside), (&Asker::Node(1), &inside), (&Asker::Outside, &outside)] {
+    for (asker, target) in [
+        (&client, &inside),
+        (&Asker::Node(1), &inside),
+        (&Asker::Outside, &outside),
+    ] {
         world.refused(asker, "udp", target)?;
     }
     world.refused(&client, "tcp", &inside)?;
@@ -200,7 +307,10 @@ pub fn following(world: &World) -> Result<()> {
     let asking = serving(world, &kubectl, "client", 1)?;
     let client = Asker::Pod(&kubectl, asking.first().ok_or("there is a pod")?);
     kubectl.run("expose deployment web --port=80")?;
-    let target = format!("{}:80", text(&kubectl.get("service web")?, "/spec/clusterIP")?);
+    let target = format!(
+        "{}:80",
+        text(&kubectl.get("service web")?, "/spec/clusterIP")?
+    );
     world.served_by(&client, "tcp", &target, &names(&kubectl, "web")?)?;
 
     let probe = json!([{ "name": "peer", "readinessProbe": {

@@ -1,13 +1,16 @@
-//! Types the commands of `docs/getting-started/tutorial.md` on three machines and a computer beside them, and compares their output with the page's.
+//! Types the commands of `docs/getting-started/tutorial.md` on three machines and a computer beside
+//! them, and compares their output with the page's.
 //!
-//! A block runs where its first line says, or else where the one before it ran. As a reader would, the test writes its own virtual IP
-//! and join command. It has no internet, so pebble stands in for Let's Encrypt, and Debian's programs are loaded under the images' names.
+//! A block runs where its first line says, or else where the one before it ran. As a reader would,
+//! the test writes its own virtual IP and join command. It has no internet, so pebble stands in for
+//! Let's Encrypt, and Debian's programs are loaded under the images' names.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use keelson_harness::{
-    Fleet, Kubectl, Machine, Pebble, Result, Scenario, WIRE, eventually, nginx, postgres, program, run,
+    Fleet, Kubectl, Machine, Pebble, Result, Scenario, WIRE, eventually, nginx, postgres, program,
+    run,
 };
 use serde_json::json;
 
@@ -16,9 +19,15 @@ use super::machines::on_machines;
 
 /// Each leaves out one of the two long sections.
 pub const SCENARIOS: [Scenario<World>; 2] = [
-    Scenario::apart("tutorial", || on_machines(MACHINES, |fleet, machines| tutorial(fleet, machines, LOSING))),
+    Scenario::apart("tutorial", || {
+        on_machines(MACHINES, |fleet, machines| {
+            tutorial(fleet, machines, LOSING)
+        })
+    }),
     Scenario::apart("tutorial-with-backup", || {
-        on_machines(MACHINES, |fleet, machines| tutorial(fleet, machines, SWITCHING_OFF))
+        on_machines(MACHINES, |fleet, machines| {
+            tutorial(fleet, machines, SWITCHING_OFF)
+        })
     })
     .slow(),
 ];
@@ -31,9 +40,17 @@ const LOSING: &str = "Lose the machine, and get a database back";
 const POSTGRES: &str = "postgres:17-alpine";
 const VIRTUAL_IP: &str = "198.18.0.100";
 const IMAGES: [&str; 2] = ["nginx:1.28-alpine", "nginx:1.29-alpine"];
-/// Blocks with these commands only read. A reader is slower than the cluster; the test is not, so it repeats them.
-const READS: [&str; 7] =
-    ["select * ", "kubectl get ", "kubectl logs ", " wget ", "curl ", "keelson trace ", "keelson status"];
+/// Blocks with these commands only read. A reader is slower than the cluster; the test is not, so
+/// it repeats them.
+const READS: [&str; 7] = [
+    "select * ",
+    "kubectl get ",
+    "kubectl logs ",
+    " wget ",
+    "curl ",
+    "keelson trace ",
+    "keelson status",
+];
 
 /// A block of commands, and the output that the page shows after it.
 struct Step {
@@ -46,8 +63,16 @@ fn steps(section: &'static str) -> Result<Vec<Step>> {
     for block in section.split("```").skip(1).step_by(2) {
         match (block.split_once('\n'), steps.last_mut()) {
             (Some(("text", shown)), Some(step)) => step.shown = shown,
-            (Some(("sh", commands)), _) => steps.push(Step { commands: commands.trim_end(), shown: "" }),
-            _ => return Err(format!("expected commands (sh) or their output (text), found: {block}").into()),
+            (Some(("sh", commands)), _) => steps.push(Step {
+                commands: commands.trim_end(),
+                shown: "",
+            }),
+            _ => {
+                return Err(format!(
+                    "expected commands (sh) or their output (text), found: {block}"
+                )
+                .into());
+            }
         }
     }
     Ok(steps)
@@ -62,7 +87,8 @@ enum Terminal {
 struct Reader<'a> {
     fleet: &'a Fleet,
     machines: &'a mut [Machine; 3],
-    /// The working directory of all terminals, so a file needs no copying. It has `bin` and `hosts` too.
+    /// The working directory of all terminals, so a file needs no copying. It has `bin` and `hosts`
+    /// too.
     home: &'a Path,
     pebble: &'a Pebble,
     terminals: Vec<Terminal>,
@@ -77,11 +103,28 @@ fn tutorial(fleet: &Fleet, machines: &mut [Machine; 3], left_out: &str) -> Resul
     prepare(home.path(), machines)?;
     let pebble = &fleet.on_the_wire(|| Pebble::start(WIRE, "shop.example", VIRTUAL_IP))?;
     let terminals = vec![Terminal::Machine(0)];
-    let mut reader = Reader { fleet, machines, home: home.path(), pebble, terminals, off: None, join: String::new() };
-    assert!(PAGE.contains(&format!("\n## {SWITCHING_OFF}\n")), "the page switches no machine off");
-    for section in PAGE.split("\n## ").filter(|section| !section.starts_with(left_out)) {
+    let mut reader = Reader {
+        fleet,
+        machines,
+        home: home.path(),
+        pebble,
+        terminals,
+        off: None,
+        join: String::new(),
+    };
+    assert!(
+        PAGE.contains(&format!("\n## {SWITCHING_OFF}\n")),
+        "the page switches no machine off"
+    );
+    for section in PAGE
+        .split("\n## ")
+        .filter(|section| !section.starts_with(left_out))
+    {
         if section.starts_with(LOSING) {
-            std::fs::write(home.path().join(POSTGRES), postgres()?.as_docker_saves_it(POSTGRES)?)?;
+            std::fs::write(
+                home.path().join(POSTGRES),
+                postgres()?.as_docker_saves_it(POSTGRES)?,
+            )?;
             reader.load(0, &[POSTGRES])?;
         }
         if !section.starts_with(SWITCHING_OFF) {
@@ -94,7 +137,12 @@ fn tutorial(fleet: &Fleet, machines: &mut [Machine; 3], left_out: &str) -> Resul
             reader.follow(section)?;
         }
     }
-    assert!(!machines.iter().any(|machine| machine.cluster.configuration().exists()), "the tutorial does not clean up");
+    assert!(
+        !machines
+            .iter()
+            .any(|machine| machine.cluster.configuration().exists()),
+        "the tutorial does not clean up"
+    );
     Ok(())
 }
 
@@ -113,35 +161,57 @@ fn prepare(home: &Path, machines: &[Machine]) -> Result<()> {
             "resolv-conf": resolver, "eviction-hard": "nodefs.available<1Mi", "image-gc-high-threshold": 100 } });
         std::fs::write(resolver, "")?;
         std::fs::create_dir_all(machine.cluster.configuration())?;
-        std::fs::write(machine.cluster.configuration().join("config.yaml"), settings.to_string())?;
+        std::fs::write(
+            machine.cluster.configuration().join("config.yaml"),
+            settings.to_string(),
+        )?;
     }
     Ok(())
 }
 
 /// Checks that the progress lines run from `[1/N]` to `[N/N]`.
 fn assert_steps_are_counted(printed: &str) {
-    let shown = Vec::from_iter(printed.lines().filter_map(|line| Some(line.strip_prefix('[')?.split_once(']')?.0)));
+    let shown = Vec::from_iter(
+        printed
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix('[')?.split_once(']')?.0)),
+    );
     let count = shown.len().max(1);
-    assert_eq!(shown, Vec::from_iter((1..=count).map(|step| format!("{step}/{count}"))), "{printed}");
+    assert_eq!(
+        shown,
+        Vec::from_iter((1..=count).map(|step| format!("{step}/{count}"))),
+        "{printed}"
+    );
 }
 
 impl Reader<'_> {
     fn follow(&mut self, section: &'static str) -> Result<()> {
         for step in steps(section)? {
-            if let Some(location) = step.commands.lines().next().and_then(|line| line.strip_prefix("# On ")) {
+            if let Some(location) = step
+                .commands
+                .lines()
+                .next()
+                .and_then(|line| line.strip_prefix("# On "))
+            {
                 self.go_to(location)?;
             }
             for terminal in self.terminals.clone() {
                 let printed = if READS.iter().any(|read| step.commands.contains(read)) {
-                    eventually("a command prints what the page shows", || self.type_and_compare(terminal, &step))?
+                    eventually("a command prints what the page shows", || {
+                        self.type_and_compare(terminal, &step)
+                    })?
                 } else {
                     self.type_and_compare(terminal, &step)?
                 };
-                if let Some(join) = printed.lines().find(|line| line.trim().starts_with("sudo keelson join ")) {
+                if let Some(join) = printed
+                    .lines()
+                    .find(|line| line.trim().starts_with("sudo keelson join "))
+                {
                     join.clone_into(&mut self.join);
                 }
                 if let Terminal::Machine(number) = terminal
-                    && (step.commands == "sudo keelson up" || step.commands.contains("keelson join "))
+                    && (step.commands == "sudo keelson up"
+                        || step.commands.contains("keelson join "))
                 {
                     self.load(number, &IMAGES)?;
                 }
@@ -155,7 +225,8 @@ impl Reader<'_> {
 
     fn load(&self, machine: usize, images: &[&str]) -> Result<()> {
         for name in images {
-            self.machines[machine].keelson("images", &["load", &self.home.join(name).to_string_lossy()])?;
+            self.machines[machine]
+                .keelson("images", &["load", &self.home.join(name).to_string_lossy()])?;
         }
         Ok(())
     }
@@ -176,15 +247,21 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// What makes a shell the reader's. On their own computer, it keeps its exported variables from block to block.
+    /// What makes a shell the reader's. On their own computer, it keeps its exported variables from
+    /// block to block.
     fn prelude(&self, terminal: Terminal) -> Result<String> {
-        let kubectl = Kubectl::programs().into_iter().next().ok_or("KUBECTLS names no kubectl")?;
+        let kubectl = Kubectl::programs()
+            .into_iter()
+            .next()
+            .ok_or("KUBECTLS names no kubectl")?;
         let own = match terminal {
             Terminal::Machine(number) => format!(
                 "export KEELSON_ROOT='{0}' KUBECONFIG='{0}/etc/keelson/admin.kubeconfig'",
                 self.machines[number].cluster.root().display()
             ),
-            Terminal::OwnComputer => "[ ! -e exported ] || . ./exported; trap 'export -p >exported' EXIT".to_owned(),
+            Terminal::OwnComputer => {
+                "[ ! -e exported ] || . ./exported; trap 'export -p >exported' EXIT".to_owned()
+            }
         };
         // Each terminal is in a mount namespace of its own, so the real /etc/hosts stays as it is.
         Ok(format!(
@@ -200,11 +277,16 @@ impl Reader<'_> {
         ))
     }
 
-    /// Words with digits (ages, versions, addresses) may differ from the page. All others must be printed.
+    /// Words with digits (ages, versions, addresses) may differ from the page. All others must be
+    /// printed.
     fn type_and_compare(&self, terminal: Terminal, step: &Step) -> Result<String> {
-        let lets_encrypt = "--from-literal=directory=https://acme-v02.api.letsencrypt.org/directory";
+        let lets_encrypt =
+            "--from-literal=directory=https://acme-v02.api.letsencrypt.org/directory";
         let commands = (step.commands.replace("192.168.1.100", VIRTUAL_IP))
-            .replace("sudo keelson join 192.168.1.11:6445 --token ...", &self.join)
+            .replace(
+                "sudo keelson join 192.168.1.11:6445 --token ...",
+                &self.join,
+            )
             .replace(lets_encrypt, &self.pebble.configmap_flags());
         let script = self.prelude(terminal)? + &commands;
         let shell = || run("bash", &["-euo", "pipefail", "-c", &script], None);
@@ -213,14 +295,30 @@ impl Reader<'_> {
             Terminal::OwnComputer => self.fleet.on_the_wire(shell)?,
         };
         if !output.succeeded() {
-            return Err(format!("{}\nfailed: {}{}", step.commands, output.stdout, output.stderr).into());
+            return Err(format!(
+                "{}\nfailed: {}{}",
+                step.commands, output.stdout, output.stderr
+            )
+            .into());
         }
         if step.commands.contains("keelson join") {
             assert_steps_are_counted(&output.stdout);
         }
-        let mut fixed_words = step.shown.split_whitespace().filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
-        match fixed_words.find(|word| output.stdout.split_whitespace().all(|printed| printed != *word)) {
-            Some(word) => Err(format!("{}\ndid not print {word:?}, but:\n{}", step.commands, output.stdout).into()),
+        let mut fixed_words = step
+            .shown
+            .split_whitespace()
+            .filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
+        match fixed_words.find(|word| {
+            output
+                .stdout
+                .split_whitespace()
+                .all(|printed| printed != *word)
+        }) {
+            Some(word) => Err(format!(
+                "{}\ndid not print {word:?}, but:\n{}",
+                step.commands, output.stdout
+            )
+            .into()),
             None => Ok(output.stdout),
         }
     }

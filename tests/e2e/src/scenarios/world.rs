@@ -1,13 +1,17 @@
 //! The world that all scenarios of a run share.
 
 use keelson_harness::{
-    Background, Cluster, Collector, Image, Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Registry, Result, Shape,
-    busybox, eventually, nginx, peer, program, redis, scratch_directory,
+    Background, Cluster, Collector, Image, Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER,
+    Registry, Result, Shape, busybox, eventually, nginx, peer, program, redis, scratch_directory,
 };
 use serde_json::json;
 
 /// What most scenarios run on.
-const THREE_NODES: Shape = Shape { nodes: 3, members: 3, network: Network::Namespaces };
+const THREE_NODES: Shape = Shape {
+    nodes: 3,
+    members: 3,
+    network: Network::Namespaces,
+};
 const REGISTRY_PORT: u16 = 5000;
 /// A name that is not the cluster's, and its address (of a block for documentation).
 pub const OUTSIDE: (&str, &str) = ("ship.outside.test", "198.51.100.7");
@@ -53,8 +57,16 @@ impl World {
         let mut flags = test_flags();
         flags.extend(self.own_flags.iter().cloned());
         if let Some(collector) = &self.collector {
-            let processes = ["raftstore", "apiserver", "controllers", "scheduler", "nodeagent"];
-            flags.extend(processes.map(|process| format!("{process}=--otlp-endpoint={}", collector.url())));
+            let processes = [
+                "raftstore",
+                "apiserver",
+                "controllers",
+                "scheduler",
+                "nodeagent",
+            ];
+            flags.extend(
+                processes.map(|process| format!("{process}=--otlp-endpoint={}", collector.url())),
+            );
         }
         flags
     }
@@ -69,28 +81,47 @@ impl World {
         let registry = self.registry()?.address();
         let api = &kubectl.api;
         let object = |kind: &str, name: &str| json!({ "apiVersion": "v1", "kind": kind, "metadata": { "name": name } });
-        api.call("POST", "/api/v1/namespaces", Some(&object("Namespace", name)))?;
+        api.call(
+            "POST",
+            "/api/v1/namespaces",
+            Some(&object("Namespace", name)),
+        )?;
         let user = json!({ "username": REGISTRY_USER, "password": REGISTRY_PASSWORD });
         let mut secret = object("Secret", "pull");
         secret["type"] = "kubernetes.io/dockerconfigjson".into();
-        secret["stringData"] = json!({ ".dockerconfigjson": json!({ "auths": { registry: user } }).to_string() });
-        api.call("POST", &format!("/api/v1/namespaces/{name}/secrets"), Some(&secret))?;
+        secret["stringData"] =
+            json!({ ".dockerconfigjson": json!({ "auths": { registry: user } }).to_string() });
+        api.call(
+            "POST",
+            &format!("/api/v1/namespaces/{name}/secrets"),
+            Some(&secret),
+        )?;
         let account = format!("/api/v1/namespaces/{name}/serviceaccounts/default");
         let pulls = json!({ "imagePullSecrets": [{ "name": "pull" }] });
-        eventually("the default service account", || api.call("PATCH", &account, Some(&pulls)))?;
+        eventually("the default service account", || {
+            api.call("PATCH", &account, Some(&pulls))
+        })?;
         Ok(kubectl.within(name))
     }
 
     pub fn registry(&self) -> Result<&Registry> {
-        self.registry.as_ref().ok_or_else(|| "the registry does not run: the scenario `up` starts it".into())
+        self.registry
+            .as_ref()
+            .ok_or_else(|| "the registry does not run: the scenario `up` starts it".into())
     }
 
     /// Starts what the nodes ask outside of the cluster: a name server, and a registry with images.
     pub fn start_servers(&mut self) -> Result<()> {
         let gateway = self.cluster.gateway()?;
         let known = format!("{}={}", OUTSIDE.0, OUTSIDE.1);
-        self.names = Some(Background::start(program("peer")?, &["names", &format!("{gateway}:53"), &known])?);
-        std::fs::write(self.cluster.resolver(), format!("nameserver {gateway}\nsearch outside.test\n"))?;
+        self.names = Some(Background::start(
+            program("peer")?,
+            &["names", &format!("{gateway}:53"), &known],
+        )?);
+        std::fs::write(
+            self.cluster.resolver(),
+            format!("nameserver {gateway}\nsearch outside.test\n"),
+        )?;
 
         let host = self.registry_host.unwrap_or(&gateway);
         let registry = Registry::start(host, REGISTRY_PORT, &self.cluster.root().join("registry"))?;
@@ -118,9 +149,15 @@ impl World {
     pub fn report(&self) -> String {
         let mut text = self.cluster.log_tails();
         if let Ok(kubectl) = self.kubectl() {
-            for words in ["get pods --all-namespaces --output=wide", "get events --all-namespaces"] {
+            for words in [
+                "get pods --all-namespaces --output=wide",
+                "get events --all-namespaces",
+            ] {
                 if let Ok(output) = kubectl.attempt(words, None) {
-                    text.push_str(&format!("--- kubectl {words}\n{}{}\n", output.stdout, output.stderr));
+                    text.push_str(&format!(
+                        "--- kubectl {words}\n{}{}\n",
+                        output.stdout, output.stderr
+                    ));
                 }
             }
         }
@@ -132,10 +169,15 @@ fn web(version: &str) -> Result<Image> {
     nginx(&format!("hello from version {version}"))
 }
 
-/// Flags of the clusters under test. The test's registry speaks plain HTTP, as every registry on a private network may that
-/// the nodes are told of.
+/// Flags of the clusters under test. The test's registry speaks plain HTTP, as every registry on a
+/// private network may that the nodes are told of.
 pub fn test_flags() -> Vec<String> {
-    let registries: Vec<_> = (0..64).map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001")).collect();
+    let registries: Vec<_> = (0..64)
+        .map(|slot| format!("172.29.{slot}.1:5000,172.29.{slot}.1:5001"))
+        .collect();
     let insecure = format!("nodeagent=--insecure-registry={}", registries.join(","));
-    [insecure].into_iter().chain(keelson_harness::MINDS_NO_FULL_DISK.map(str::to_owned)).collect()
+    [insecure]
+        .into_iter()
+        .chain(keelson_harness::MINDS_NO_FULL_DISK.map(str::to_owned))
+        .collect()
 }

@@ -30,9 +30,24 @@ pub struct Outcome {
 impl Outcome {
     /// A test without a cause of failure has passed.
     pub fn new(name: &str, seconds: f32, cause: Option<&str>, logs: &Path) -> Self {
-        let verdict = if cause.is_some() { Verdict::Failed } else { Verdict::Passed };
-        let cause = cause.unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
-        Self { name: name.to_owned(), verdict, cause, runtime: Runtime::Own, seconds, logs: logs.to_owned() }
+        let verdict = if cause.is_some() {
+            Verdict::Failed
+        } else {
+            Verdict::Passed
+        };
+        let cause = cause
+            .unwrap_or_default()
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
+        Self {
+            name: name.to_owned(),
+            verdict,
+            cause,
+            runtime: Runtime::Own,
+            seconds,
+            logs: logs.to_owned(),
+        }
     }
 
     pub fn on(self, runtime: Runtime) -> Self {
@@ -50,7 +65,15 @@ impl Outcome {
 
 impl fmt::Display for Outcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self { cause, seconds, logs, .. }, name) = (self, self.words());
+        let (
+            Self {
+                cause,
+                seconds,
+                logs,
+                ..
+            },
+            name,
+        ) = (self, self.words());
         let word = match self.verdict {
             Verdict::Passed => return write!(formatter, "PASS {name} ({seconds:.1} s)"),
             Verdict::Flaky => "FLAKY",
@@ -78,7 +101,9 @@ impl Report {
     }
 
     fn those(&self, verdict: Verdict) -> impl Iterator<Item = &Outcome> {
-        self.outcomes.iter().filter(move |outcome| outcome.verdict == verdict)
+        self.outcomes
+            .iter()
+            .filter(move |outcome| outcome.verdict == verdict)
     }
 }
 
@@ -91,13 +116,24 @@ impl fmt::Display for Report {
             writeln!(formatter, "{:6.1} s  {}", outcome.seconds, outcome.words())?;
         }
         writeln!(formatter, "\n== The stages")?;
-        let total = ("Total".to_owned(), self.stages.iter().map(|(_, seconds)| seconds).sum());
+        let total = (
+            "Total".to_owned(),
+            self.stages.iter().map(|(_, seconds)| seconds).sum(),
+        );
         for (name, seconds) in self.stages.iter().chain([&total]) {
-            writeln!(formatter, "{:3} min {:2} s  {name}", seconds / 60, seconds % 60)?;
+            writeln!(
+                formatter,
+                "{:3} min {:2} s  {name}",
+                seconds / 60,
+                seconds % 60
+            )?;
         }
         writeln!(formatter, "\n== The result")?;
         for outcome in self.those(Verdict::Flaky) {
-            writeln!(formatter, "{outcome}\n  It passed when it ran again. A flaky test is a bug: please report it.")?;
+            writeln!(
+                formatter,
+                "{outcome}\n  It passed when it ran again. A flaky test is a bug: please report it."
+            )?;
         }
         for outcome in self.those(Verdict::Failed) {
             writeln!(formatter, "{outcome}")?;
@@ -106,7 +142,11 @@ impl fmt::Display for Report {
             writeln!(formatter, "NOT RUN: {omission}")?;
         }
         let failed = self.those(Verdict::Failed).count();
-        write!(formatter, "{} passed, {failed} failed", self.outcomes.len() - failed)
+        write!(
+            formatter,
+            "{} passed, {failed} failed",
+            self.outcomes.len() - failed
+        )
     }
 }
 
@@ -118,13 +158,29 @@ mod tests {
     fn the_last_lines_name_a_failure_its_cause_its_logs_and_its_command() {
         let mut report = Report::default();
         assert!(!report.is_green(), "no test has run");
-        report.outcomes.push(Outcome::new("readme", 2.0, Some("no pod\n  runs"), "/logs/readme".as_ref()));
-        report.outcomes.push(Outcome::new("purge", 1.0, None, "/logs/purge".as_ref()));
+        report.outcomes.push(Outcome::new(
+            "readme",
+            2.0,
+            Some("no pod\n  runs"),
+            "/logs/readme".as_ref(),
+        ));
+        report
+            .outcomes
+            .push(Outcome::new("purge", 1.0, None, "/logs/purge".as_ref()));
         let readme = "readme (2.0 s)\n  cause: no pod runs\n  logs:  /logs/readme\n  alone: sudo deploy/test readme\n";
-        assert!(!report.is_green() && report.to_string().ends_with(&format!("FAIL {readme}1 passed, 1 failed")));
+        assert!(
+            !report.is_green()
+                && report
+                    .to_string()
+                    .ends_with(&format!("FAIL {readme}1 passed, 1 failed"))
+        );
         report.outcomes[0].verdict = Verdict::Flaky;
         assert!(report.is_green() && report.to_string().contains(&format!("FLAKY {readme}")));
         report.outcomes[0].runtime = Runtime::Containerd2;
-        assert!(report.to_string().contains("alone: sudo deploy/test containerd-2 readme\n"));
+        assert!(
+            report
+                .to_string()
+                .contains("alone: sudo deploy/test containerd-2 readme\n")
+        );
     }
 }

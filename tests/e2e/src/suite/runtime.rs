@@ -1,10 +1,12 @@
-//! The two installations of containerd and runc that tests run on. A test finds its own through `PATH`.
+//! The two installations of containerd and runc that tests run on. A test finds its own through
+//! `PATH`.
 
 use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// `deploy/test` names the directory with containerd 2 and a current runc in this variable, if it has one.
+/// `deploy/test` names the directory with containerd 2 and a current runc in this variable, if it
+/// has one.
 const DIRECTORY_VARIABLE: &str = "CONTAINERD_2";
 
 #[derive(Clone, Copy, Debug, PartialEq)]

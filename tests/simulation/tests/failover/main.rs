@@ -1,4 +1,5 @@
-//! The planners of fencing and of standby copies, on simulated machines. The README says what is checked and what is modelled.
+//! The planners of fencing and of standby copies, on simulated machines. The README says what is
+//! checked and what is modelled.
 
 mod faults;
 mod fencing;
@@ -31,7 +32,11 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
         (standby::agent, &SERVERS),
         (standby::controller, &SERVERS),
     ];
-    let mut actors = Vec::from_iter(kinds.iter().flat_map(|(actor, on)| on.iter().map(|machine| (*actor, *machine))));
+    let mut actors = Vec::from_iter(
+        kinds
+            .iter()
+            .flat_map(|(actor, on)| on.iter().map(|machine| (*actor, *machine))),
+    );
     while world.now < FAULTY + CALM {
         world.tick();
         store::elect_and_commit(&mut world);
@@ -44,17 +49,29 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
                 actor(&mut world, *machine);
             }
         }
-        invariants::check(&mut world, is_gentle).map_err(|why| format!("seed {seed} at {:?}: {why}", world.now))?;
+        invariants::check(&mut world, is_gentle)
+            .map_err(|why| format!("seed {seed} at {:?}: {why}", world.now))?;
     }
-    invariants::check_settled(&world).map(|()| world.counts).map_err(|why| format!("seed {seed}: {why}"))
+    invariants::check_settled(&world)
+        .map(|()| world.counts)
+        .map_err(|why| format!("seed {seed}: {why}"))
 }
 
 fn run_all(seeds: Range<u64>) {
-    let counts: Vec<Counts> = seeds.map(|seed| run(seed, None).unwrap_or_else(|why| panic!("{why}"))).collect();
+    let counts: Vec<Counts> = seeds
+        .map(|seed| run(seed, None).unwrap_or_else(|why| panic!("{why}")))
+        .collect();
     let sum = |count: fn(&Counts) -> usize| counts.iter().map(count).sum::<usize>();
-    let (faults, replaced, failovers) = (sum(|it| it.faults), sum(|it| it.replaced), sum(|it| it.failovers));
+    let (faults, replaced, failovers) = (
+        sum(|it| it.faults),
+        sum(|it| it.replaced),
+        sum(|it| it.failovers),
+    );
     println!("{faults} faults, {replaced} pods replaced, {failovers} failovers to a standby");
-    assert!(replaced > 0 && failovers > 0, "the seeds have tested nothing");
+    assert!(
+        replaced > 0 && failovers > 0,
+        "the seeds have tested nothing"
+    );
 }
 
 #[test]
@@ -81,7 +98,12 @@ fn planted_failover_bugs_are_found() {
         (Bug::AgeIsIgnored, "more is lost"),
         (Bug::OldPrimaryIsAccepted, "an old primary"),
     ] {
-        let found = (0..1000).filter_map(|seed| run(seed, Some(bug)).err()).find(|why| why.contains(violation));
-        println!("{bug:?}: {}", found.unwrap_or_else(|| panic!("{bug:?} is not found")));
+        let found = (0..1000)
+            .filter_map(|seed| run(seed, Some(bug)).err())
+            .find(|why| why.contains(violation));
+        println!(
+            "{bug:?}: {}",
+            found.unwrap_or_else(|| panic!("{bug:?} is not found"))
+        );
     }
 }

@@ -19,7 +19,8 @@ use rand::{RngExt as _, SeedableRng as _};
 /// Any of them can become a voter.
 pub const MACHINES: usize = 5;
 pub const NAMES: [&str; MACHINES] = ["a", "b", "witness", "worker", "spare"];
-/// These have the database's two volumes and their standbys. Both run the controllers, as two leaders would.
+/// These have the database's two volumes and their standbys. Both run the controllers, as two
+/// leaders would.
 pub const SERVERS: [usize; 2] = [0, 1];
 pub const NODES: [usize; 3] = [0, 1, 3];
 /// The identity of the pod with volumes. The other has none.
@@ -87,7 +88,11 @@ pub struct Objects {
 
 impl Objects {
     pub fn pods_on(&self, node: usize) -> impl Iterator<Item = Pod> {
-        self.pods.iter().flatten().copied().filter(move |pod| pod.node == node)
+        self.pods
+            .iter()
+            .flatten()
+            .copied()
+            .filter(move |pod| pod.node == node)
     }
 
     pub fn has_pod(&self, uid: u64) -> bool {
@@ -183,33 +188,68 @@ pub struct World {
 }
 
 pub fn membership(index: usize, sets: &[&BTreeSet<u64>]) -> Membership {
-    let set =
-        |ids: &&BTreeSet<u64>| VoterSet { voters: ids.iter().map(|&id| Voter { id, url: String::new() }).collect() };
-    Membership { cluster_id: 0, index: index as u64, sets: sets.iter().map(set).collect() }
+    let set = |ids: &&BTreeSet<u64>| VoterSet {
+        voters: ids
+            .iter()
+            .map(|&id| Voter {
+                id,
+                url: String::new(),
+            })
+            .collect(),
+    };
+    Membership {
+        cluster_id: 0,
+        index: index as u64,
+        sets: sets.iter().map(set).collect(),
+    }
 }
 
 pub fn machine_named(name: &str) -> usize {
-    NAMES.iter().position(|known| *known == name).expect("all names are machines'")
+    NAMES
+        .iter()
+        .position(|known| *known == name)
+        .expect("all names are machines'")
 }
 
 impl World {
     pub fn new(seed: u64, bug: Option<Bug>) -> World {
         let mut random = SmallRng::seed_from_u64(seed);
-        let mut machines: [Machine; MACHINES] =
-            std::array::from_fn(|_| Machine { rate: random.random_range(0.95..1.05), logged: 1, ..Machine::default() });
-        machines[0].holdings.iter_mut().for_each(|holding| holding.image_generation = Some(0));
+        let mut machines: [Machine; MACHINES] = std::array::from_fn(|_| Machine {
+            rate: random.random_range(0.95..1.05),
+            logged: 1,
+            ..Machine::default()
+        });
+        machines[0]
+            .holdings
+            .iter_mut()
+            .for_each(|holding| holding.image_generation = Some(0));
         let members = vec!["data".to_owned(), "log".to_owned()];
-        let pair = Some(Pair { id: String::new(), node: NAMES[1].to_owned(), members: members.clone() });
-        let volume = |name| Volume { name, node: NAMES[0].to_owned(), pair: pair.clone(), ..Volume::default() };
+        let pair = Some(Pair {
+            id: String::new(),
+            node: NAMES[1].to_owned(),
+            members: members.clone(),
+        });
+        let volume = |name| Volume {
+            name,
+            node: NAMES[0].to_owned(),
+            pair: pair.clone(),
+            ..Volume::default()
+        };
         World {
             now: Duration::ZERO,
             random,
             bug,
             machines,
-            log: vec![Entry::Membership(membership(1, &[&BTreeSet::from([0, 1, 2])]))],
+            log: vec![Entry::Membership(membership(
+                1,
+                &[&BTreeSet::from([0, 1, 2])],
+            ))],
             committed: 1,
             leader: None,
-            api: Rc::new(Objects { volumes: members.into_iter().map(volume).collect(), ..Objects::default() }),
+            api: Rc::new(Objects {
+                volumes: members.into_iter().map(volume).collect(),
+                ..Objects::default()
+            }),
             messages: Vec::new(),
             last_write: Duration::ZERO,
             violation: None,
@@ -230,12 +270,20 @@ impl World {
     }
 
     pub fn suffers(&self, machine: usize, condition: Condition) -> bool {
-        self.machines[machine].conditions.iter().any(|(known, _)| *known == condition)
+        self.machines[machine]
+            .conditions
+            .iter()
+            .any(|(known, _)| *known == condition)
     }
 
     pub fn is_active(&self, machine: usize) -> bool {
         let mut conditions = self.machines[machine].conditions.iter();
-        !conditions.any(|(known, _)| matches!(known, Condition::Off | Condition::Suspended | Condition::Paused))
+        !conditions.any(|(known, _)| {
+            matches!(
+                known,
+                Condition::Off | Condition::Suspended | Condition::Paused
+            )
+        })
     }
 
     pub fn are_linked(&self, one: usize, other: usize) -> bool {
@@ -245,12 +293,14 @@ impl World {
 
     /// Returns the API's objects as they are now, if the machine reaches them.
     pub fn read(&self, machine: usize) -> Option<Rc<Objects>> {
-        self.are_linked(machine, self.leader?).then(|| self.api.clone())
+        self.are_linked(machine, self.leader?)
+            .then(|| self.api.clone())
     }
 
     /// The same, if the machine's watch delivers just now.
     pub fn watch(&mut self, machine: usize) -> Option<Rc<Objects>> {
-        self.read(machine).filter(|_| !self.suffers(machine, Condition::StaleWatch) && self.chance(0.7))
+        self.read(machine)
+            .filter(|_| !self.suffers(machine, Condition::StaleWatch) && self.chance(0.7))
     }
 
     /// Returns the objects for a change, with their revision raised.
@@ -263,8 +313,16 @@ impl World {
     /// Sends a request to the API. It may be lost, or arrive long after its sender has crashed.
     pub fn write(&mut self, from: usize, request: impl FnOnce(&mut World) + 'static) {
         if self.read(from).is_some() && self.chance(0.95) {
-            let delay = if self.chance(0.05) { self.random.random_range(0..80) * TICK } else { Duration::ZERO };
-            self.messages.push(Message { due: self.now + delay, to: None, deliver: Box::new(request) });
+            let delay = if self.chance(0.05) {
+                self.random.random_range(0..80) * TICK
+            } else {
+                Duration::ZERO
+            };
+            self.messages.push(Message {
+                due: self.now + delay,
+                to: None,
+                deliver: Box::new(request),
+            });
         }
     }
 
@@ -272,16 +330,28 @@ impl World {
         if self.suffers(from, Condition::Cut(to)) || self.suffers(to, Condition::Off) {
             return;
         }
-        let ticks = if self.suffers(to, Condition::SlowLink) { self.random.random_range(10..60) } else { 0 };
+        let ticks = if self.suffers(to, Condition::SlowLink) {
+            self.random.random_range(10..60)
+        } else {
+            0
+        };
         let to = Some((to, self.memory(to).life));
-        self.messages.push(Message { due: self.now + ticks * TICK, to, deliver: Box::new(deliver) });
+        self.messages.push(Message {
+            due: self.now + ticks * TICK,
+            to,
+            deliver: Box::new(deliver),
+        });
     }
 
     /// Advances the clocks, ends the faults that are over, and delivers the messages that are due.
     pub fn tick(&mut self) {
         self.now += TICK;
         for index in 0..MACHINES {
-            let elapsed = if self.suffers(index, Condition::Paused) { Duration::ZERO } else { TICK };
+            let elapsed = if self.suffers(index, Condition::Paused) {
+                Duration::ZERO
+            } else {
+                TICK
+            };
             let machine = &mut self.machines[index];
             machine.clock += elapsed.mul_f64(machine.rate);
             machine.conditions.retain(|(_, until)| self.now < *until);

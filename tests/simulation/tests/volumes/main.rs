@@ -1,4 +1,5 @@
-//! Every pair of a volume's activities, with a fault at every step. The README says what is checked and what is modelled.
+//! Every pair of a volume's activities, with a fault at every step. The README says what is checked
+//! and what is modelled.
 
 mod agent;
 mod control;
@@ -33,11 +34,32 @@ type Request = (&'static str, fn(&mut World));
 const ACTIVITIES: [Request; 10] = [
     ("move to the standby", |world| request_move(world, true)),
     ("move elsewhere", |world| request_move(world, false)),
-    ("change of the standby", |world| world.wants_standby = !world.wants_standby),
-    ("failover", |world| world.cut_power(world.primary(), OUTAGE_ROUNDS)),
-    ("rollback", |world| operate(world, Action::RollBack { snapshot: String::new() })),
-    ("conversion", |world| operate(world, Action::Convert { class: String::new(), capacity: 0 })),
-    ("growth", |world| world.volume.image.grow_to = Some(world.round)),
+    ("change of the standby", |world| {
+        world.wants_standby = !world.wants_standby
+    }),
+    ("failover", |world| {
+        world.cut_power(world.primary(), OUTAGE_ROUNDS)
+    }),
+    ("rollback", |world| {
+        operate(
+            world,
+            Action::RollBack {
+                snapshot: String::new(),
+            },
+        )
+    }),
+    ("conversion", |world| {
+        operate(
+            world,
+            Action::Convert {
+                class: String::new(),
+                capacity: 0,
+            },
+        )
+    }),
+    ("growth", |world| {
+        world.volume.image.grow_to = Some(world.round)
+    }),
     ("snapshot", |world| world.wants_snapshot = true),
     ("restore", |world| {
         world.cut_power(world.primary(), 1);
@@ -52,12 +74,18 @@ const ACTIVITIES: [Request; 10] = [
 
 fn request_move(world: &mut World, is_to_standby: bool) {
     let mut others = NAMES.into_iter().filter(|name| *name != world.volume.node);
-    let to = others.clone().find(|name| is_to_standby == (world.volume.standby() == Some(name))).or(others.next());
+    let to = others
+        .clone()
+        .find(|name| is_to_standby == (world.volume.standby() == Some(name)))
+        .or(others.next());
     world.write(|volume| volume.moves.request = to.map(str::to_owned));
 }
 
 fn operate(world: &mut World, action: Action) {
-    let operation = Operation { id: format!("{}.{}", world.round, world.turn), action };
+    let operation = Operation {
+        id: format!("{}.{}", world.round, world.turn),
+        action,
+    };
     world.write(|volume| volume.image.operation = Some(operation));
 }
 
@@ -80,7 +108,8 @@ fn inject(world: &mut World, fault: Fault, node: usize, earlier: &World) {
         }
         Fault::DiskGoesBack => {
             world.cut_power(node, 1);
-            // Writes that two lost disks have taken, and that a restore has gone on without, do not count when they turn up again.
+            // Writes that two lost disks have taken, and that a restore has gone on without, do not
+            // count when they turn up again.
             world.given_up |= earlier.machines[node].disk.all_data() & !all_data(world);
             world.replace_disk(node, earlier.machines[node].disk.clone());
         }
@@ -88,7 +117,10 @@ fn inject(world: &mut World, fault: Fault, node: usize, earlier: &World) {
 }
 
 fn all_data(world: &World) -> Data {
-    world.machines.iter().fold(world.given_up, |all, machine| all | machine.disk.all_data())
+    world
+        .machines
+        .iter()
+        .fold(world.given_up, |all, machine| all | machine.disk.all_data())
 }
 
 fn is_settled(world: &World) -> bool {
@@ -98,8 +130,12 @@ fn is_settled(world: &World) -> bool {
         && (0..NAMES.len()).all(|node| world.has_disk(node))
 }
 
-/// Runs until all has settled, and checks the invariants on the way. `visit` gets the world at first, and after each step.
-fn settle(world: &mut World, mut visit: impl FnMut(&World) -> Result<(), String>) -> Result<(), String> {
+/// Runs until all has settled, and checks the invariants on the way. `visit` gets the world at
+/// first, and after each step.
+fn settle(
+    world: &mut World,
+    mut visit: impl FnMut(&World) -> Result<(), String>,
+) -> Result<(), String> {
     visit(world)?;
     let (mut last_step, mut data) = (world.round, all_data(world));
     while world.round <= last_step + QUIET_ROUNDS || !is_settled(world) {
@@ -128,23 +164,42 @@ fn settle(world: &mut World, mut visit: impl FnMut(&World) -> Result<(), String>
     Ok(())
 }
 
-/// Begins the second activity at each step of the first, and has each fault strike each machine at each step after that. `is_due`
-/// says whether the next of those runs takes place.
+/// Begins the second activity at each step of the first, and has each fault strike each machine at
+/// each step after that. `is_due` says whether the next of those runs takes place.
 fn run_pair(
     first: Request,
     second: Request,
     bug: Option<Bug>,
     is_due: &mut impl FnMut() -> bool,
 ) -> Result<(), String> {
-    let volume = Volume { name: "v".into(), node: NAMES[0].into(), ..Volume::default() };
+    let volume = Volume {
+        name: "v".into(),
+        node: NAMES[0].into(),
+        ..Volume::default()
+    };
     let is_directory = [first.0, second.0].contains(&"conversion");
-    let mut earlier = World { bug, volume, is_directory, wants_standby: true, ..World::default() };
-    earlier.machines[0].disk = Disk { image: Some(Image::default()), snapshot: Some(1), ..Disk::default() };
+    let mut earlier = World {
+        bug,
+        volume,
+        is_directory,
+        wants_standby: true,
+        ..World::default()
+    };
+    earlier.machines[0].disk = Disk {
+        image: Some(Image::default()),
+        snapshot: Some(1),
+        ..Disk::default()
+    };
     settle(&mut earlier, |_| Ok(()))?;
     let mut world = earlier.clone();
     settle(&mut world, |_| Ok(()))?;
     let mut strike = |world: &World| {
-        for fault in [Fault::AgentCrashes, Fault::PowerCut, Fault::DiskDies, Fault::DiskGoesBack] {
+        for fault in [
+            Fault::AgentCrashes,
+            Fault::PowerCut,
+            Fault::DiskDies,
+            Fault::DiskGoesBack,
+        ] {
             for node in (0..NAMES.len()).filter(|_| is_due()) {
                 let mut struck = world.clone();
                 inject(&mut struck, fault, node, &earlier);
@@ -165,12 +220,16 @@ fn run_pair(
 /// Makes one of each `stride` runs with a fault.
 fn run_all(bug: Option<Bug>, stride: usize) -> Result<(), String> {
     let mut runs = 0;
-    for (first, second) in ACTIVITIES.into_iter().flat_map(|first| ACTIVITIES.map(|second| (first, second))) {
+    for (first, second) in ACTIVITIES
+        .into_iter()
+        .flat_map(|first| ACTIVITIES.map(|second| (first, second)))
+    {
         let mut is_due = || {
             runs += 1;
             runs % stride == 0
         };
-        run_pair(first, second, bug, &mut is_due).map_err(|why| format!("{}, then {}: {why}", first.0, second.0))?;
+        run_pair(first, second, bug, &mut is_due)
+            .map_err(|why| format!("{}, then {}: {why}", first.0, second.0))?;
     }
     println!("{} runs with a fault", runs / stride);
     Ok(())
@@ -188,10 +247,18 @@ fn every_pair_of_activities_survives_every_fault() {
 
 #[test]
 fn planted_volume_bugs_are_found() {
-    for bug in [Bug::VersionsAreIgnored, Bug::PodsAreNotHeld, Bug::SourceDoesNotWaitForPods] {
+    for bug in [
+        Bug::VersionsAreIgnored,
+        Bug::PodsAreNotHeld,
+        Bug::SourceDoesNotWaitForPods,
+    ] {
         println!(
             "{bug:?}: {:.200}",
-            run_all(Some(bug), 1).expect_err("the bug is found").lines().last().unwrap_or_default()
+            run_all(Some(bug), 1)
+                .expect_err("the bug is found")
+                .lines()
+                .last()
+                .unwrap_or_default()
         );
     }
 }

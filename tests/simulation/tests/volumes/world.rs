@@ -95,12 +95,20 @@ pub struct World {
 }
 
 pub fn index(name: &str) -> usize {
-    NAMES.iter().position(|known| *known == name).expect("all names are machines'")
+    NAMES
+        .iter()
+        .position(|known| *known == name)
+        .expect("all names are machines'")
 }
 
 impl Disk {
     pub fn all_data(&self) -> Data {
-        let copies = [self.image.map(|it| it.data), self.copy.as_ref().map(|it| it.0), self.converted, self.snapshot];
+        let copies = [
+            self.image.map(|it| it.data),
+            self.copy.as_ref().map(|it| it.0),
+            self.converted,
+            self.snapshot,
+        ];
         copies
             .into_iter()
             .flatten()
@@ -131,8 +139,13 @@ impl World {
     }
 
     pub fn health(&self, node: usize) -> Health {
-        let is_fenced = !self.is_on(node) && self.round >= self.machines[node].off.start + ROUNDS_TO_FENCE;
-        if is_fenced { Health::Fenced } else { Health::Healthy }
+        let is_fenced =
+            !self.is_on(node) && self.round >= self.machines[node].off.start + ROUNDS_TO_FENCE;
+        if is_fenced {
+            Health::Fenced
+        } else {
+            Health::Healthy
+        }
     }
 
     pub fn has_pod(&self, node: usize) -> bool {
@@ -141,8 +154,15 @@ impl World {
 
     pub fn holding(&self, node: usize) -> Holding {
         let Machine { disk, memory, .. } = &self.machines[node];
-        let (record, image_generation) = (disk.copy.clone().map(|it| it.1), disk.image.map(|it| it.generation));
-        Holding { record, proof: memory.proof, image_generation }
+        let (record, image_generation) = (
+            disk.copy.clone().map(|it| it.1),
+            disk.image.map(|it| it.generation),
+        );
+        Holding {
+            record,
+            proof: memory.proof,
+            image_generation,
+        }
     }
 
     /// Writes the volume as the API server would. Returns true if that has changed it.
@@ -165,14 +185,21 @@ impl World {
     /// The agent's connections end with it.
     pub fn crash_agent(&mut self, node: usize) {
         self.machines[node].memory = Memory::default();
-        self.machines.iter_mut().for_each(|machine| machine.memory.update = None);
+        self.machines
+            .iter_mut()
+            .for_each(|machine| machine.memory.update = None);
     }
 
-    /// A move's target answers for the volume from when it has confirmed its copy, so the source need not keep what is lost with that.
+    /// A move's target answers for the volume from when it has confirmed its copy, so the source
+    /// need not keep what is lost with that.
     pub fn replace_disk(&mut self, node: usize, disk: Disk) {
         let old = std::mem::replace(&mut self.machines[node].disk, disk);
         let confirmed = self.machines[self.primary()].memory.delivered;
-        self.given_up |= old.arrived.iter().find(|it| confirmed == Some((node, it.0))).map_or(0, |it| it.1.data);
+        self.given_up |= old
+            .arrived
+            .iter()
+            .find(|it| confirmed == Some((node, it.0)))
+            .map_or(0, |it| it.1.data);
     }
 
     pub fn cut_power(&mut self, node: usize, rounds: u64) {

@@ -1,11 +1,15 @@
-//! The file of `--authentication-config`: apiserver.config.k8s.io's AuthenticationConfiguration, the same in all its versions.
+//! The file of `--authentication-config`: apiserver.config.k8s.io's AuthenticationConfiguration,
+//! the same in all its versions.
 
 use apiserver_validation::config_file;
 use serde::Deserialize;
 
 /// The `apiVersion`s that the file may have.
-const VERSIONS: [&str; 3] =
-    ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
+const VERSIONS: [&str; 3] = [
+    "apiserver.config.k8s.io/v1",
+    "apiserver.config.k8s.io/v1beta1",
+    "apiserver.config.k8s.io/v1alpha1",
+];
 
 /// The content of an AuthenticationConfiguration file.
 #[derive(Debug, Default, Deserialize)]
@@ -20,7 +24,9 @@ pub struct Configuration {
 impl Configuration {
     pub fn parse(text: &str) -> Result<Configuration, String> {
         let parsed: Configuration = config_file::from_yaml(text)?;
-        match parsed.kind == "AuthenticationConfiguration" && VERSIONS.contains(&parsed.api_version.as_str()) {
+        match parsed.kind == "AuthenticationConfiguration"
+            && VERSIONS.contains(&parsed.api_version.as_str())
+        {
             true => Ok(parsed),
             false => Err(format!(
                 "expected kind AuthenticationConfiguration of {}, got {:?} of {:?}",

@@ -10,8 +10,16 @@ static CLAIMS: LazyLock<Schema> = LazyLock::new(|| Schema::map(Schema::DYN));
 /// The CEL type of the variable `user`.
 static USER: LazyLock<Schema> = LazyLock::new(|| {
     let (text, texts) = (Schema::string(), Schema::list(Schema::string()));
-    let fields = [("username", text.clone()), ("uid", text), ("groups", texts.clone()), ("extra", Schema::map(texts))];
-    Schema::object("kubernetes.UserInfo", fields.map(|(name, schema)| (name.into(), schema)))
+    let fields = [
+        ("username", text.clone()),
+        ("uid", text),
+        ("groups", texts.clone()),
+        ("extra", Schema::map(texts)),
+    ];
+    Schema::object(
+        "kubernetes.UserInfo",
+        fields.map(|(name, schema)| (name.into(), schema)),
+    )
 });
 
 /// The one variable that an expression can read.
@@ -37,7 +45,11 @@ impl Expression {
         };
         let compiled = Environment::new().json(name, schema.clone()).compile(text);
         let program = compiled.map_err(|issues| format!("compilation failed: {issues}"))?;
-        Ok(Expression { text: text.to_owned(), program, schema })
+        Ok(Expression {
+            text: text.to_owned(),
+            program,
+            schema,
+        })
     }
 
     /// Returns true if the result's type is bool, or is known only at run time.
@@ -45,8 +57,8 @@ impl Expression {
         matches!(self.program.result(), Type::Bool | Type::Dyn)
     }
 
-    /// Evaluates the expression with `input` as its variable. A result other than null, a bool, a string or a list
-    /// becomes `{}`.
+    /// Evaluates the expression with `input` as its variable. A result other than null, a bool, a
+    /// string or a list becomes `{}`.
     pub fn evaluate(&self, input: &Json) -> Result<Json, String> {
         let failed = |error| format!("expression '{}' resulted in error: {error}", self.text);
         let input = self.adapted(input);
@@ -55,13 +67,14 @@ impl Expression {
             value @ (Value::Null | Value::Bool(_) | Value::String(_) | Value::List(_)) => {
                 value.to_json().map_err(failed)
             }
-            // No mapping or rule takes any other type, though JSON would write some of them as strings.
+            // No mapping or rule takes any other type, though JSON would write some of them as
+            // strings.
             _ => Ok(Json::Object(serde_json::Map::new())),
         }
     }
 
-    /// Converts JSON to the form that upstream's CEL sees: numbers are doubles, and a key `a.b` is also available as
-    /// `a__dot__b`.
+    /// Converts JSON to the form that upstream's CEL sees: numbers are doubles, and a key `a.b` is
+    /// also available as `a__dot__b`.
     fn adapted(&self, json: &Json) -> Json {
         match json {
             Json::Number(number) => number.as_f64().into(),
@@ -69,7 +82,8 @@ impl Expression {
             Json::Object(entries) => {
                 let mut adapted = serde_json::Map::new();
                 for (key, value) in entries {
-                    let escaped = keelson_cel::escape(key).filter(|name| name != key && self.text.contains(name));
+                    let escaped = keelson_cel::escape(key)
+                        .filter(|name| name != key && self.text.contains(name));
                     adapted.extend(escaped.map(|name| (name, self.adapted(value))));
                     adapted.insert(key.clone(), self.adapted(value));
                 }
@@ -90,8 +104,15 @@ pub fn selects(text: &str, field: &str) -> bool {
             (None, '"' | '\'') => closing = Some(character),
             (None, '/') if characters.peek() == Some(&'/') => closing = Some('\n'),
             (None, '.') => code.push_str(" . "),
-            (None, _) => code.push(if character.is_alphanumeric() || character == '_' { character } else { ' ' }),
+            (None, _) => code.push(if character.is_alphanumeric() || character == '_' {
+                character
+            } else {
+                ' '
+            }),
         }
     }
-    code.split_whitespace().collect::<Vec<_>>().windows(3).any(|words| words == ["claims", ".", field])
+    code.split_whitespace()
+        .collect::<Vec<_>>()
+        .windows(3)
+        .any(|words| words == ["claims", ".", field])
 }

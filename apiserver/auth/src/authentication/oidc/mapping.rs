@@ -1,4 +1,5 @@
-//! From the claims of a verified token to a user, with upstream's errors (plugin/pkg/authenticator/token/oidc).
+//! From the claims of a verified token to a user, with upstream's errors
+//! (plugin/pkg/authenticator/token/oidc).
 
 use apiserver_registry::user::User;
 use apiserver_validation::fields::Fields;
@@ -43,11 +44,13 @@ impl Mapping {
             ..User::default()
         };
         if let Some(id) = claims.sub("jti").as_str().filter(|id| !id.is_empty()) {
-            user.extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
+            user.extra
+                .insert(CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
         }
         for (key, expression) in &self.extra {
             let values = expression.evaluate(claims).and_then(string_list);
-            let values = values.map_err(|why| format!("error evaluating extra claim expression: {why}"))?;
+            let values =
+                values.map_err(|why| format!("error evaluating extra claim expression: {why}"))?;
             if !values.is_empty() {
                 user.extra.insert(key.clone(), values);
             }
@@ -57,7 +60,9 @@ impl Mapping {
                 None => return Err(format!("required claim {name} not present in ID token")),
                 Some(Value::String(found)) if found == wanted => {}
                 Some(Value::String(found)) => {
-                    return Err(format!("required claim {name} value does not match. Got = {found}, want = {wanted}"));
+                    return Err(format!(
+                        "required claim {name} value does not match. Got = {found}, want = {wanted}"
+                    ));
                 }
                 Some(_) => return Err(format!("parse claim {name}: not a string")),
             }
@@ -70,12 +75,15 @@ impl Mapping {
         Ok(user)
     }
 
-    /// Returns the user name with its prefix. Fails if it is empty, or is an email address that is marked as unverified.
+    /// Returns the user name with its prefix. Fails if it is empty, or is an email address that is
+    /// marked as unverified.
     fn username(&self, claims: &Value) -> Result<String, String> {
         let username = text_of(&self.username, "username", claims)?;
         let Source::Claim { name, prefix } = &self.username else {
             let empty = || "empty username via CEL expression is not allowed".to_owned();
-            return Some(username).filter(|username| !username.is_empty()).ok_or_else(empty);
+            return Some(username)
+                .filter(|username| !username.is_empty())
+                .ok_or_else(empty);
         };
         match claims.get("email_verified").filter(|_| name == "email") {
             _ if username.is_empty() => Err(format!("the username claim {name:?} is empty")),
@@ -88,13 +96,21 @@ impl Mapping {
     fn groups(&self, claims: &Value) -> Result<Vec<String>, String> {
         match &self.groups {
             Source::None => Ok(Vec::new()),
-            Source::Claim { name, .. } if claims.get(name).is_none() && claims.sub("_claim_names").present(name) => {
-                Err(format!("the groups claim {name:?} is a distributed claim, which is not supported"))
+            Source::Claim { name, .. }
+                if claims.get(name).is_none() && claims.sub("_claim_names").present(name) =>
+            {
+                Err(format!(
+                    "the groups claim {name:?} is a distributed claim, which is not supported"
+                ))
             }
             Source::Claim { name, prefix } => {
-                let malformed = |_| format!("parse groups claim {name:?}: not a string or a list of strings");
+                let malformed =
+                    |_| format!("parse groups claim {name:?}: not a string or a list of strings");
                 let groups = string_list(claims.sub(name).clone()).map_err(malformed)?;
-                Ok(groups.iter().map(|group| format!("{prefix}{group}")).collect())
+                Ok(groups
+                    .iter()
+                    .map(|group| format!("{prefix}{group}"))
+                    .collect())
             }
             Source::Expression(expression) => {
                 let groups = expression.evaluate(claims).and_then(string_list);
@@ -104,7 +120,8 @@ impl Mapping {
     }
 }
 
-/// Returns the string that a claim or expression gives, without any prefix. `what` names the attribute in errors.
+/// Returns the string that a claim or expression gives, without any prefix. `what` names the
+/// attribute in errors.
 fn text_of(source: &Source, what: &str, claims: &Value) -> Result<String, String> {
     match source {
         Source::None => Ok(String::new()),
@@ -117,7 +134,9 @@ fn text_of(source: &Source, what: &str, claims: &Value) -> Result<String, String
             let failed = |why: String| format!("error evaluating {what} claim expression: {why}");
             match expression.evaluate(claims).map_err(failed)? {
                 Value::String(text) => Ok(text),
-                _ => Err(failed(format!("{what} claim expression must return a string"))),
+                _ => Err(failed(format!(
+                    "{what} claim expression must return a string"
+                ))),
             }
         }
     }
@@ -134,7 +153,11 @@ fn string_list(value: Value) -> Result<Vec<String>, String> {
         Value::String(text) => Ok(text),
         _ => Err("expression must return a string or a list of strings".to_owned()),
     };
-    items.into_iter().filter(|item| item != "").map(text).collect()
+    items
+        .into_iter()
+        .filter(|item| item != "")
+        .map(text)
+        .collect()
 }
 
 /// Evaluates CEL rules on `input`, and fails with the message of the first that is not true.
@@ -142,7 +165,12 @@ fn check_rules(rules: &[(Expression, String)], input: &Value) -> Result<(), Stri
     for (expression, message) in rules {
         match expression.evaluate(input)? {
             Value::Bool(true) => {}
-            Value::Bool(false) => return Err(format!("validation expression '{}' failed: {message}", expression.text)),
+            Value::Bool(false) => {
+                return Err(format!(
+                    "validation expression '{}' failed: {message}",
+                    expression.text
+                ));
+            }
             _ => return Err("validation expression must return a boolean".to_owned()),
         }
     }

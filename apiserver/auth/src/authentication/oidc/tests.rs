@@ -47,14 +47,21 @@ jwt:
 "#;
 
 fn mapping(text: &str) -> Result<Mapping, String> {
-    let compiled = validation::compile(&Configuration::parse(text)?, Some("https://kubernetes.default.svc"));
+    let compiled = validation::compile(
+        &Configuration::parse(text)?,
+        Some("https://kubernetes.default.svc"),
+    );
     Ok(compiled?.remove(0).1)
 }
 
 fn claims(changes: Value) -> Value {
     let mut claims = json!({ "hd": "example.com", "exp": 2000, "nbf": 1000, "jti": "7c", "roles": "user,admin",
         "sub": "auth", "tenant": "72f9", "username": "foo" });
-    changes.as_object().into_iter().flatten().for_each(|(key, value)| claims[key] = value.clone());
+    changes
+        .as_object()
+        .into_iter()
+        .flatten()
+        .for_each(|(key, value)| claims[key] = value.clone());
     claims
 }
 
@@ -68,13 +75,34 @@ fn the_documented_file_maps_and_validates_claims() {
             { "example.com/tenant": ["72f9"], "authentication.kubernetes.io/credential-id": ["JTI=7c"] }])
     );
     for (changes, wanted) in [
-        (json!({ "hd": "other" }), "required claim hd value does not match. Got = other, want = example.com"),
-        (json!({ "exp": 90000 }), "failed: total token lifetime must not exceed 24 hours"),
-        (json!({ "username": "system:foo" }), "failed: username cannot used reserved system: prefix"),
-        (json!({ "roles": "a,system:masters" }), "failed: groups cannot used reserved system: prefix"),
-        (json!({ "username": 1 }), "error evaluating username claim expression"),
-        (json!({ "sub": 1 }), "uid claim expression must return a string"),
-        (json!({ "tenant": [1] }), "expression must return a string or a list of strings"),
+        (
+            json!({ "hd": "other" }),
+            "required claim hd value does not match. Got = other, want = example.com",
+        ),
+        (
+            json!({ "exp": 90000 }),
+            "failed: total token lifetime must not exceed 24 hours",
+        ),
+        (
+            json!({ "username": "system:foo" }),
+            "failed: username cannot used reserved system: prefix",
+        ),
+        (
+            json!({ "roles": "a,system:masters" }),
+            "failed: groups cannot used reserved system: prefix",
+        ),
+        (
+            json!({ "username": 1 }),
+            "error evaluating username claim expression",
+        ),
+        (
+            json!({ "sub": 1 }),
+            "uid claim expression must return a string",
+        ),
+        (
+            json!({ "tenant": [1] }),
+            "expression must return a string or a list of strings",
+        ),
     ] {
         let error = mapping.user(&claims(changes)).expect_err(wanted);
         assert!(error.contains(wanted), "{error}");
@@ -84,9 +112,15 @@ fn the_documented_file_maps_and_validates_claims() {
 #[test]
 fn claims_with_dots_are_found_by_their_escaped_names() {
     let mapping =
-        mapping(&DOCUMENTED.replace("claims.username", "claims.kubernetes__dot__io.pod.name")).expect("valid");
-    let user = mapping.user(&claims(json!({ "kubernetes.io": { "pod": { "name": "web" } } })));
-    assert_eq!(user.map(|user| user.name).as_deref(), Ok("web:external-user"));
+        mapping(&DOCUMENTED.replace("claims.username", "claims.kubernetes__dot__io.pod.name"))
+            .expect("valid");
+    let user = mapping.user(&claims(
+        json!({ "kubernetes.io": { "pod": { "name": "web" } } }),
+    ));
+    assert_eq!(
+        user.map(|user| user.name).as_deref(),
+        Ok("web:external-user")
+    );
 }
 
 #[test]
@@ -100,41 +134,104 @@ fn mistakes_in_the_file_are_named() {
             "http://example.com",
             "jwt[0].issuer.url: Invalid value: \"http://example.com\": URL scheme",
         ),
-        ("https://example.com", "https://example.com?a", "URL must not contain a query"),
-        ("https://example.com", "https://kubernetes.default.svc", "must not overlap with disallowed issuers"),
-        ("my-other-app", "my-app", "jwt[0].issuer.audiences[1]: Duplicate value"),
-        ("audienceMatchPolicy: MatchAny", "", "must be MatchAny for multiple audiences"),
-        ("audienceMatchPolicy", "certificateAuthority", "does not contain any valid RSA or ECDSA certificates"),
-        ("requiredValue", "message", "may not be specified when claim is set"),
-        ("requiredValue", "expression", "claim and expression can't both be set"),
-        (username, "claim: sub", "jwt[0].claimMappings.username.prefix: Required value"),
+        (
+            "https://example.com",
+            "https://example.com?a",
+            "URL must not contain a query",
+        ),
+        (
+            "https://example.com",
+            "https://kubernetes.default.svc",
+            "must not overlap with disallowed issuers",
+        ),
+        (
+            "my-other-app",
+            "my-app",
+            "jwt[0].issuer.audiences[1]: Duplicate value",
+        ),
+        (
+            "audienceMatchPolicy: MatchAny",
+            "",
+            "must be MatchAny for multiple audiences",
+        ),
+        (
+            "audienceMatchPolicy",
+            "certificateAuthority",
+            "does not contain any valid RSA or ECDSA certificates",
+        ),
+        (
+            "requiredValue",
+            "message",
+            "may not be specified when claim is set",
+        ),
+        (
+            "requiredValue",
+            "expression",
+            "claim and expression can't both be set",
+        ),
+        (
+            username,
+            "claim: sub",
+            "jwt[0].claimMappings.username.prefix: Required value",
+        ),
         (username, "prefix: a", "claim or expression is required"),
-        ("claims.username", "claims.email", "claims.email_verified must be used"),
-        ("claims.username", "claims.?email.orValue(\"email_verified\")", "claims.email_verified must be used"),
+        (
+            "claims.username",
+            "claims.email",
+            "claims.email_verified must be used",
+        ),
+        (
+            "claims.username",
+            "claims.?email.orValue(\"email_verified\")",
+            "claims.email_verified must be used",
+        ),
         ("claims.sub", "claim.sub", "undeclared reference to 'claim'"),
-        ("!user.username.startsWith('system:')", "user.username", "must evaluate to bool"),
+        (
+            "!user.username.startsWith('system:')",
+            "user.username",
+            "must evaluate to bool",
+        ),
         ("user.groups", "user.group", "undefined field 'group'"),
-        ("example.com/tenant", "a.k8s.io/tenant", "reserved for Kubernetes use"),
-        ("example.com/tenant", "tenant", "must be a domain-prefixed path"),
-        ("jwt:", "anonymous: {conditions: [{path: /livez}]}\njwt:", "enabled should be set to true"),
+        (
+            "example.com/tenant",
+            "a.k8s.io/tenant",
+            "reserved for Kubernetes use",
+        ),
+        (
+            "example.com/tenant",
+            "tenant",
+            "must be a domain-prefixed path",
+        ),
+        (
+            "jwt:",
+            "anonymous: {conditions: [{path: /livez}]}\njwt:",
+            "enabled should be set to true",
+        ),
     ] {
         let error = mapping(&DOCUMENTED.replace(from, to)).expect_err(wanted);
         assert!(error.contains(wanted), "{error}");
     }
-    let verified =
-        DOCUMENTED.replace("claims.exp - claims.nbf <= 86400", "claims.?email_verified.orValue(true) == true");
+    let verified = DOCUMENTED.replace(
+        "claims.exp - claims.nbf <= 86400",
+        "claims.?email_verified.orValue(true) == true",
+    );
     mapping(&verified.replace("claims.username", "claims.email")).expect("valid");
 }
 
 #[test]
 fn every_algorithm_verifies_its_own_signatures_only() {
-    let (random, rsa) = (SystemRandom::new(), RsaKeyPair::generate(KeySize::Rsa2048).expect("a key"));
+    let (random, rsa) = (
+        SystemRandom::new(),
+        RsaKeyPair::generate(KeySize::Rsa2048).expect("a key"),
+    );
     let components = signature::RsaPublicKeyComponents::<Vec<u8>>::from(rsa.public_key());
-    let rsa_jwk = json!({ "kty": "RSA", "n": BASE64.encode(components.n), "e": BASE64.encode(components.e) });
+    let rsa_jwk =
+        json!({ "kty": "RSA", "n": BASE64.encode(components.n), "e": BASE64.encode(components.e) });
     let message = format!("{0}.{0}", BASE64.encode("{}"));
     let by_rsa = |padding: &'static dyn signature::RsaEncoding| {
         let mut signed = vec![0; rsa.public_modulus_len()];
-        rsa.sign(padding, &random, message.as_bytes(), &mut signed).expect("signed");
+        rsa.sign(padding, &random, message.as_bytes(), &mut signed)
+            .expect("signed");
         (rsa_jwk.clone(), signed)
     };
     let by_ecdsa = |curve| {
@@ -142,7 +239,10 @@ fn every_algorithm_verifies_its_own_signatures_only() {
         let point = &pair.public_key().as_ref()[1..];
         let (x, y) = point.split_at(point.len() / 2);
         let signed = pair.sign(&random, message.as_bytes()).expect("signed");
-        (json!({ "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) }), signed.as_ref().to_vec())
+        (
+            json!({ "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) }),
+            signed.as_ref().to_vec(),
+        )
     };
     for (name, (jwk, signed)) in [
         ("RS256", by_rsa(&signature::RSA_PKCS1_SHA256)),
@@ -151,15 +251,30 @@ fn every_algorithm_verifies_its_own_signatures_only() {
         ("PS256", by_rsa(&signature::RSA_PSS_SHA256)),
         ("PS384", by_rsa(&signature::RSA_PSS_SHA384)),
         ("PS512", by_rsa(&signature::RSA_PSS_SHA512)),
-        ("ES256", by_ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING)),
-        ("ES384", by_ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING)),
-        ("ES512", by_ecdsa(&signature::ECDSA_P521_SHA512_FIXED_SIGNING)),
+        (
+            "ES256",
+            by_ecdsa(&signature::ECDSA_P256_SHA256_FIXED_SIGNING),
+        ),
+        (
+            "ES384",
+            by_ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING),
+        ),
+        (
+            "ES512",
+            by_ecdsa(&signature::ECDSA_P521_SHA512_FIXED_SIGNING),
+        ),
     ] {
-        let (token, keys) = (format!("{message}.{}", BASE64.encode(signed)), [Key::parse(&jwk).expect("a key")]);
+        let (token, keys) = (
+            format!("{message}.{}", BASE64.encode(signed)),
+            [Key::parse(&jwk).expect("a key")],
+        );
         let jwt = Jwt::parse(&token).expect("a JWT");
         let mut verifying = Algorithm::value_variants().to_vec();
         verifying.retain(|algorithm| jwt.is_signed_by(&keys, *algorithm));
-        assert_eq!(verifying, [Algorithm::from_str(name, false).expect("known")]);
+        assert_eq!(
+            verifying,
+            [Algorithm::from_str(name, false).expect("known")]
+        );
     }
 }
 

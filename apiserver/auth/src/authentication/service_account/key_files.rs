@@ -1,4 +1,5 @@
-//! What is made of key files, and made again when they change, so that keys rotate without a restart.
+//! What is made of key files, and made again when they change, so that keys rotate without a
+//! restart.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ pub(in crate::authentication) struct KeyFiles<Keys> {
     paths: Vec<PathBuf>,
     parse: Parse<Keys>,
     keys: ArcSwap<Keys>,
-    /// The contents that were read last, whether valid or not, or `None` if the files could not be read.
+    /// The contents that were read last, whether valid or not, or `None` if the files could not be
+    /// read.
     texts: Mutex<Option<Vec<String>>>,
     /// The Unix second in which [`Self::recent`] last read the files.
     read_at: AtomicU64,
@@ -28,18 +30,28 @@ impl<Keys> KeyFiles<Keys> {
     pub fn load(paths: &[PathBuf], parse: Parse<Keys>) -> Result<KeyFiles<Keys>, Error> {
         let texts = read(paths)?;
         let keys = ArcSwap::from_pointee(parse(paths, &texts)?);
-        Ok(KeyFiles { paths: paths.to_vec(), parse, keys, texts: Mutex::new(Some(texts)), read_at: AtomicU64::new(0) })
+        Ok(KeyFiles {
+            paths: paths.to_vec(),
+            parse,
+            keys,
+            texts: Mutex::new(Some(texts)),
+            read_at: AtomicU64::new(0),
+        })
     }
 
-    /// Returns the keys, checking the files for changes at most once a second. `now` is the Unix time in seconds.
+    /// Returns the keys, checking the files for changes at most once a second. `now` is the Unix
+    /// time in seconds.
     pub fn recent(&self, now: u64) -> Guard<Arc<Keys>> {
-        if self.read_at.load(Ordering::Relaxed) != now && self.read_at.swap(now, Ordering::Relaxed) != now {
+        if self.read_at.load(Ordering::Relaxed) != now
+            && self.read_at.swap(now, Ordering::Relaxed) != now
+        {
             return self.current();
         }
         self.keys.load()
     }
 
-    /// Reads the files now and returns their keys. If they are unreadable or invalid, returns the previous keys.
+    /// Reads the files now and returns their keys. If they are unreadable or invalid, returns the
+    /// previous keys.
     pub fn current(&self) -> Guard<Arc<Keys>> {
         let mut known = self.texts.lock();
         let texts = read(&self.paths);
@@ -50,7 +62,9 @@ impl<Keys> KeyFiles<Keys> {
                     tracing::info!(files = ?self.paths, "reloaded service account keys");
                     self.keys.store(Arc::new(keys));
                 }
-                Err(error) => tracing::error!(%error, "the previous service account keys stay in force"),
+                Err(error) => {
+                    tracing::error!(%error, "the previous service account keys stay in force")
+                }
             }
         }
         self.keys.load()
@@ -60,7 +74,9 @@ impl<Keys> KeyFiles<Keys> {
 fn read(paths: &[PathBuf]) -> Result<Vec<String>, Error> {
     paths
         .iter()
-        .map(|path| keelson_formats::text::read(path).map_err(|error| Error::Read(path.clone(), error)))
+        .map(|path| {
+            keelson_formats::text::read(path).map_err(|error| Error::Read(path.clone(), error))
+        })
         .collect()
 }
 

@@ -1,10 +1,11 @@
 //! The node authorizer: an agent reads what its own pods use, and no more.
 //!
-//! Most of what nodes do is the same for all (the role `system:node`). Secrets, ConfigMaps, ServiceAccounts and storage objects
-//! depend on the pods that are bound to the node, as the watch cache has them. The NodeRestriction plugin limits what an agent
-//! may write.
+//! Most of what nodes do is the same for all (the role `system:node`). Secrets, ConfigMaps,
+//! ServiceAccounts and storage objects depend on the pods that are bound to the node, as the watch
+//! cache has them. The NodeRestriction plugin limits what an agent may write.
 //!
-//! Unlike upstream's kubelet, our agent lists all nodes (for routes between them) and all pods (for network policies).
+//! Unlike upstream's kubelet, our agent lists all nodes (for routes between them) and all pods (for
+//! network policies).
 
 mod gateway;
 mod storage;
@@ -26,8 +27,11 @@ use crate::request_info::{Attributes, RequestInfo};
 const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 const NODE_NAME_FIELD: &str = "spec.nodeName";
 /// The ConfigMaps that the proxy or the agent of every node follows.
-const CONFIG_MAPS: [(&str, &str); 3] =
-    [(POOLS_NAMESPACE, POOLS_NAME), ("kube-system", "coredns-custom"), ("kube-system", "keelson-images")];
+const CONFIG_MAPS: [(&str, &str); 3] = [
+    (POOLS_NAMESPACE, POOLS_NAME),
+    ("kube-system", "coredns-custom"),
+    ("kube-system", "keelson-images"),
+];
 
 /// Authorizes the requests of node agents, limiting each to the objects that its own pods use.
 pub(super) struct NodeAuthorizer {
@@ -49,16 +53,27 @@ impl NodeAuthorizer {
         let volumes = registry.served_resource("", "persistentvolumes");
         let attachments = registry.served_resource("storage.k8s.io", "volumeattachments");
         let role = policy::cluster_roles().find(|role| role.name == policy::NODE)?;
-        Some(NodeAuthorizer { cache, pods, volumes, attachments, rules: with_discovery(role.rules()) })
+        Some(NodeAuthorizer {
+            cache,
+            pods,
+            volumes,
+            attachments,
+            rules: with_discovery(role.rules()),
+        })
     }
 
-    /// Decides a node's request, and allows nothing for other users. `info` has the selectors of a list or a watch.
+    /// Decides a node's request, and allows nothing for other users. `info` has the selectors of a
+    /// list or a watch.
     pub fn authorize(&self, request: &Attributes<'_>, info: &RequestInfo<'_>) -> Decision {
-        let Some(node) = request.user.node() else { return Decision::Denied(String::new()) };
-        self.permit(request, info, node).map_or_else(Decision::Denied, |()| Decision::Allowed)
+        let Some(node) = request.user.node() else {
+            return Decision::Denied(String::new());
+        };
+        self.permit(request, info, node)
+            .map_or_else(Decision::Denied, |()| Decision::Allowed)
     }
 
-    /// Applies the rule for the requested resource, or the `system:node` role if the resource has no rule of its own.
+    /// Applies the rule for the requested resource, or the `system:node` role if the resource has
+    /// no rule of its own.
     fn permit(&self, request: &Attributes<'_>, info: &RequestInfo<'_>, node: &str) -> Permission {
         // An empty node name would match every pod that is not scheduled yet.
         if node.is_empty() {
@@ -67,7 +82,10 @@ impl NodeAuthorizer {
         match (request.group, request.resource) {
             ("", "secrets") if gateway::watches_copies(request, info.label_selector) => Ok(()),
             ("", "secrets") => self.permit_secret(request, node),
-            ("", "configmaps") if is_read(request.verb) && CONFIG_MAPS.contains(&(request.namespace, request.name)) => {
+            ("", "configmaps")
+                if is_read(request.verb)
+                    && CONFIG_MAPS.contains(&(request.namespace, request.name)) =>
+            {
                 Ok(())
             }
             ("", "configmaps") => self.permit_read(request, node, Use::ConfigMap),
@@ -84,7 +102,9 @@ impl NodeAuthorizer {
             ("resource.k8s.io", "resourceclaims") if request.verb == "get" => {
                 self.permit_read(request, node, Use::ResourceClaim)
             }
-            ("resource.k8s.io", "resourceslices") => permit_slices(request, info.field_selector, node),
+            ("resource.k8s.io", "resourceslices") => {
+                permit_slices(request, info.field_selector, node)
+            }
             (snapshots::GROUP, "volumesnapshotcontents") => {
                 self.permit_snapshot_content(request, info.label_selector, node)
             }
@@ -112,11 +132,19 @@ impl NodeAuthorizer {
     /// Allows a node to get the ServiceAccount of one of its pods, or to create a token for it.
     fn permit_account(&self, request: &Attributes<'_>, node: &str) -> Permission {
         match (request.verb, request.subresource) {
-            ("create", "token") | ("get", "") => {
-                self.permit_if_used(request, node, request.namespace, Use::ServiceAccount, request.name)
+            ("create", "token") | ("get", "") => self.permit_if_used(
+                request,
+                node,
+                request.namespace,
+                Use::ServiceAccount,
+                request.name,
+            ),
+            (_, "token") => {
+                Err("can only create tokens for individual service accounts".to_owned())
             }
-            (_, "token") => Err("can only create tokens for individual service accounts".to_owned()),
-            _ => Err("can only get individual service accounts, or create tokens for them".to_owned()),
+            _ => Err(
+                "can only get individual service accounts, or create tokens for them".to_owned(),
+            ),
         }
     }
 
@@ -135,8 +163,14 @@ impl NodeAuthorizer {
         let pods = self.cache.snapshot(&self.pods);
         let is_used = !name.is_empty()
             && !namespace.is_empty()
-            && pods.in_namespace(namespace).any(|pod| self.runs_on(pod, node) && is_used_by(pod, used, name));
-        if is_used { Ok(()) } else { Err(no_relationship_message(node)) }
+            && pods
+                .in_namespace(namespace)
+                .any(|pod| self.runs_on(pod, node) && is_used_by(pod, used, name));
+        if is_used {
+            Ok(())
+        } else {
+            Err(no_relationship_message(node))
+        }
     }
 
     fn runs_on(&self, pod: &Entry, node: &str) -> bool {
@@ -152,30 +186,45 @@ fn is_read(verb: &str) -> bool {
     matches!(verb, "get" | "list" | "watch")
 }
 
-/// Returns true if the pod refers to the object `name` of the kind `used`. Mirror pods do not count.
+/// Returns true if the pod refers to the object `name` of the kind `used`. Mirror pods do not
+/// count.
 fn is_used_by(pod: &Entry, used: Use, name: &str) -> bool {
     // Most pods do not contain the name at all, and need not be parsed.
-    let mentions = || pod.to_json().windows(name.len()).any(|window| window == name.as_bytes());
+    let mentions = || {
+        pod.to_json()
+            .windows(name.len())
+            .any(|window| window == name.as_bytes())
+    };
     let by_name = |pod: serde_json::Value| {
         // An agent makes mirror pods itself, so they give it no rights.
         !is_mirror(&pod) && used.is_by(&pod, name)
     };
-    // An ephemeral volume's claim is named after the pod and the volume, so its name does not appear in the pod.
+    // An ephemeral volume's claim is named after the pod and the volume, so its name does not
+    // appear in the pod.
     (used == Use::Claim || mentions()) && pod.value().is_ok_and(by_name)
 }
 
-/// Allows a node to list, watch and delete its own ResourceSlices, selected by node name. Drivers publish slices with
-/// their own identity, and the agent only removes the slices of a driver that is gone.
+/// Allows a node to list, watch and delete its own ResourceSlices, selected by node name. Drivers
+/// publish slices with their own identity, and the agent only removes the slices of a driver that
+/// is gone.
 fn permit_slices(request: &Attributes<'_>, field_selector: &str, node: &str) -> Permission {
     let is_own = selects_node(field_selector, node);
     match request.verb {
         "list" | "watch" | "deletecollection" if is_own && request.subresource.is_empty() => Ok(()),
-        _ => Err("can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned()),
+        _ => Err(
+            "can only list/watch/deletecollection resourceslices with nodeName field selector"
+                .to_owned(),
+        ),
     }
 }
 
-/// Allows a node to follow its own PodCertificateRequests, and to create any: NodeRestriction checks the body.
-fn permit_certificate_requests(request: &Attributes<'_>, field_selector: &str, node: &str) -> Permission {
+/// Allows a node to follow its own PodCertificateRequests, and to create any: NodeRestriction
+/// checks the body.
+fn permit_certificate_requests(
+    request: &Attributes<'_>,
+    field_selector: &str,
+    node: &str,
+) -> Permission {
     match (request.verb, request.subresource) {
         ("create", "") => Ok(()),
         ("list" | "watch", "") if selects_node(field_selector, node) => Ok(()),
@@ -190,15 +239,22 @@ fn selects_node(field_selector: &str, node: &str) -> bool {
 
 /// Allows a node to manage its own heartbeat Lease.
 fn permit_lease(request: &Attributes<'_>, node: &str) -> Permission {
-    if !matches!(request.verb, "get" | "create" | "update" | "patch" | "delete") {
+    if !matches!(
+        request.verb,
+        "get" | "create" | "update" | "patch" | "delete"
+    ) {
         return Err("can only get, create, update, patch, or delete a node lease".to_owned());
     }
     if request.namespace != NODE_LEASE_NAMESPACE {
-        return Err(format!("can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"));
+        return Err(format!(
+            "can only access leases in the {NODE_LEASE_NAMESPACE:?} system namespace"
+        ));
     }
     // The name of a new Lease is in the body, so admission checks it.
     if request.verb != "create" && request.name != node {
-        return Err("can only access node lease with the same name as the requesting node".to_owned());
+        return Err(
+            "can only access node lease with the same name as the requesting node".to_owned(),
+        );
     }
     Ok(())
 }

@@ -19,16 +19,24 @@ impl Use {
     pub fn is_by(self, pod: &Value, name: &str) -> bool {
         let spec = pod.sub("spec");
         match self {
-            Use::Secret => references::secrets(spec).iter().any(|reference| reference.name == name),
-            Use::ConfigMap => references::config_maps(spec).iter().any(|reference| reference.name == name),
-            Use::Claim => {
-                spec.items("volumes").iter().any(|volume| references::claim(pod, volume).is_some_and(|own| own == name))
-            }
+            Use::Secret => references::secrets(spec)
+                .iter()
+                .any(|reference| reference.name == name),
+            Use::ConfigMap => references::config_maps(spec)
+                .iter()
+                .any(|reference| reference.name == name),
+            Use::Claim => spec
+                .items("volumes")
+                .iter()
+                .any(|volume| references::claim(pod, volume).is_some_and(|own| own == name)),
             Use::ResourceClaim => {
-                let mut entries =
-                    spec.items("resourceClaims").iter().chain(pod.sub("status").items("resourceClaimStatuses"));
+                let mut entries = spec
+                    .items("resourceClaims")
+                    .iter()
+                    .chain(pod.sub("status").items("resourceClaimStatuses"));
                 entries.any(|entry| entry.text("resourceClaimName") == name)
-                    || pod.at(&["status", "extendedResourceClaimStatus", "resourceClaimName"]) == name
+                    || pod.at(&["status", "extendedResourceClaimStatus", "resourceClaimName"])
+                        == name
             }
             Use::ServiceAccount => spec.text("serviceAccountName") == name,
         }
@@ -58,15 +66,26 @@ mod tests {
                 { "name": "5", "persistentVolumeClaim": { "claimName": "data" } }, { "name": "tmp", "ephemeral": {} }],
         } });
         let used: &[(Use, &[&str])] = &[
-            (Use::Secret, &["s-pull", "s-from", "s-env", "s-vol", "s-proj", "s-csi"]),
+            (
+                Use::Secret,
+                &["s-pull", "s-from", "s-env", "s-vol", "s-proj", "s-csi"],
+            ),
             (Use::ConfigMap, &["c-from", "c-env", "c-vol", "c-proj"]),
             (Use::Claim, &["data", "web-tmp"]),
             (Use::ServiceAccount, &["robot"]),
         ];
         for (how, names) in used {
             assert!(names.iter().all(|name| how.is_by(&pod, name)), "{how:?}");
-            let others = used.iter().filter(|(other, _)| other != how).flat_map(|(_, names)| names.iter());
-            assert!(others.chain(&["s-value", "web"]).all(|name| !how.is_by(&pod, name)), "{how:?}");
+            let others = used
+                .iter()
+                .filter(|(other, _)| other != how)
+                .flat_map(|(_, names)| names.iter());
+            assert!(
+                others
+                    .chain(&["s-value", "web"])
+                    .all(|name| !how.is_by(&pod, name)),
+                "{how:?}"
+            );
         }
     }
 }

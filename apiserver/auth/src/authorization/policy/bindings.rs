@@ -23,23 +23,48 @@ pub struct ClusterBinding {
 
 /// Defines a binding that has the same name as its role.
 const fn bind(role: &'static str, subjects: &'static [Subject]) -> ClusterBinding {
-    ClusterBinding { name: role, role, subjects }
+    ClusterBinding {
+        name: role,
+        role,
+        subjects,
+    }
 }
 
 pub const CLUSTER_ROLE_BINDINGS: &[ClusterBinding] = &[
     bind("cluster-admin", &[Subject::Group(User::MASTERS)]),
     bind("system:basic-user", &[Subject::Group(User::AUTHENTICATED)]),
-    bind("system:cluster-trust-bundle-discovery", &[Subject::Group("system:serviceaccounts")]),
+    bind(
+        "system:cluster-trust-bundle-discovery",
+        &[Subject::Group("system:serviceaccounts")],
+    ),
     bind("system:discovery", &[Subject::Group(User::AUTHENTICATED)]),
-    bind("system:kube-controller-manager", &[Subject::User("system:kube-controller-manager")]),
+    bind(
+        "system:kube-controller-manager",
+        &[Subject::User("system:kube-controller-manager")],
+    ),
     bind("system:kube-dns", &[Subject::ServiceAccount("kube-dns")]),
-    bind("system:kube-scheduler", &[Subject::User("system:kube-scheduler")]),
+    bind(
+        "system:kube-scheduler",
+        &[Subject::User("system:kube-scheduler")],
+    ),
     bind("system:monitoring", &[Subject::Group("system:monitoring")]),
     bind("system:node", &[]),
     bind("system:node-proxier", &[Subject::User("system:kube-proxy")]),
-    bind("system:public-info-viewer", &[Subject::Group(User::AUTHENTICATED), Subject::Group(User::UNAUTHENTICATED)]),
-    bind("system:service-account-issuer-discovery", &[Subject::Group("system:serviceaccounts")]),
-    bind("system:volume-scheduler", &[Subject::User("system:kube-scheduler")]),
+    bind(
+        "system:public-info-viewer",
+        &[
+            Subject::Group(User::AUTHENTICATED),
+            Subject::Group(User::UNAUTHENTICATED),
+        ],
+    ),
+    bind(
+        "system:service-account-issuer-discovery",
+        &[Subject::Group("system:serviceaccounts")],
+    ),
+    bind(
+        "system:volume-scheduler",
+        &[Subject::User("system:kube-scheduler")],
+    ),
 ];
 
 impl ClusterBinding {
@@ -60,7 +85,8 @@ pub(super) fn binding(name: &str, kind: &str, role: &str, subjects: &[Subject]) 
 
 impl Subject {
     fn object(&self) -> Value {
-        let named = |kind: &str, name: &str| json!({ "kind": kind, "apiGroup": GROUP, "name": name });
+        let named =
+            |kind: &str, name: &str| json!({ "kind": kind, "apiGroup": GROUP, "name": name });
         match self {
             Subject::User(name) => named("User", name),
             Subject::Group(name) => named("Group", name),

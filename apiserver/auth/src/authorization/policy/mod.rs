@@ -49,16 +49,33 @@ const fn allow(
     resources: &'static [&'static str],
     verbs: &'static [&'static str],
 ) -> Permission {
-    Permission { groups, resources, names: &[], verbs, paths: &[] }
+    Permission {
+        groups,
+        resources,
+        names: &[],
+        verbs,
+        paths: &[],
+    }
 }
 
 /// Allows `get` on these non-resource URLs.
 const fn paths(paths: &'static [&'static str]) -> Permission {
-    Permission { groups: &[], resources: &[], names: &[], verbs: &["get"], paths }
+    Permission {
+        groups: &[],
+        resources: &[],
+        names: &[],
+        verbs: &["get"],
+        paths,
+    }
 }
 
 const fn role(name: &'static str, permissions: &'static [Permission]) -> RoleTable {
-    RoleTable { name, part_of: None, consists_of: None, permissions }
+    RoleTable {
+        name,
+        part_of: None,
+        consists_of: None,
+        permissions,
+    }
 }
 
 impl Permission {
@@ -87,7 +104,8 @@ impl RoleTable {
         }
         if let Some(parts) = self.consists_of {
             let labels = json!({ format!("{AGGREGATE}{parts}"): "true" });
-            object["aggregationRule"] = json!({ "clusterRoleSelectors": [{ "matchLabels": labels }] });
+            object["aggregationRule"] =
+                json!({ "clusterRoleSelectors": [{ "matchLabels": labels }] });
         }
         object
     }
@@ -102,7 +120,8 @@ fn metadata(name: &str) -> Value {
     })
 }
 
-/// The annotation that, set to `false`, keeps the server from updating a default role or binding at its start.
+/// The annotation that, set to `false`, keeps the server from updating a default role or binding at
+/// its start.
 pub const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// A default object to create: `(resource, namespace, object)`.
@@ -111,7 +130,9 @@ pub type Seed = (&'static str, &'static str, Value);
 /// Returns all default roles and bindings.
 pub fn seeds() -> impl Iterator<Item = Seed> {
     let roles = cluster_roles().map(|role| ("clusterroles", "", role.object()));
-    let bindings = CLUSTER_ROLE_BINDINGS.iter().map(|binding| ("clusterrolebindings", "", binding.object()));
+    let bindings = CLUSTER_ROLE_BINDINGS
+        .iter()
+        .map(|binding| ("clusterrolebindings", "", binding.object()));
     roles.chain(bindings).chain(controllers::seeds())
 }
 
@@ -124,10 +145,16 @@ mod tests {
     #[test]
     fn bindings_name_roles_that_are_there() {
         let names: HashSet<&str> = cluster_roles().map(|role| role.name).collect();
-        assert_eq!(names.len(), cluster_roles().count(), "a name is there twice");
+        assert_eq!(
+            names.len(),
+            cluster_roles().count(),
+            "a name is there twice"
+        );
         for binding in CLUSTER_ROLE_BINDINGS {
             assert!(names.contains(binding.role), "{}", binding.name);
         }
-        assert!(COMPONENTS.iter().all(|component| names.contains(component)) && names.contains(NODE));
+        assert!(
+            COMPONENTS.iter().all(|component| names.contains(component)) && names.contains(NODE)
+        );
     }
 }

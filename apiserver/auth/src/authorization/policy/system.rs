@@ -28,8 +28,16 @@ pub(super) const ROLES: &[RoleTable] = &[
     role(
         "system:basic-user",
         &[
-            allow(&["authorization.k8s.io"], &["selfsubjectaccessreviews", "selfsubjectrulesreviews"], &["create"]),
-            allow(&["authentication.k8s.io"], &["selfsubjectreviews"], &["create"]),
+            allow(
+                &["authorization.k8s.io"],
+                &["selfsubjectaccessreviews", "selfsubjectrulesreviews"],
+                &["create"],
+            ),
+            allow(
+                &["authentication.k8s.io"],
+                &["selfsubjectreviews"],
+                &["create"],
+            ),
         ],
     ),
     role(
@@ -61,11 +69,23 @@ pub(super) const ROLES: &[RoleTable] = &[
         "system:auth-delegator",
         &[
             allow(&["authentication.k8s.io"], &["tokenreviews"], &["create"]),
-            allow(&["authorization.k8s.io"], &["subjectaccessreviews"], &["create"]),
+            allow(
+                &["authorization.k8s.io"],
+                &["subjectaccessreviews"],
+                &["create"],
+            ),
         ],
     ),
-    // Upstream gives each controller a role of its own; together they cover about everything, and here one process is all of them.
-    role("system:cluster-trust-bundle-discovery", &[allow(&["certificates.k8s.io"], &["clustertrustbundles"], READ)]),
+    // Upstream gives each controller a role of its own; together they cover about everything, and
+    // here one process is all of them.
+    role(
+        "system:cluster-trust-bundle-discovery",
+        &[allow(
+            &["certificates.k8s.io"],
+            &["clustertrustbundles"],
+            READ,
+        )],
+    ),
     role("system:kube-controller-manager", &[allow(ALL, ALL, ALL)]),
     role("system:kube-scheduler", SCHEDULER),
     role("system:node", NODE),
@@ -75,22 +95,42 @@ pub(super) const ROLES: &[RoleTable] = &[
             allow(&[""], &["endpoints", "services"], &["list", "watch"]),
             allow(&[""], &["nodes"], READ),
             allow(&["", "events.k8s.io"], &["events"], EVENT_VERBS),
-            allow(&["discovery.k8s.io"], &["endpointslices"], &["list", "watch"]),
-            allow(&["networking.k8s.io"], &["servicecidrs"], &["list", "watch"]),
+            allow(
+                &["discovery.k8s.io"],
+                &["endpointslices"],
+                &["list", "watch"],
+            ),
+            allow(
+                &["networking.k8s.io"],
+                &["servicecidrs"],
+                &["list", "watch"],
+            ),
         ],
     ),
     role(
         "system:kube-dns",
         &[
             allow(&[""], &["endpoints", "services"], &["list", "watch"]),
-            allow(&["discovery.k8s.io"], &["endpointslices"], &["list", "watch"]),
+            allow(
+                &["discovery.k8s.io"],
+                &["endpointslices"],
+                &["list", "watch"],
+            ),
         ],
     ),
     role(
         "system:persistent-volume-provisioner",
         &[
-            allow(&[""], &["persistentvolumes"], &["create", "delete", "get", "list", "watch"]),
-            allow(&[""], &["persistentvolumeclaims"], &["get", "list", "update", "watch"]),
+            allow(
+                &[""],
+                &["persistentvolumes"],
+                &["create", "delete", "get", "list", "watch"],
+            ),
+            allow(
+                &[""],
+                &["persistentvolumeclaims"],
+                &["get", "list", "update", "watch"],
+            ),
             allow(&["storage.k8s.io"], &["storageclasses"], READ),
             allow(&[""], &["events"], &["create", "patch", "update", "watch"]),
             allow(&["events.k8s.io"], &["events"], EVENT_VERBS),
@@ -114,7 +154,10 @@ pub(super) const ROLES: &[RoleTable] = &[
             allow(&["extensions"], &["deployments"], READ),
         ],
     ),
-    role("system:kube-aggregator", &[allow(&[""], &["endpoints", "services"], READ)]),
+    role(
+        "system:kube-aggregator",
+        &[allow(&[""], &["endpoints", "services"], READ)],
+    ),
     role(
         "system:kubelet-api-admin",
         &[
@@ -144,15 +187,27 @@ pub(super) const ROLES: &[RoleTable] = &[
     ),
     role(
         "system:node-bootstrapper",
-        &[allow(CERTIFICATES_GROUP, &["certificatesigningrequests"], &["create", "get", "list", "watch"])],
+        &[allow(
+            CERTIFICATES_GROUP,
+            &["certificatesigningrequests"],
+            &["create", "get", "list", "watch"],
+        )],
     ),
     role(
         "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
-        &[allow(CERTIFICATES_GROUP, &["certificatesigningrequests/nodeclient"], &["create"])],
+        &[allow(
+            CERTIFICATES_GROUP,
+            &["certificatesigningrequests/nodeclient"],
+            &["create"],
+        )],
     ),
     role(
         "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
-        &[allow(CERTIFICATES_GROUP, &["certificatesigningrequests/selfnodeclient"], &["create"])],
+        &[allow(
+            CERTIFICATES_GROUP,
+            &["certificatesigningrequests/selfnodeclient"],
+            &["create"],
+        )],
     ),
     role(
         "system:certificates.k8s.io:kube-apiserver-client-approver",
@@ -162,19 +217,32 @@ pub(super) const ROLES: &[RoleTable] = &[
         "system:certificates.k8s.io:kube-apiserver-client-kubelet-approver",
         &[approve(&["kubernetes.io/kube-apiserver-client-kubelet"])],
     ),
-    role("system:certificates.k8s.io:kubelet-serving-approver", &[approve(&["kubernetes.io/kubelet-serving"])]),
-    role("system:certificates.k8s.io:legacy-unknown-approver", &[approve(&["kubernetes.io/legacy-unknown"])]),
+    role(
+        "system:certificates.k8s.io:kubelet-serving-approver",
+        &[approve(&["kubernetes.io/kubelet-serving"])],
+    ),
+    role(
+        "system:certificates.k8s.io:legacy-unknown-approver",
+        &[approve(&["kubernetes.io/legacy-unknown"])],
+    ),
 ];
 
 /// Allows approving CertificateSigningRequests for these signers.
 const fn approve(signers: &'static [&'static str]) -> Permission {
-    Permission { names: signers, ..allow(CERTIFICATES_GROUP, &["signers"], &["approve"]) }
+    Permission {
+        names: signers,
+        ..allow(CERTIFICATES_GROUP, &["signers"], &["approve"])
+    }
 }
 
 /// The rules of `system:kube-scheduler`.
 const SCHEDULER: &[Permission] = &[
     allow(&["", "events.k8s.io"], &["events"], EVENT_VERBS),
-    allow(&["coordination.k8s.io"], &["leases"], &["create", "get", "list", "patch", "update", "watch"]),
+    allow(
+        &["coordination.k8s.io"],
+        &["leases"],
+        &["create", "get", "list", "patch", "update", "watch"],
+    ),
     allow(&[""], &["bindings", "pods/binding"], &["create"]),
     allow(&[""], &["pods/status"], &["patch", "update"]),
     allow(&[""], &["pods"], &["delete", "get", "list", "watch"]),
@@ -183,20 +251,52 @@ const SCHEDULER: &[Permission] = &[
     allow(&["scheduling.k8s.io"], &["priorityclasses"], READ),
     allow(
         &["storage.k8s.io"],
-        &["csidrivers", "csinodes", "csistoragecapacities", "storageclasses", "volumeattachments"],
+        &[
+            "csidrivers",
+            "csinodes",
+            "csistoragecapacities",
+            "storageclasses",
+            "volumeattachments",
+        ],
         READ,
     ),
-    allow(&[""], &["persistentvolumeclaims", "persistentvolumes"], &["get", "list", "patch", "update", "watch"]),
-    allow(&[""], &["configmaps", "namespaces", "nodes", "replicationcontrollers", "services"], READ),
+    allow(
+        &[""],
+        &["persistentvolumeclaims", "persistentvolumes"],
+        &["get", "list", "patch", "update", "watch"],
+    ),
+    allow(
+        &[""],
+        &[
+            "configmaps",
+            "namespaces",
+            "nodes",
+            "replicationcontrollers",
+            "services",
+        ],
+        READ,
+    ),
     // The rest lets an upstream kube-scheduler run as a second scheduler under this role.
     allow(&[""], &["pods/finalizers"], &["update"]),
     allow(&["extensions"], &["replicasets"], READ),
     allow(&["authentication.k8s.io"], &["tokenreviews"], &["create"]),
-    allow(&["authorization.k8s.io"], &["subjectaccessreviews"], &["create"]),
+    allow(
+        &["authorization.k8s.io"],
+        &["subjectaccessreviews"],
+        &["create"],
+    ),
     allow(&["coordination.k8s.io"], &["leasecandidates"], READ),
     allow(&["coordination.k8s.io"], &["leasecandidates"], WRITE),
-    allow(&["resource.k8s.io"], &["deviceclasses", "devicetaintrules", "resourceslices"], READ),
-    allow(&["resource.k8s.io"], &["resourceclaims"], &["create", "delete"]),
+    allow(
+        &["resource.k8s.io"],
+        &["deviceclasses", "devicetaintrules", "resourceslices"],
+        READ,
+    ),
+    allow(
+        &["resource.k8s.io"],
+        &["resourceclaims"],
+        &["create", "delete"],
+    ),
     allow(
         &["resource.k8s.io"],
         &["resourceclaims", "resourceclaims/status"],
@@ -204,28 +304,77 @@ const SCHEDULER: &[Permission] = &[
     ),
 ];
 
-/// The rules of `system:node`, which the agent and the node's proxy share. The Node authorizer grants Secrets and the
-/// like by pod.
+/// The rules of `system:node`, which the agent and the node's proxy share. The Node authorizer
+/// grants Secrets and the like by pod.
 const NODE: &[Permission] = &[
-    allow(&[""], &["nodes"], &["create", "get", "list", "patch", "update", "watch"]),
+    allow(
+        &[""],
+        &["nodes"],
+        &["create", "get", "list", "patch", "update", "watch"],
+    ),
     allow(&[""], &["nodes/status"], &["get", "patch", "update"]),
-    allow(&[""], &["pods"], &["create", "delete", "get", "list", "watch"]),
+    allow(
+        &[""],
+        &["pods"],
+        &["create", "delete", "get", "list", "watch"],
+    ),
     allow(&[""], &["pods/status"], &["get", "patch", "update"]),
     allow(&[""], &["pods/eviction"], &["create"]),
-    allow(&[""], &["endpoints", "namespaces", "persistentvolumes", "services"], READ),
-    allow(&["discovery.k8s.io"], &["endpointslices"], READ),
-    allow(&["networking.k8s.io"], &["networkpolicies", "servicecidrs"], READ),
-    allow(&["networking.k8s.io"], &["ingressclasses", "ingresses"], READ),
     allow(
-        &["gateway.networking.k8s.io"],
-        &["backendtlspolicies", "gatewayclasses", "gateways", "listenersets", "referencegrants"],
+        &[""],
+        &["endpoints", "namespaces", "persistentvolumes", "services"],
         READ,
     ),
-    allow(&["gateway.networking.k8s.io"], &["grpcroutes", "httproutes", "tcproutes", "tlsroutes", "udproutes"], READ),
+    allow(&["discovery.k8s.io"], &["endpointslices"], READ),
+    allow(
+        &["networking.k8s.io"],
+        &["networkpolicies", "servicecidrs"],
+        READ,
+    ),
+    allow(
+        &["networking.k8s.io"],
+        &["ingressclasses", "ingresses"],
+        READ,
+    ),
+    allow(
+        &["gateway.networking.k8s.io"],
+        &[
+            "backendtlspolicies",
+            "gatewayclasses",
+            "gateways",
+            "listenersets",
+            "referencegrants",
+        ],
+        READ,
+    ),
+    allow(
+        &["gateway.networking.k8s.io"],
+        &[
+            "grpcroutes",
+            "httproutes",
+            "tcproutes",
+            "tlsroutes",
+            "udproutes",
+        ],
+        READ,
+    ),
     allow(&["", "events.k8s.io"], &["events"], EVENT_VERBS),
     allow(&["node.k8s.io"], &["runtimeclasses"], READ),
     allow(&["certificates.k8s.io"], &["clustertrustbundles"], READ),
-    allow(&["storage.k8s.io"], &["csidrivers", "csinodes", "storageclasses", "volumeattachments"], READ),
+    allow(
+        &["storage.k8s.io"],
+        &[
+            "csidrivers",
+            "csinodes",
+            "storageclasses",
+            "volumeattachments",
+        ],
+        READ,
+    ),
     allow(&["authentication.k8s.io"], &["tokenreviews"], &["create"]),
-    allow(&["authorization.k8s.io"], &["localsubjectaccessreviews", "subjectaccessreviews"], &["create"]),
+    allow(
+        &["authorization.k8s.io"],
+        &["localsubjectaccessreviews", "subjectaccessreviews"],
+        &["create"],
+    ),
 ];

@@ -24,7 +24,8 @@ pub(super) enum Reference {
     Own(String),
 }
 
-/// A user or group in a binding. A ServiceAccount is the user `system:serviceaccount:NAMESPACE:NAME`.
+/// A user or group in a binding. A ServiceAccount is the user
+/// `system:serviceaccount:NAMESPACE:NAME`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     User(String),
@@ -39,18 +40,29 @@ impl Binding {
         let (kind, name) = (role.text("kind"), role.text("name"));
         let title = match namespace {
             "" => format!("ClusterRoleBinding {:?}", metadata.text("name")),
-            namespace => format!("RoleBinding {:?}", format!("{}/{namespace}", metadata.text("name"))),
+            namespace => format!(
+                "RoleBinding {:?}",
+                format!("{}/{namespace}", metadata.text("name"))
+            ),
         };
         let reason = |subject: &Value| {
             let shown = match subject.text("kind") {
-                "ServiceAccount" => format!("{}/{}", subject.text("name"), account_namespace(subject, namespace)),
+                "ServiceAccount" => format!(
+                    "{}/{}",
+                    subject.text("name"),
+                    account_namespace(subject, namespace)
+                ),
                 _ => subject.text("name").to_owned(),
             };
-            format!("RBAC: allowed by {title} of {kind} {name:?} to {} {shown:?}", subject.text("kind"))
+            format!(
+                "RBAC: allowed by {title} of {kind} {name:?} to {} {shown:?}",
+                subject.text("kind")
+            )
         };
         let subjects = object.items("subjects").iter();
-        let subjects =
-            subjects.filter_map(|subject| Some((Subject::of(subject, namespace)?, Arc::from(reason(subject)))));
+        let subjects = subjects.filter_map(|subject| {
+            Some((Subject::of(subject, namespace)?, Arc::from(reason(subject))))
+        });
         Binding {
             namespace: namespace.to_owned(),
             role: if kind == "ClusterRole" {
@@ -72,7 +84,8 @@ fn account_namespace<'a>(subject: &'a Value, binding_namespace: &'a str) -> &'a 
 }
 
 impl Subject {
-    /// Parses a binding's subject. Returns `None` for an unknown kind, or a ServiceAccount without any namespace.
+    /// Parses a binding's subject. Returns `None` for an unknown kind, or a ServiceAccount without
+    /// any namespace.
     fn of(subject: &Value, binding_namespace: &str) -> Option<Subject> {
         let name = subject.text("name");
         match subject.text("kind") {
@@ -80,7 +93,8 @@ impl Subject {
             "Group" => Some(Subject::Group(name.to_owned())),
             "ServiceAccount" => {
                 let namespace = account_namespace(subject, binding_namespace);
-                (!namespace.is_empty()).then(|| Subject::User(format!("{}{namespace}:{name}", User::SERVICE_ACCOUNT)))
+                (!namespace.is_empty())
+                    .then(|| Subject::User(format!("{}{namespace}:{name}", User::SERVICE_ACCOUNT)))
             }
             _ => None,
         }
@@ -100,8 +114,15 @@ mod tests {
             "roleRef": { "kind": "ClusterRole", "name": "view" },
             "subjects": [{ "kind": "ServiceAccount", "name": "robot" }, { "kind": "Group", "name": "dev" }],
         }));
-        assert_eq!(binding.subjects[0].0, Subject::User("system:serviceaccount:a:robot".to_owned()));
-        let reasons: Vec<&str> = binding.subjects.iter().map(|(_, reason)| &**reason).collect();
+        assert_eq!(
+            binding.subjects[0].0,
+            Subject::User("system:serviceaccount:a:robot".to_owned())
+        );
+        let reasons: Vec<&str> = binding
+            .subjects
+            .iter()
+            .map(|(_, reason)| &**reason)
+            .collect();
         let expected = [
             r#"RBAC: allowed by RoleBinding "readers/a" of ClusterRole "view" to ServiceAccount "robot/a""#,
             r#"RBAC: allowed by RoleBinding "readers/a" of ClusterRole "view" to Group "dev""#,

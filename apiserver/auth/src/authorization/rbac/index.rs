@@ -26,13 +26,18 @@ impl<T> Parsed<T> {
         let mut known = std::mem::take(&mut self.0);
         self.0.reserve(snapshot.len());
         for entry in snapshot.iter() {
-            let same = known.remove_entry(entry.key()).filter(|(_, (revision, _))| *revision == entry.revision());
+            let same = known
+                .remove_entry(entry.key())
+                .filter(|(_, (revision, _))| *revision == entry.revision());
             if let Some((key, known)) = same {
                 self.0.insert(key, known);
                 continue;
             }
             match entry.value() {
-                Ok(object) => drop(self.0.insert(entry.key().into(), (entry.revision(), Arc::new(read(&object))))),
+                Ok(object) => drop(self.0.insert(
+                    entry.key().into(),
+                    (entry.revision(), Arc::new(read(&object))),
+                )),
                 Err(error) => tracing::error!(%error, "a role or binding counts for nothing"),
             }
         }
@@ -43,7 +48,8 @@ impl<T> Parsed<T> {
     }
 }
 
-/// All roles and bindings in parsed form. They are kept between rebuilds of the index, so that only changes are parsed.
+/// All roles and bindings in parsed form. They are kept between rebuilds of the index, so that only
+/// changes are parsed.
 #[derive(Default)]
 pub(super) struct Objects {
     cluster_roles: Parsed<Vec<Rule>>,
@@ -54,7 +60,10 @@ pub(super) struct Objects {
 
 impl Objects {
     /// Brings the parsed objects up to date with snapshots of the four RBAC kinds.
-    pub fn read(&mut self, [cluster_roles, roles, cluster_bindings, bindings]: &[Arc<Snapshot>; 4]) {
+    pub fn read(
+        &mut self,
+        [cluster_roles, roles, cluster_bindings, bindings]: &[Arc<Snapshot>; 4],
+    ) {
         self.cluster_roles.update(cluster_roles, Rule::of_role);
         self.roles.update(roles, Rule::of_role);
         self.cluster_bindings.update(cluster_bindings, Binding::of);
@@ -65,9 +74,15 @@ impl Objects {
     fn rules(&self, binding: &Binding) -> Result<Arc<Vec<Rule>>, String> {
         let (found, kind, name) = match &binding.role {
             Reference::Cluster(name) => (self.cluster_roles.get(name), "clusterrole", name),
-            Reference::Own(name) => (self.roles.get(&format!("{}/{name}", binding.namespace)), "role", name),
+            Reference::Own(name) => (
+                self.roles.get(&format!("{}/{name}", binding.namespace)),
+                "role",
+                name,
+            ),
         };
-        found.cloned().ok_or_else(|| format!("{kind}.{} {name:?} not found", super::GROUP))
+        found
+            .cloned()
+            .ok_or_else(|| format!("{kind}.{} {name:?} not found", super::GROUP))
     }
 }
 
@@ -95,7 +110,11 @@ struct Grant {
 impl Index {
     pub fn new(objects: &Objects) -> Index {
         let mut scopes: HashMap<String, Scope> = HashMap::new();
-        let bindings = objects.cluster_bindings.0.values().chain(objects.bindings.0.values());
+        let bindings = objects
+            .cluster_bindings
+            .0
+            .values()
+            .chain(objects.bindings.0.values());
         for (_, binding) in bindings {
             let rules = objects.rules(binding);
             let scope = scopes.entry(binding.namespace.clone()).or_default();
@@ -104,22 +123,41 @@ impl Index {
                     Subject::User(name) => scope.users.entry(name.clone()),
                     Subject::Group(name) => scope.groups.entry(name.clone()),
                 };
-                grants.or_default().push(Grant { rules: rules.clone(), reason: reason.clone() });
+                grants.or_default().push(Grant {
+                    rules: rules.clone(),
+                    reason: reason.clone(),
+                });
             }
         }
         Index { scopes }
     }
 
-    /// Iterates over the grants to the user and its groups, first cluster-wide and then in `namespace`.
+    /// Iterates over the grants to the user and its groups, first cluster-wide and then in
+    /// `namespace`.
     fn grants<'a>(&'a self, user: &'a User, namespace: &'a str) -> impl Iterator<Item = &'a Grant> {
-        let own = (!namespace.is_empty()).then(|| self.scopes.get(namespace)).flatten();
-        self.scopes.get("").into_iter().chain(own).flat_map(move |scope| {
-            let by_groups = user.groups.iter().filter_map(|group| scope.groups.get(group));
-            scope.users.get(&user.name).into_iter().chain(by_groups).flatten()
-        })
+        let own = (!namespace.is_empty())
+            .then(|| self.scopes.get(namespace))
+            .flatten();
+        self.scopes
+            .get("")
+            .into_iter()
+            .chain(own)
+            .flat_map(move |scope| {
+                let by_groups = user
+                    .groups
+                    .iter()
+                    .filter_map(|group| scope.groups.get(group));
+                scope
+                    .users
+                    .get(&user.name)
+                    .into_iter()
+                    .chain(by_groups)
+                    .flatten()
+            })
     }
 
-    /// Allows the request if any rule bound to the user does. A denial names the bound roles that do not exist.
+    /// Allows the request if any rule bound to the user does. A denial names the bound roles that
+    /// do not exist.
     pub fn authorize(&self, request: &Attributes<'_>) -> Decision {
         let mut missing = Vec::new();
         for grant in self.grants(request.user, request.namespace) {
@@ -145,7 +183,8 @@ impl Index {
         let (mut rights, mut roles) = (Rights::default(), HashSet::new());
         for grant in self.grants(user, namespace) {
             match &grant.rules {
-                // Each role is listed once, so that many small bindings cannot multiply a large role.
+                // Each role is listed once, so that many small bindings cannot multiply a large
+                // role.
                 Ok(rules) if !roles.insert(Arc::as_ptr(rules)) => {}
                 Ok(rules) => rights.rules.extend(rules.iter().cloned()),
                 Err(problem) => rights.problems.push(problem.clone()),
@@ -170,23 +209,55 @@ mod tests {
         let binding = |namespace: &str, kind: &str, role: &str, subjects: Value| {
             let metadata = json!({ "name": "b", "namespace": namespace });
             let role = json!({ "kind": kind, "name": role });
-            (1, Arc::new(Binding::of(&json!({ "metadata": metadata, "roleRef": role, "subjects": subjects }))))
+            (
+                1,
+                Arc::new(Binding::of(
+                    &json!({ "metadata": metadata, "roleRef": role, "subjects": subjects }),
+                )),
+            )
         };
         let user = |name: &str| json!({ "kind": "User", "name": name });
-        objects.cluster_roles.0.insert("nodes".into(), role("get", "nodes"));
-        objects.cluster_roles.0.insert("pods".into(), role("get", "pods"));
-        objects.roles.0.insert("a/secrets".into(), role("get", "secrets"));
-        let add = |to: &mut Parsed<Binding>, binding| drop(to.0.insert(to.0.len().to_string().into(), binding));
+        objects
+            .cluster_roles
+            .0
+            .insert("nodes".into(), role("get", "nodes"));
+        objects
+            .cluster_roles
+            .0
+            .insert("pods".into(), role("get", "pods"));
+        objects
+            .roles
+            .0
+            .insert("a/secrets".into(), role("get", "secrets"));
+        let add = |to: &mut Parsed<Binding>, binding| {
+            drop(to.0.insert(to.0.len().to_string().into(), binding))
+        };
         add(
             &mut objects.cluster_bindings,
-            binding("", "ClusterRole", "nodes", json!([{ "kind": "Group", "name": "ops" }])),
+            binding(
+                "",
+                "ClusterRole",
+                "nodes",
+                json!([{ "kind": "Group", "name": "ops" }]),
+            ),
         );
         add(
             &mut objects.bindings,
-            binding("a", "ClusterRole", "pods", json!([user("bob"), { "kind": "ServiceAccount", "name": "robot" }])),
+            binding(
+                "a",
+                "ClusterRole",
+                "pods",
+                json!([user("bob"), { "kind": "ServiceAccount", "name": "robot" }]),
+            ),
         );
-        add(&mut objects.bindings, binding("a", "Role", "secrets", json!([user("eve")])));
-        add(&mut objects.bindings, binding("b", "Role", "secrets", json!([user("eve")])));
+        add(
+            &mut objects.bindings,
+            binding("a", "Role", "secrets", json!([user("eve")])),
+        );
+        add(
+            &mut objects.bindings,
+            binding("b", "Role", "secrets", json!([user("eve")])),
+        );
         objects
     }
 
@@ -207,10 +278,23 @@ mod tests {
             (&eve, "nodes", "", false),
         ];
         for (user, resource, namespace, expected) in table {
-            let request =
-                Attributes { user, verb: "get", group: "", resource, subresource: "", namespace, name: "x", path: "" };
+            let request = Attributes {
+                user,
+                verb: "get",
+                group: "",
+                resource,
+                subresource: "",
+                namespace,
+                name: "x",
+                path: "",
+            };
             let decision = index.authorize(&request);
-            assert_eq!(decision.is_allowed(), expected, "{} {resource} {namespace}", user.name);
+            assert_eq!(
+                decision.is_allowed(),
+                expected,
+                "{} {resource} {namespace}",
+                user.name
+            );
             if (user.name.as_str(), namespace) == ("eve", "b") {
                 let reason = r#"RBAC: role.rbac.authorization.k8s.io "secrets" not found"#;
                 assert_eq!(decision, Decision::Denied(reason.to_owned()));

@@ -1,7 +1,8 @@
 //! Roles and bindings decide (upstream's RBAC mode).
 //!
-//! What is in the watch cache is compiled to an [`Index`] by subject, when somebody asks after a change; objects that
-//! did not change are not read again. A question then looks at the bindings of the user and of its groups only.
+//! What is in the watch cache is compiled to an [`Index`] by subject, when somebody asks after a
+//! change; objects that did not change are not read again. A question then looks at the bindings of
+//! the user and of its groups only.
 
 mod binding;
 mod index;
@@ -19,7 +20,12 @@ use super::{Authorizer, Decision, GROUP, Rights};
 use crate::request_info::Attributes;
 
 /// The four RBAC resources, in the order that [`Objects::read`] expects.
-const RESOURCES: [&str; 4] = ["clusterroles", "roles", "clusterrolebindings", "rolebindings"];
+const RESOURCES: [&str; 4] = [
+    "clusterroles",
+    "roles",
+    "clusterrolebindings",
+    "rolebindings",
+];
 
 /// The RBAC authorizer, which decides by the roles and bindings in the watch cache.
 pub(super) struct Rbac {
@@ -39,7 +45,10 @@ struct State {
 
 impl State {
     fn is_built_from(&self, snapshots: &[Arc<Snapshot>; 4]) -> bool {
-        self.snapshots.iter().zip(snapshots).all(|(own, other)| Arc::ptr_eq(own, other))
+        self.snapshots
+            .iter()
+            .zip(snapshots)
+            .all(|(own, other)| Arc::ptr_eq(own, other))
     }
 }
 
@@ -49,7 +58,12 @@ impl Rbac {
         let [cluster_roles, roles, cluster_bindings, bindings] =
             RESOURCES.map(|resource| registry.served_resource(GROUP, resource));
         let kinds = [cluster_roles?, roles?, cluster_bindings?, bindings?];
-        Some(Rbac { cache, kinds, current: ArcSwap::default(), objects: Mutex::default() })
+        Some(Rbac {
+            cache,
+            kinds,
+            current: ArcSwap::default(),
+            objects: Mutex::default(),
+        })
     }
 
     fn snapshots(&self) -> [Arc<Snapshot>; 4] {
@@ -70,7 +84,10 @@ impl Rbac {
             return current;
         }
         objects.read(&snapshots);
-        let state = Arc::new(State { index: Index::new(&objects), snapshots });
+        let state = Arc::new(State {
+            index: Index::new(&objects),
+            snapshots,
+        });
         self.current.store(state.clone());
         state
     }

@@ -1,4 +1,5 @@
-//! The Webhook mode: another server is sent a SubjectAccessReview, and may allow, deny or have no opinion.
+//! The Webhook mode: another server is sent a SubjectAccessReview, and may allow, deny or have no
+//! opinion.
 
 mod conditions;
 mod review;
@@ -39,24 +40,38 @@ pub(super) struct Settings {
 pub(super) struct Webhook {
     server: ConfiguredWebhook,
     settings: Settings,
-    /// The cached outcomes, keyed by the review's SHA-256 so that a client's long names take no memory.
+    /// The cached outcomes, keyed by the review's SHA-256 so that a client's long names take no
+    /// memory.
     responses: Expiring<[u8; 32], Outcome>,
 }
 
 impl Webhook {
     pub fn new(server: ConfiguredWebhook, settings: Settings) -> Webhook {
-        Webhook { server, settings, responses: Expiring::new(CACHE_CAPACITY) }
+        Webhook {
+            server,
+            settings,
+            responses: Expiring::new(CACHE_CAPACITY),
+        }
     }
 
     /// Returns the webhook's outcome, or the verdict of its failure policy if the call fails.
     pub async fn authorize(&self, user: &User, info: &RequestInfo<'_>) -> Outcome {
         self.ask(user, info).await.unwrap_or_else(|error| {
-            tracing::warn!(webhook = self.settings.name, error, "the authorization webhook failed");
-            Outcome { verdict: self.settings.on_failure, reason: None, error: Some(error) }
+            tracing::warn!(
+                webhook = self.settings.name,
+                error,
+                "the authorization webhook failed"
+            );
+            Outcome {
+                verdict: self.settings.on_failure,
+                reason: None,
+                error: Some(error),
+            }
         })
     }
 
-    /// Returns the cached outcome, or calls the webhook and caches it. Has no opinion if a match condition is false.
+    /// Returns the cached outcome, or calls the webhook and caches it. Has no opinion if a match
+    /// condition is false.
     #[keelson_process::boxed]
     async fn ask(&self, user: &User, info: &RequestInfo<'_>) -> Result<Outcome, String> {
         let spec = review::spec(user, info);
@@ -69,11 +84,20 @@ impl Webhook {
             return Ok(outcome);
         }
         let outcome = review::outcome(
-            &self.server.post(request, self.settings.timeout).await.map_err(|error| error.to_string())?,
+            &self
+                .server
+                .post(request, self.settings.timeout)
+                .await
+                .map_err(|error| error.to_string())?,
         )?;
-        let time = if outcome.is_allowed() { self.settings.authorized_ttl } else { self.settings.unauthorized_ttl };
+        let time = if outcome.is_allowed() {
+            self.settings.authorized_ttl
+        } else {
+            self.settings.unauthorized_ttl
+        };
         if !time.is_zero() {
-            self.responses.insert(key, outcome.clone(), time.min(MAX_TTL));
+            self.responses
+                .insert(key, outcome.clone(), time.min(MAX_TTL));
         }
         Ok(outcome)
     }

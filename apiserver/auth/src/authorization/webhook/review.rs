@@ -21,9 +21,13 @@ pub(in crate::authorization) enum Version {
 
 /// Builds the spec of a v1 SubjectAccessReview with its empty fields, as match conditions see it.
 pub(super) fn spec(user: &User, info: &RequestInfo<'_>) -> Value {
-    let mut spec = json!({ "user": user.name, "groups": user.groups, "uid": user.uid, "extra": user.extra });
+    let mut spec =
+        json!({ "user": user.name, "groups": user.groups, "uid": user.uid, "extra": user.extra });
     if !info.path.is_empty() {
-        spec.put("nonResourceAttributes", json!({ "path": info.path, "verb": info.verb }));
+        spec.put(
+            "nonResourceAttributes",
+            json!({ "path": info.path, "verb": info.verb }),
+        );
         return spec;
     }
     let mut resource = json!({
@@ -34,17 +38,22 @@ pub(super) fn spec(user: &User, info: &RequestInfo<'_>) -> Value {
         ("fieldSelector", field_requirements(info.field_selector)),
         ("labelSelector", label_requirements(info.label_selector)),
     ];
-    for (name, requirements) in selectors.into_iter().filter(|(_, requirements)| !requirements.is_empty()) {
+    for (name, requirements) in selectors
+        .into_iter()
+        .filter(|(_, requirements)| !requirements.is_empty())
+    {
         resource.put(name, json!({ "requirements": requirements }));
     }
     spec.put("resourceAttributes", resource);
     spec
 }
 
-/// Converts a field selector to a review's requirements. An invalid selector gives none, so that the webhook is asked
-/// about more than is requested (KEP-4601).
+/// Converts a field selector to a review's requirements. An invalid selector gives none, so that
+/// the webhook is asked about more than is requested (KEP-4601).
 fn field_requirements(selector: &str) -> Vec<Value> {
-    let Ok(selector) = field::parse(selector) else { return Vec::new() };
+    let Ok(selector) = field::parse(selector) else {
+        return Vec::new();
+    };
     let requirement = |term: &field::Term| {
         let operator = if term.equal { "In" } else { "NotIn" };
         json!({ "key": term.field, "operator": operator, "values": [term.value] })
@@ -52,9 +61,12 @@ fn field_requirements(selector: &str) -> Vec<Value> {
     selector.terms().iter().map(requirement).collect()
 }
 
-/// Converts a label selector to a review's requirements, leaving out what is invalid or cannot be expressed.
+/// Converts a label selector to a review's requirements, leaving out what is invalid or cannot be
+/// expressed.
 fn label_requirements(selector: &str) -> Vec<Value> {
-    let Ok(selector) = label::parse(selector) else { return Vec::new() };
+    let Ok(selector) = label::parse(selector) else {
+        return Vec::new();
+    };
     let requirement = |requirement: &label::Requirement| {
         let operator = match requirement.operator() {
             Operator::In | Operator::Equals | Operator::DoubleEquals => "In",
@@ -63,9 +75,15 @@ fn label_requirements(selector: &str) -> Vec<Value> {
             Operator::DoesNotExist => "DoesNotExist",
             Operator::GreaterThan | Operator::LessThan => return None,
         };
-        Some(json!({ "key": requirement.key(), "operator": operator, "values": requirement.values() }))
+        Some(
+            json!({ "key": requirement.key(), "operator": operator, "values": requirement.values() }),
+        )
     };
-    selector.requirements().iter().filter_map(requirement).collect()
+    selector
+        .requirements()
+        .iter()
+        .filter_map(requirement)
+        .collect()
 }
 
 /// Wraps a spec in a SubjectAccessReview of the given version.
@@ -119,15 +137,20 @@ pub(super) fn outcome(body: &[u8]) -> Result<Outcome, String> {
     let Response { status } = serde_json::from_slice(body)
         .map_err(|error| format!("the webhook's response is not a SubjectAccessReview: {error}"))?;
     let reason = status.reason.unwrap_or_default();
-    Ok(match (status.allowed == Some(true), status.denied == Some(true)) {
-        (true, true) => Outcome {
-            error: Some("webhook subject access review returned both allow and deny response".to_owned()),
-            ..Outcome::new(Verdict::Deny, &reason)
+    Ok(
+        match (status.allowed == Some(true), status.denied == Some(true)) {
+            (true, true) => Outcome {
+                error: Some(
+                    "webhook subject access review returned both allow and deny response"
+                        .to_owned(),
+                ),
+                ..Outcome::new(Verdict::Deny, &reason)
+            },
+            (false, true) => Outcome::new(Verdict::Deny, &reason),
+            (true, false) => Outcome::new(Verdict::Allow, &reason),
+            (false, false) => Outcome::new(Verdict::NoOpinion, &reason),
         },
-        (false, true) => Outcome::new(Verdict::Deny, &reason),
-        (true, false) => Outcome::new(Verdict::Allow, &reason),
-        (false, false) => Outcome::new(Verdict::NoOpinion, &reason),
-    })
+    )
 }
 
 #[cfg(test)]
@@ -138,15 +161,25 @@ mod tests {
     fn only_a_clear_yes_allows() {
         let table = [
             (r#"{"status": {"allowed": true}}"#, Some(Verdict::Allow)),
-            (r#"{"status": {"allowed": false, "reason": null}}"#, Some(Verdict::NoOpinion)),
+            (
+                r#"{"status": {"allowed": false, "reason": null}}"#,
+                Some(Verdict::NoOpinion),
+            ),
             (r#"{"status": {"denied": true}}"#, Some(Verdict::Deny)),
-            (r#"{"status": {"allowed": true, "denied": true}}"#, Some(Verdict::Deny)),
+            (
+                r#"{"status": {"allowed": true, "denied": true}}"#,
+                Some(Verdict::Deny),
+            ),
             (r#"{"status": {"allowed": "true"}}"#, None),
             (r#"{"kind": "Status", "status": "Success"}"#, None),
             ("<html>", None),
         ];
         for (body, expected) in table {
-            assert_eq!(outcome(body.as_bytes()).ok().map(|outcome| outcome.verdict), expected, "{body}");
+            assert_eq!(
+                outcome(body.as_bytes()).ok().map(|outcome| outcome.verdict),
+                expected,
+                "{body}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Whether a PersistentVolumeClaim gets a volume: one that exists, or one that its class provisions.
+//! Whether a PersistentVolumeClaim gets a volume: one that exists, or one that its class
+//! provisions.
 
 use std::collections::HashMap;
 
@@ -27,7 +28,8 @@ pub enum Provision {
 
 #[derive(Default)]
 pub struct Volumes {
-    /// The PersistentVolumes without a claim, the smallest first. They are read when they are first needed.
+    /// The PersistentVolumes without a claim, the smallest first. They are read when they are first
+    /// needed.
     free: Option<Vec<Value>>,
     /// The decisions made so far, keyed by PersistentVolumeClaim.
     decided: HashMap<Ref, Provision>,
@@ -37,7 +39,9 @@ impl World<'_> {
     /// One that a controller creates.
     pub(super) fn add_claim(&mut self, claim: Value) -> Result<Provision, StatusError> {
         self.view.memory.take(&claim, 2)?;
-        self.admission.written.insert(Ref::of(&claim), claim.clone());
+        self.admission
+            .written
+            .insert(Ref::of(&claim), claim.clone());
         self.volumes.decided.remove(&Ref::of(&claim));
         self.put(claim.clone());
         Ok(self.provide(&claim))
@@ -52,7 +56,9 @@ impl World<'_> {
             return decided.clone();
         }
         let provision = self.decide(claim.clone());
-        self.volumes.decided.insert(Ref::of(claim), provision.clone());
+        self.volumes
+            .decided
+            .insert(Ref::of(claim), provision.clone());
         provision
     }
 
@@ -61,12 +67,16 @@ impl World<'_> {
         if class(&claim).is_empty() && !claim.sub("spec").present("storageClassName") {
             let is_default = |it: &&Value| meta::kind(it) == "StorageClass" && is_default_class(it);
             if let Some(default) = self.admission.written.values().find(is_default) {
-                claim.object("spec").put("storageClassName", meta::name(default));
+                claim
+                    .object("spec")
+                    .put("storageClassName", meta::name(default));
                 self.put(claim.clone());
             }
         }
         let wanted = Ref::new("StorageClass", "", class(&claim));
-        let found = self.outline(CLASSES, &wanted).or_else(|| self.add_alias(&wanted.name));
+        let found = self
+            .outline(CLASSES, &wanted)
+            .or_else(|| self.add_alias(&wanted.name));
         let named = claim.sub("spec").text("volumeName").to_owned();
         let free = self.free_volumes();
         if let Some(index) = free.iter().position(|volume| suits(volume, &claim)) {
@@ -83,19 +93,25 @@ impl World<'_> {
         match found {
             _ if !named.is_empty() => {
                 let volume = Ref::new("PersistentVolume", "", &named);
-                Provision::Never(format!("{volume} does not exist, has another claim, or does not suit it"))
+                Provision::Never(format!(
+                    "{volume} does not exist, has another claim, or does not suit it"
+                ))
             }
             Some(class) => by_class(&claim, &class),
-            None if wanted.name.is_empty() => {
-                Provision::Never("it has no StorageClass, and no PersistentVolume suits it".to_owned())
-            }
-            None => Provision::Never(format!("{wanted} does not exist, and no PersistentVolume suits it")),
+            None if wanted.name.is_empty() => Provision::Never(
+                "it has no StorageClass, and no PersistentVolume suits it".to_owned(),
+            ),
+            None => Provision::Never(format!(
+                "{wanted} does not exist, and no PersistentVolume suits it"
+            )),
         }
     }
 
     /// Creates the class of an alias, as the provisioner would.
     fn add_alias(&mut self, name: &str) -> Option<Value> {
-        let has_alias = |it: &Value| aliases(it.at(&["metadata", "annotations"]).text(ALIASES)).any(|it| it == name);
+        let has_alias = |it: &Value| {
+            aliases(it.at(&["metadata", "annotations"]).text(ALIASES)).any(|it| it == name)
+        };
         let mut class = self.view.outlines(CLASSES, "").find(has_alias)?;
         class.put("metadata", json!({ "name": name }));
         self.put(class.clone());
@@ -105,12 +121,21 @@ impl World<'_> {
     fn free_volumes(&mut self) -> &mut Vec<Value> {
         let (view, written) = (self.view, &self.admission.written);
         self.volumes.free.get_or_insert_with(|| {
-            let stored = view.outlines(VOLUMES, "").filter(|volume| !written.contains_key(&Ref::of(volume)));
-            let own = written.values().filter(|it| group_and_kind(it) == ("", "PersistentVolume")).cloned();
-            let is_free = |it: &Value| it.at(&["spec", "claimRef"]).text("uid").is_empty() && !is_leaving(it);
+            let stored = view
+                .outlines(VOLUMES, "")
+                .filter(|volume| !written.contains_key(&Ref::of(volume)));
+            let own = written
+                .values()
+                .filter(|it| group_and_kind(it) == ("", "PersistentVolume"))
+                .cloned();
+            let is_free =
+                |it: &Value| it.at(&["spec", "claimRef"]).text("uid").is_empty() && !is_leaving(it);
             let mut free = view.memory.keep(stored.chain(own).filter(is_free));
             free.sort_by_cached_key(|it| {
-                (quantity_of(it.at(&["spec", "capacity", "storage"])), meta::name(it).to_owned())
+                (
+                    quantity_of(it.at(&["spec", "capacity", "storage"])),
+                    meta::name(it).to_owned(),
+                )
             });
             free
         })
@@ -121,20 +146,26 @@ fn waits_for_a_pod(class: &Value) -> bool {
     class.text("volumeBindingMode") == "WaitForFirstConsumer"
 }
 
-/// Returns true if the volume can be bound to the claim, by the rules of the PersistentVolume controller.
+/// Returns true if the volume can be bound to the claim, by the rules of the PersistentVolume
+/// controller.
 fn suits(volume: &Value, claim: &Value) -> bool {
     let (offered, asked) = (volume.sub("spec"), claim.sub("spec"));
     let (reserved, named) = (offered.sub("claimRef"), asked.text("volumeName"));
-    let is_own = reserved.text("name") == meta::name(claim) && reserved.text("namespace") == meta::namespace(claim);
+    let is_own = reserved.text("name") == meta::name(claim)
+        && reserved.text("namespace") == meta::namespace(claim);
     let is_block = |spec: &Value| spec.text("volumeMode") == "Block";
     let is_selected = !named.is_empty()
         || !asked.present("selector")
-        || Selector::from_value(asked.sub("selector")).is_ok_and(|selector| selector.matches(volume));
+        || Selector::from_value(asked.sub("selector"))
+            .is_ok_and(|selector| selector.matches(volume));
     (named.is_empty() || named == meta::name(volume))
         && (is_own || (reserved.is_null() && is_selected && class(volume) == class(claim)))
         && quantity_of(offered.at(&["capacity", "storage"]))
             >= quantity_of(asked.at(&["resources", "requests", "storage"]))
-        && asked.items("accessModes").iter().all(|mode| offered.items("accessModes").contains(mode))
+        && asked
+            .items("accessModes")
+            .iter()
+            .all(|mode| offered.items("accessModes").contains(mode))
         && is_block(offered) == is_block(asked)
 }
 
@@ -147,9 +178,13 @@ fn by_class(claim: &Value, class: &Value) -> Provision {
         directories::PROVISIONER if spec.text("volumeMode") == "Block" => {
             "provisions directories, and no block devices"
         }
-        directories::PROVISIONER if has_source => "provisions empty directories, and takes no dataSource",
+        directories::PROVISIONER if has_source => {
+            "provisions empty directories, and takes no dataSource"
+        }
         directories::PROVISIONER | sized::PROVISIONER
-            if ["matchLabels", "matchExpressions"].iter().any(|it| spec.sub("selector").present(it)) =>
+            if ["matchLabels", "matchExpressions"]
+                .iter()
+                .any(|it| spec.sub("selector").present(it)) =>
         {
             "provisions nothing for a claim with a selector, and no PersistentVolume suits it"
         }
@@ -157,7 +192,11 @@ fn by_class(claim: &Value, class: &Value) -> Provision {
             return Provision::Unknown("whether its data source can be copied".to_owned());
         }
         directories::PROVISIONER | sized::PROVISIONER => return Provision::Certain,
-        _ => return Provision::Unknown(format!("whether the provisioner of {this} gives it a volume")),
+        _ => {
+            return Provision::Unknown(format!(
+                "whether the provisioner of {this} gives it a volume"
+            ));
+        }
     };
     Provision::Never(format!("{this} {why}"))
 }
@@ -171,24 +210,52 @@ mod tests {
         let table = [
             (json!({}), json!({}), true),
             (json!({ "storageClassName": "other" }), json!({}), false),
-            (json!({ "capacity": { "storage": "900Mi" } }), json!({}), false),
+            (
+                json!({ "capacity": { "storage": "900Mi" } }),
+                json!({}),
+                false,
+            ),
             (json!({ "volumeMode": "Block" }), json!({}), false),
-            (json!({ "claimRef": { "namespace": "a", "name": "other" } }), json!({}), false),
-            (json!({ "claimRef": { "namespace": "a", "name": "c" }, "storageClassName": "other" }), json!({}), true),
-            (json!({}), json!({ "accessModes": ["ReadWriteMany"] }), false),
-            (json!({}), json!({ "selector": { "matchLabels": { "disk": "slow" } } }), false),
-            (json!({}), json!({ "selector": { "matchLabels": { "disk": "fast" } } }), true),
+            (
+                json!({ "claimRef": { "namespace": "a", "name": "other" } }),
+                json!({}),
+                false,
+            ),
+            (
+                json!({ "claimRef": { "namespace": "a", "name": "c" }, "storageClassName": "other" }),
+                json!({}),
+                true,
+            ),
+            (
+                json!({}),
+                json!({ "accessModes": ["ReadWriteMany"] }),
+                false,
+            ),
+            (
+                json!({}),
+                json!({ "selector": { "matchLabels": { "disk": "slow" } } }),
+                false,
+            ),
+            (
+                json!({}),
+                json!({ "selector": { "matchLabels": { "disk": "fast" } } }),
+                true,
+            ),
             (json!({}), json!({ "volumeName": "other" }), false),
         ];
         for (offered, asked, expected) in table {
             let spec = |own: &Value| {
                 let size = json!({ "storage": "1Gi" });
                 let mut spec = json!({ "storageClassName": "manual", "accessModes": ["ReadWriteOnce"], "capacity": size, "resources": { "requests": size } });
-                own.as_object().into_iter().flatten().for_each(|(name, value)| spec[name] = value.clone());
+                own.as_object()
+                    .into_iter()
+                    .flatten()
+                    .for_each(|(name, value)| spec[name] = value.clone());
                 spec
             };
             let volume = json!({ "metadata": { "name": "v", "labels": { "disk": "fast" } }, "spec": spec(&offered) });
-            let claim = json!({ "metadata": { "name": "c", "namespace": "a" }, "spec": spec(&asked) });
+            let claim =
+                json!({ "metadata": { "name": "c", "namespace": "a" }, "spec": spec(&asked) });
             assert_eq!(suits(&volume, &claim), expected, "{offered} {asked}");
         }
     }

@@ -1,4 +1,5 @@
-//! What a report says around a problem: what was checked and found well, and what changed before it.
+//! What a report says around a problem: what was checked and found well, and what changed before
+//! it.
 
 use std::fmt::{self, Display};
 
@@ -44,8 +45,17 @@ impl Display for Preceding {
         let Preceding { age, began, what } = self;
         match began.map(|began| age - began) {
             None => write!(formatter, "{} ago, {what}", Age(*age)),
-            Some(lead @ 1..) => write!(formatter, "{} ago and {} before this began, {what}", Age(*age), Age(lead)),
-            Some(_) => write!(formatter, "{} ago, about when this began, {what}", Age(*age)),
+            Some(lead @ 1..) => write!(
+                formatter,
+                "{} ago and {} before this began, {what}",
+                Age(*age),
+                Age(lead)
+            ),
+            Some(_) => write!(
+                formatter,
+                "{} ago, about when this began, {what}",
+                Age(*age)
+            ),
         }
     }
 }

@@ -81,6 +81,9 @@ lines! {
 
 impl Detail {
     pub fn is_change(&self) -> bool {
-        matches!(self, Detail::Created(..) | Detail::Deleted(..) | Detail::Replaced(..) | Detail::Changed(..))
+        matches!(
+            self,
+            Detail::Created(..) | Detail::Deleted(..) | Detail::Replaced(..) | Detail::Changed(..)
+        )
     }
 }

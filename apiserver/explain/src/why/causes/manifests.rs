@@ -1,4 +1,5 @@
-//! Mistakes in a pod's spec and its configuration that the cluster accepts. No value of a ConfigMap or a Secret is ever shown.
+//! Mistakes in a pod's spec and its configuration that the cluster accepts. No value of a ConfigMap
+//! or a Secret is ever shown.
 
 use super::words::Age;
 use crate::model::Way;

@@ -1,11 +1,13 @@
 //! All that `why` can find: each cause with its data, its message and its advice.
 //!
-//! A row of a table reads `Variant(data) as Reason [Tags]: message, advice;`. Scripts go by the reason, so it never changes; without
-//! `as` it is the variant's name. The texts are format strings, in parentheses if they have arguments. `this` is the object to change,
-//! and `{this:#}` adds its namespace for a command. A message states the cause alone: what follows from it is a [`Detail`].
+//! A row of a table reads `Variant(data) as Reason [Tags]: message,
+//! advice;`. Scripts go by the reason, so it never changes; without `as` it is the variant's name.
+//! The texts are format strings, in parentheses if they have arguments. `this` is the object to
+//! change, and `{this:#}` adds its namespace for a command. A message states the cause alone: what
+//! follows from it is a [`Detail`].
 //!
-//! Advice may tell people to change something only if the check has seen that it is at fault. A row that cannot has the tag
-//! [`Symptom`](Tag::Symptom), and its advice says only where to look.
+//! Advice may tell people to change something only if the check has seen that it is at fault. A row
+//! that cannot has the tag [`Symptom`](Tag::Symptom), and its advice says only where to look.
 
 macro_rules! text {
     (($($arguments:tt)*)) => { format!($($arguments)*) };
@@ -83,7 +85,8 @@ pub use context::{Changed, Preceding, RuledOut};
 pub use pods::{FailedProbe, LogHint, PodCause};
 pub use routes::{RouteCause, Sent};
 pub use {
-    admission::AdmissionCause, details::Detail, manifests::ManifestCause, network::NetworkCause, nodes::NodeCause,
+    admission::AdmissionCause, details::Detail, manifests::ManifestCause, network::NetworkCause,
+    nodes::NodeCause,
 };
 pub use {objects::ObjectCause, paths::PathCause, storage::StorageCause, workloads::WorkloadCause};
 
@@ -116,7 +119,8 @@ pub enum Tag {
     Repels,
     /// A change anywhere in the cluster can have brought the cause about.
     OfCluster,
-    /// A container does not start, with an error that may hide a mistake tagged [`BreaksStart`](Tag::BreaksStart).
+    /// A container does not start, with an error that may hide a mistake tagged
+    /// [`BreaksStart`](Tag::BreaksStart).
     FailedStart,
     BreaksStart,
     /// Another pod template may mend it.
@@ -141,7 +145,9 @@ impl Cause {
     /// Some rows are a cause or a symptom by their data.
     pub fn is_symptom(&self) -> bool {
         match self {
-            Cause::Pod(PodCause::NotReady(_, probe) | PodCause::KilledByProbe(_, probe)) => !probe.is_mistake,
+            Cause::Pod(PodCause::NotReady(_, probe) | PodCause::KilledByProbe(_, probe)) => {
+                !probe.is_mistake
+            }
             Cause::Pod(PodCause::Crashed(_, code, ..)) => {
                 pods::meaning(*code).is_none_or(|(_, remedy)| remedy.is_empty())
             }

@@ -11,9 +11,9 @@ use crate::objects::Ref;
 
 const RETARGET: &str = "set targetPort to the port on which the application listens";
 const UNPROBED: &str = "without a readiness probe, a pod gets connections before it listens";
-const CHECK_NODES: &str =
-    "run `sudo keelson doctor` on the nodes at both ends, and see whether the server accepts connections";
-const CHECK_OUTSIDE: &str = "see whether the address is right, and whether the node's machine itself reaches it";
+const CHECK_NODES: &str = "run `sudo keelson doctor` on the nodes at both ends, and see whether the server accepts connections";
+const CHECK_OUTSIDE: &str =
+    "see whether the address is right, and whether the node's machine itself reaches it";
 const POD_PORT: &str = "(the pod's port, not the Service's)";
 
 causes! {

@@ -8,11 +8,12 @@ use super::storage::REPAIR_DISK;
 use super::words::{Age, List, TELL_ADMINISTRATOR, after, size};
 use crate::objects::Ref;
 
-const CHECK_MACHINE: &str =
-    "see whether its machine is on and reaches a server; on it, run `sudo keelson status` and `doctor`";
+const CHECK_MACHINE: &str = "see whether its machine is on and reaches a server; on it, run `sudo keelson status` and `doctor`";
 const CHECK_SERVERS: &str = "run `sudo keelson status` on each server";
-const SEE_THRESHOLD: &str = "see what was free, and the threshold, in `sudo keelson logs nodeagent` on that machine";
-const AGENT_SETTINGS: &str = "in the nodeagent's settings: the shared ones (keelson config), or that machine's own";
+const SEE_THRESHOLD: &str =
+    "see what was free, and the threshold, in `sudo keelson logs nodeagent` on that machine";
+const AGENT_SETTINGS: &str =
+    "in the nodeagent's settings: the shared ones (keelson config), or that machine's own";
 
 causes! {
     enum NodeCause in Node about this [NoUndo];
@@ -32,7 +33,8 @@ causes! {
     NodeSilent(age: Age) [Symptom]: "the agent of its node has not taken up {this} in {age}", "run `sudo keelson status` on that node";
     NotStopped(late: Age) [Symptom]: "the node of {this} has not confirmed its end, {late} after its grace period",
         "see `sudo keelson logs nodeagent` on that node";
-    /// `knows_rules` tells that the caller may read `coredns-custom`, and that none of its rules applies.
+    /// `knows_rules` tells that the caller may read `coredns-custom`, and that none of its rules
+    /// applies.
     NameServersFail(node: Ref, knows_rules: bool) as NameNotResolved [Symptom]:
         "the name servers that {node} asks for names outside the cluster fail, or do not respond",
         ("{}", match knows_rules {

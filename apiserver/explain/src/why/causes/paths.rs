@@ -9,7 +9,8 @@ use crate::objects::Ref;
 use crate::paths::{Fault, Symptom, is_in_tunnel};
 
 const CHECK_LINK: &str = "`ip -s link`, `tc -s qdisc`, `sudo nft list ruleset`";
-const CHECK_ROUTES: &str = "`ip route get ADDRESS` and `ip rule` show whether a VPN or another route takes them";
+const CHECK_ROUTES: &str =
+    "`ip route get ADDRESS` and `ip rule` show whether a VPN or another route takes them";
 
 causes! {
     enum PathCause in Path about this [NoUndo];
@@ -55,8 +56,18 @@ causes! {
 
 impl From<Fault> for PathCause {
     fn from(fault: Fault) -> PathCause {
-        let (largest, mtu) = fault.paths.iter().map(|path| (path.largest, path.mtu)).min().unwrap_or_default();
-        let milliseconds = fault.paths.iter().map(|path| path.milliseconds).max().unwrap_or_default();
+        let (largest, mtu) = fault
+            .paths
+            .iter()
+            .map(|path| (path.largest, path.mtu))
+            .min()
+            .unwrap_or_default();
+        let milliseconds = fault
+            .paths
+            .iter()
+            .map(|path| path.milliseconds)
+            .max()
+            .unwrap_or_default();
         match fault.symptom.clone() {
             Symptom::Closed(ports) => Self::PathPortClosed(fault, ports),
             Symptom::Filtered(ports) => Self::PortFiltered(fault, ports),
@@ -64,7 +75,9 @@ impl From<Fault> for PathCause {
             Symptom::NoTunnelPath => Self::NoTunnelPath(fault),
             Symptom::SilentPeer => Self::SilentPeer(fault),
             Symptom::NoHandshake => Self::NoHandshake(fault),
-            Symptom::TunnelBlocked if fault.paths.iter().any(is_in_tunnel) => Self::WireGuardBlocked(fault),
+            Symptom::TunnelBlocked if fault.paths.iter().any(is_in_tunnel) => {
+                Self::WireGuardBlocked(fault)
+            }
             Symptom::TunnelBlocked => Self::PathTunnelBlocked(fault),
             Symptom::RouteBlocked => Self::PathRouteBlocked(fault),
             Symptom::NotForwarded => Self::PathNotForwarded(fault),
@@ -77,8 +90,15 @@ impl From<Fault> for PathCause {
 }
 
 fn closed(ends: &Fault, ports: &BTreeSet<u32>) -> String {
-    let outcome = if ends.paths.iter().all(|path| path.is_refused) { "are refused" } else { "get no response" };
-    format!("connections {ends} on TCP port {} {outcome}", List::from_iter(ports.iter().map(with_purpose)))
+    let outcome = if ends.paths.iter().all(|path| path.is_refused) {
+        "are refused"
+    } else {
+        "get no response"
+    };
+    format!(
+        "connections {ends} on TCP port {} {outcome}",
+        List::from_iter(ports.iter().map(with_purpose))
+    )
 }
 
 fn open(Ref { name, .. }: &Ref, ports: &str, protocol: &str) -> String {

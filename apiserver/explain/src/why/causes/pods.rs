@@ -130,14 +130,24 @@ causes! {
             if limit.is_empty() { "as its node ran out of memory" } else { "at its memory limit of " }), "{RAISE_MEMORY}";
 }
 
-const CREATE_SECRET: &str = "create it again with kubectl create secret docker-registry --docker-server=";
+const CREATE_SECRET: &str =
+    "create it again with kubectl create secret docker-registry --docker-server=";
 
 /// Returns what shells and signals mean by an exit code, and the remedy where that follows.
 pub fn meaning(code: i64) -> Option<(&'static str, &'static str)> {
     Some(match code {
-        126 => ("a file that it runs is not executable", "correct that file's mode; "),
-        127 => ("a command that it runs is not found", "correct the command, or use an image that has it; "),
-        132 => ("SIGILL, so it uses an instruction that the node's CPU lacks", "use a build for this CPU; "),
+        126 => (
+            "a file that it runs is not executable",
+            "correct that file's mode; ",
+        ),
+        127 => (
+            "a command that it runs is not found",
+            "correct the command, or use an image that has it; ",
+        ),
+        132 => (
+            "SIGILL, so it uses an instruction that the node's CPU lacks",
+            "use a build for this CPU; ",
+        ),
         135 => ("SIGBUS, which mostly means that /dev/shm is full", ""),
         139 => ("SIGSEGV, an invalid memory access in the program", ""),
         _ => return None,
@@ -175,16 +185,27 @@ pub struct FailedProbe {
 
 impl FailedProbe {
     fn describe(&self) -> String {
-        format!("its {} probe ({}){}", self.kind, self.action, after(": ", &self.recorded))
+        format!(
+            "its {} probe ({}){}",
+            self.kind,
+            self.action,
+            after(": ", &self.recorded)
+        )
     }
 
     fn remedy(&self) -> String {
         let FailedProbe { kind, timeout, .. } = self;
         match self.error {
-            ProbeError::NoProgram => "use a program that the image has, or httpGet or tcpSocket".to_owned(),
-            _ if self.is_mistake => format!("make the {kind}Probe and the application agree on the port and the path"),
+            ProbeError::NoProgram => {
+                "use a program that the image has, or httpGet or tcpSocket".to_owned()
+            }
+            _ if self.is_mistake => {
+                format!("make the {kind}Probe and the application agree on the port and the path")
+            }
             ProbeError::Timeout => {
-                format!("see in its log why it takes longer than the {kind}Probe's timeoutSeconds of {timeout}")
+                format!(
+                    "see in its log why it takes longer than the {kind}Probe's timeoutSeconds of {timeout}"
+                )
             }
             _ => format!("see in its log why the application fails the {kind}Probe"),
         }
@@ -193,7 +214,8 @@ impl FailedProbe {
 
 macro_rules! hints {
     ($($variant:ident $(($path:ident))?: $why:tt, $next:literal;)*) => {
-        /// What in a pod's spec brings about an error in a container's log. Some name the path of a volume.
+        /// What in a pod's spec brings about an error in a container's log. Some name the path of a
+        /// volume.
         #[derive(Debug, PartialEq)]
         pub enum LogHint { $($variant $({ $path: String })?),* }
 

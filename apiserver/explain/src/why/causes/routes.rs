@@ -17,14 +17,26 @@ pub struct Sent {
 
 impl Display for Sent {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Sent { route, status, error, times } = self;
-        write!(formatter, "the gateway responds with {status} for {route}{} {times}", after(": ", error))
+        let Sent {
+            route,
+            status,
+            error,
+            times,
+        } = self;
+        write!(
+            formatter,
+            "the gateway responds with {status} for {route}{} {times}",
+            after(": ", error)
+        )
     }
 }
 
 /// The gateway's event has the details, until it expires.
 fn unserved(this: &Ref, event: &Option<String>, general: &str) -> String {
-    format!("{this} does not get all that it asks for: {}", event.as_deref().unwrap_or(general))
+    format!(
+        "{this} does not get all that it asks for: {}",
+        event.as_deref().unwrap_or(general)
+    )
 }
 
 causes! {

@@ -11,8 +11,7 @@ use crate::objects::Ref;
 
 const AGREE: &str = "make the claim and that PersistentVolume agree";
 const RETRIED: &str = "correct what the message names; the snapshot is tried again by itself";
-pub const REPAIR_DISK: &str =
-    "on its machine, see the disk's errors in dmesg; then stop its pods, run fsck and mount it again";
+pub const REPAIR_DISK: &str = "on its machine, see the disk's errors in dmesg; then stop its pods, run fsck and mount it again";
 
 causes! {
     enum StorageCause in Storage about this [NoUndo];
@@ -116,11 +115,17 @@ causes! {
 }
 
 fn choose(claim: &Ref, id: &str) -> String {
-    format!("{}; to go on with the older data: {}. Both copies stay", recover(id), accept(claim))
+    format!(
+        "{}; to go on with the older data: {}. Both copies stay",
+        recover(id),
+        accept(claim)
+    )
 }
 
 fn recover(id: &str) -> String {
-    format!("to go on with that copy, stop the pods, delete the claim, and type: keelson volume recover {id}")
+    format!(
+        "to go on with that copy, stop the pods, delete the claim, and type: keelson volume recover {id}"
+    )
 }
 
 fn accept(claim: &Ref) -> String {
@@ -131,9 +136,13 @@ fn fail_over(claim: &Ref) -> String {
     format!("keelson volume failover {}/{}", claim.namespace, claim.name)
 }
 
-/// The volume stays reserved for a claim of the earlier name, so that no other tenant's claim gets its data.
+/// The volume stays reserved for a claim of the earlier name, so that no other tenant's claim gets
+/// its data.
 fn offer(volume: &Ref, claim: &str) -> String {
-    let (name, patch) = (quoted(&volume.name), r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#);
+    let (name, patch) = (
+        quoted(&volume.name),
+        r#"'{"spec":{"claimRef":{"uid":null,"resourceVersion":null}}}'"#,
+    );
     format!(
         "to offer it with its data to a new claim {claim}: kubectl patch pv {name} -p {patch}. \
          For another claim, correct spec.claimRef too"

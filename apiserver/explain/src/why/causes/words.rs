@@ -8,7 +8,8 @@ use crate::model::{Meta, Texts, given_labels};
 use crate::objects::{duration, listed};
 
 pub const RAISE_MEMORY: &str = "raise resources.limits.memory, or make it use less";
-pub const MATCH_LABELS: &str = "make the selector and the pods' labels agree; both have to be in one namespace";
+pub const MATCH_LABELS: &str =
+    "make the selector and the pods' labels agree; both have to be in one namespace";
 pub const TELL_ADMINISTRATOR: &str = "tell the cluster's administrator";
 
 /// A span of time in seconds.
@@ -47,7 +48,8 @@ impl Times {
         self.0.count >= 3 && self.is_recent()
     }
 
-    /// Returns true if the last time was before something that is `age` seconds old can have reached every node.
+    /// Returns true if the last time was before something that is `age` seconds old can have
+    /// reached every node.
     pub fn is_before(self, age: i64) -> bool {
         const PROPAGATION: i64 = 3;
         age <= self.ago() + PROPAGATION
@@ -58,7 +60,11 @@ impl Display for Times {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.count {
             1 => write!(formatter, "(observed once, {} ago)", Age(self.ago())),
-            count => write!(formatter, "(observed {count} times, last {} ago)", Age(self.ago())),
+            count => write!(
+                formatter,
+                "(observed {count} times, last {} ago)",
+                Age(self.ago())
+            ),
         }
     }
 }
@@ -72,7 +78,10 @@ impl List {
     }
 
     pub fn pairs(labels: &Texts) -> List {
-        labels.iter().map(|(key, value)| format!("{key}={value}")).collect()
+        labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect()
     }
 
     pub fn labels(object: &Meta) -> List {
@@ -100,7 +109,12 @@ pub struct ContainerName {
 
 impl Display for ContainerName {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}container {}", if self.is_init { "init " } else { "" }, self.name)
+        write!(
+            formatter,
+            "{}container {}",
+            if self.is_init { "init " } else { "" },
+            self.name
+        )
     }
 }
 
@@ -114,19 +128,35 @@ pub struct Flow {
 
 impl Display for Flow {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "connections from {} to {} port {} of {}", self.client, self.protocol, self.port, self.server)
+        write!(
+            formatter,
+            "connections from {} to {} port {} of {}",
+            self.client, self.protocol, self.port, self.server
+        )
     }
 }
 
 /// Puts a text after its lead-in, or leaves both out if the text is empty.
 pub fn after(lead_in: &str, text: &str) -> String {
-    if text.is_empty() { String::new() } else { format!("{lead_in}{text}") }
+    if text.is_empty() {
+        String::new()
+    } else {
+        format!("{lead_in}{text}")
+    }
 }
 
 pub fn location(namespace: &str) -> String {
-    if namespace.is_empty() { "the cluster".to_owned() } else { format!("namespace {namespace}") }
+    if namespace.is_empty() {
+        "the cluster".to_owned()
+    } else {
+        format!("namespace {namespace}")
+    }
 }
 
 pub fn size(bytes: &u64) -> String {
-    if *bytes >= 10 << 30 { format!("{} GiB", bytes >> 30) } else { format!("{} MiB", bytes >> 20) }
+    if *bytes >= 10 << 30 {
+        format!("{} GiB", bytes >> 30)
+    } else {
+        format!("{} MiB", bytes >> 20)
+    }
 }

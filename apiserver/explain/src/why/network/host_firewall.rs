@@ -17,11 +17,18 @@ struct ClosedPorts {
 
 fn closing(node: &Node, protocol: &str, port: i64) -> Option<ClosedPorts> {
     let all: Vec<ClosedPorts> = serde_json::from_str(node.annotation(CLOSED_HOST_PORTS)?).ok()?;
-    let has_port = |ports: &ClosedPorts| ports.ranges.iter().any(|(first, last)| (*first..=*last).contains(&port));
-    all.into_iter().find(|ports| ports.protocol == protocol && has_port(ports))
+    let has_port = |ports: &ClosedPorts| {
+        ports
+            .ranges
+            .iter()
+            .any(|(first, last)| (*first..=*last).contains(&port))
+    };
+    all.into_iter()
+        .find(|ports| ports.protocol == protocol && has_port(ports))
 }
 
-/// Notes the nodes that do not open a port of the gateway to everybody. It is no cause, since the clients' network may have a rule.
+/// Notes the nodes that do not open a port of the gateway to everybody. It is no cause, since the
+/// clients' network may have a rule.
 pub fn note_gateway_port(inquiry: &Inquiry, port: i64) {
     let mut entries = inquiry.entries_if_allowed(NODES, "");
     entries.retain(|node| mentions(node, CLOSED_HOST_PORTS));
@@ -36,7 +43,10 @@ pub fn note_gateway_port(inquiry: &Inquiry, port: i64) {
 
 /// Finds the firewall that rejects a flow from `client` to a `server` with `hostNetwork`.
 pub fn check(inquiry: &Inquiry, client: &Pod, server: &Pod, flow: Flow) -> Option<Problem> {
-    let node: Node = server.spec.host_network.then(|| inquiry.find("", &server.spec.node_name))??;
+    let node: Node = server
+        .spec
+        .host_network
+        .then(|| inquiry.find("", &server.spec.node_name))??;
     let closed = closing(&node, &flow.protocol, flow.port)?;
     if client.spec.node_name != node.name {
         inquiry.note(
@@ -49,7 +59,13 @@ pub fn check(inquiry: &Inquiry, client: &Pod, server: &Pod, flow: Flow) -> Optio
     if client.spec.host_network {
         return None;
     }
-    let command = closed.command.replace(" PORT ", &format!(" {} ", flow.port));
+    let command = closed
+        .command
+        .replace(" PORT ", &format!(" {} ", flow.port));
     let key = format!("{} {} {}", node.name, flow.protocol, flow.port);
-    Some(HostPortClosed(closed.firewall, flow, command).of(&node).shared(key))
+    Some(
+        HostPortClosed(closed.firewall, flow, command)
+            .of(&node)
+            .shared(key),
+    )
 }

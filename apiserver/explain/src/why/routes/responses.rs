@@ -7,26 +7,58 @@ use keelson_grpc::observation::response::Reason;
 
 use crate::why::prelude::*;
 
-/// `has_problem` tells that the objects behind the route have one, which explains a backend that cannot be reached.
+/// `has_problem` tells that the objects behind the route have one, which explains a backend that
+/// cannot be reached.
 pub fn of_route(inquiry: &Inquiry, route: &Route, has_problem: bool) -> Vec<Problem> {
-    let (age, mut kinds, mut unrouted) = (inquiry.age(route.last_written()), BTreeMap::<_, Vec<_>>::new(), Vec::new());
-    // What came before the route's last edit, or while that was on its way to the gateway, says nothing about it.
-    for it in inquiry.sources.nodes().responses.iter().filter(|it| Times::sum(it.seen).ago() + 1 < age) {
+    let (age, mut kinds, mut unrouted) = (
+        inquiry.age(route.last_written()),
+        BTreeMap::<_, Vec<_>>::new(),
+        Vec::new(),
+    );
+    // What came before the route's last edit, or while that was on its way to the gateway, says
+    // nothing about it.
+    for it in inquiry
+        .sources
+        .nodes()
+        .responses
+        .iter()
+        .filter(|it| Times::sum(it.seen).ago() + 1 < age)
+    {
         if (&it.kind, &it.namespace, &it.name) == (&route.kind, &route.namespace, &route.name) {
             // The gateway's own errors come first.
-            kinds.entry((it.error.is_empty(), it.status, &it.error)).or_default().push(it);
+            kinds
+                .entry((it.error.is_empty(), it.status, &it.error))
+                .or_default()
+                .push(it);
         } else if it.name.is_empty() && it.status == 404 && inquiry.is_direct() {
             unrouted.push(it);
         }
     }
-    let routed = kinds.values().filter_map(|all| of_kind(route, all, has_problem));
-    routed.chain(without_rule(inquiry, route, unrouted).filter(|_| inquiry.may_observe(&route.namespace))).collect()
+    let routed = kinds
+        .values()
+        .filter_map(|all| of_kind(route, all, has_problem));
+    routed
+        .chain(
+            without_rule(inquiry, route, unrouted)
+                .filter(|_| inquiry.may_observe(&route.namespace)),
+        )
+        .collect()
 }
 
 fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Problem> {
-    let last = all.iter().min_by_key(|response| response.seen.map(|seen| seen.seconds_ago))?;
-    let (times, never) = (Times::sum(all.iter().filter_map(|it| it.seen)), all.iter().all(|it| !it.has_succeeded));
-    let sent = Sent { route: route.to_ref(), status: last.status, error: last.error.clone(), times };
+    let last = all
+        .iter()
+        .min_by_key(|response| response.seen.map(|seen| seen.seconds_ago))?;
+    let (times, never) = (
+        Times::sum(all.iter().filter_map(|it| it.seen)),
+        all.iter().all(|it| !it.has_succeeded),
+    );
+    let sent = Sent {
+        route: route.to_ref(),
+        status: last.status,
+        error: last.error.clone(),
+        times,
+    };
     let cause = match last.reason() {
         Reason::BodyTooLarge => BodyTooLarge(sent),
         Reason::RateLimit => RateLimited(sent),
@@ -34,8 +66,11 @@ fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Proble
         Reason::AddressNotAllowed => AddressNotAllowed(sent),
         Reason::SignOnFailed => SignOnFailed(sent),
         Reason::Overloaded => BackendOverloaded(sent),
-        // These pass with every start of a pod, so they count only while nothing else explains them and they go on.
-        Reason::ConnectTimeout | Reason::ConnectFailed if has_problem || times.ago() > 15 || !times.is_ongoing() => {
+        // These pass with every start of a pod, so they count only while nothing else explains them
+        // and they go on.
+        Reason::ConnectTimeout | Reason::ConnectFailed
+            if has_problem || times.ago() > 15 || !times.is_ongoing() =>
+        {
             return None;
         }
         Reason::ConnectTimeout => BackendSilent(sent),
@@ -50,37 +85,76 @@ fn of_kind(route: &Route, all: &[&Response], has_problem: bool) -> Option<Proble
         Reason::Other if !last.error.is_empty() => return None,
         Reason::Other => match last.status {
             300..400 => RedirectLoop(times),
-            400 if never && last.protocol == "HTTP" => ProtocolMismatch(sent, last.protocol.clone(), false),
+            400 if never && last.protocol == "HTTP" => {
+                ProtocolMismatch(sent, last.protocol.clone(), false)
+            }
             404 => wrong_path(route, &last.path, never)?(times),
             _ => return None,
         },
     };
-    let problem = cause.of(route).detail(Detail::LastRequest(format!("{}{}", last.host, last.path)));
-    Some(if times.is_ongoing() { problem } else { problem.advisory(true) })
+    let problem = cause
+        .of(route)
+        .detail(Detail::LastRequest(format!("{}{}", last.host, last.path)));
+    Some(if times.is_ongoing() {
+        problem
+    } else {
+        problem.advisory(true)
+    })
 }
 
 /// A backend that has served other requests is only blamed if it does not know the rule's own path.
-fn wrong_path(route: &Route, path: &str, has_never_succeeded: bool) -> Option<fn(Times) -> RouteCause> {
-    let mut prefixes = route.paths().filter_map(|rule| non_empty(rule.path.trim_end_matches('/')));
+fn wrong_path(
+    route: &Route,
+    path: &str,
+    has_never_succeeded: bool,
+) -> Option<fn(Times) -> RouteCause> {
+    let mut prefixes = route
+        .paths()
+        .filter_map(|rule| non_empty(rule.path.trim_end_matches('/')));
     let prefix = prefixes.find(|prefix| path.starts_with(prefix));
-    let has_filter = route.spec.rules.iter().flat_map(|rule| &rule.filters).any(|it| it.r#type == "URLRewrite");
-    let rewrites = has_filter || route.annotation("nginx.ingress.kubernetes.io/rewrite-target").is_some();
-    let counts = (prefix.is_some() || rewrites) && (has_never_succeeded || prefix == Some(path.trim_end_matches('/')));
+    let has_filter = route
+        .spec
+        .rules
+        .iter()
+        .flat_map(|rule| &rule.filters)
+        .any(|it| it.r#type == "URLRewrite");
+    let rewrites = has_filter
+        || route
+            .annotation("nginx.ingress.kubernetes.io/rewrite-target")
+            .is_some();
+    let counts = (prefix.is_some() || rewrites)
+        && (has_never_succeeded || prefix == Some(path.trim_end_matches('/')));
     counts.then_some(if rewrites { BadRewrite } else { PrefixKept })
 }
 
 /// Returns true if a rule of an Ingress surely takes the request.
 fn takes(ingress: &Route, host: &str, path: &str) -> bool {
-    let mut rules = ingress.spec.rules.iter().filter(|rule| rule.host == host).flat_map(|rule| &rule.http.paths);
+    let mut rules = ingress
+        .spec
+        .rules
+        .iter()
+        .filter(|rule| rule.host == host)
+        .flat_map(|rule| &rule.http.paths);
     rules.any(|rule| {
-        let rest = path.strip_prefix(rule.path.trim_end_matches('/')).filter(|_| rule.path_type != "Exact");
+        let rest = path
+            .strip_prefix(rule.path.trim_end_matches('/'))
+            .filter(|_| rule.path_type != "Exact");
         rule.path == path || rest.is_some_and(|rest| rest.starts_with('/'))
     })
 }
 
 fn without_rule(inquiry: &Inquiry, route: &Route, unrouted: Vec<&Response>) -> Option<Problem> {
-    let name = |response: &Response| response.host.split(':').next().unwrap_or_default().to_ascii_lowercase();
-    let is_own = |response: &&Response| !response.host.is_empty() && route.hosts().any(|host| *host == name(response));
+    let name = |response: &Response| {
+        response
+            .host
+            .split(':')
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+    };
+    let is_own = |response: &&Response| {
+        !response.host.is_empty() && route.hosts().any(|host| *host == name(response))
+    };
     let (own, others): (Vec<_>, Vec<_>) = unrouted.into_iter().partition(is_own);
     // A host may be another tenant's secret.
     if let Some(hosts) = List::if_any(BTreeSet::from_iter(others.into_iter().map(name)))
@@ -89,14 +163,20 @@ fn without_rule(inquiry: &Inquiry, route: &Route, unrouted: Vec<&Response>) -> O
         inquiry
             .note(format!("The gateway has lately responded with 404 to requests that no rule matches, for: {hosts}."));
     }
-    // Whoever writes a route can name any host, and must not learn of another tenant's requests by that.
+    // Whoever writes a route can name any host, and must not learn of another tenant's requests by
+    // that.
     let (first, conditions) = (own.first()?, route.read::<Custom>()?.conditions());
-    let is_accepted =
-        !route.status.load_balancer.ingress.is_empty() || conditions.iter().any(|it| it.r#type == "Accepted");
-    let is_bad =
-        |it: &Condition| it.status == "False" || it.r#type.contains("Conflict") || it.reason.contains("Conflict");
-    let has_hosts = is_accepted && route.port_errors().next().is_none() && !conditions.iter().any(is_bad);
-    let (url, times) = (format!("{}{}", first.host, first.path), Times::sum(own.iter().filter_map(|it| it.seen)));
+    let is_accepted = !route.status.load_balancer.ingress.is_empty()
+        || conditions.iter().any(|it| it.r#type == "Accepted");
+    let is_bad = |it: &Condition| {
+        it.status == "False" || it.r#type.contains("Conflict") || it.reason.contains("Conflict")
+    };
+    let has_hosts =
+        is_accepted && route.port_errors().next().is_none() && !conditions.iter().any(is_bad);
+    let (url, times) = (
+        format!("{}{}", first.host, first.path),
+        Times::sum(own.iter().filter_map(|it| it.seen)),
+    );
     let cause = match takes(route, &name(first), &first.path) {
         true => OtherAddress(url, times),
         false => NoRuleMatches(url, route.paths().map(|rule| &rule.path).collect(), times),

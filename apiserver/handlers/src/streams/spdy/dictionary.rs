@@ -1,4 +1,5 @@
-//! The text that both sides of SPDY/3 header compression know beforehand (section 2.6.10.1 of the specification).
+//! The text that both sides of SPDY/3 header compression know beforehand (section 2.6.10.1 of the
+//! specification).
 
 const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
 accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
@@ -6,7 +7,16 @@ content-length content-location content-md5 content-range content-type date etag
 if-modified-since if-none-match if-range if-unmodified-since last-modified location max-forwards pragma \
 proxy-authenticate proxy-authorization range referer retry-after server te trailer transfer-encoding upgrade \
 user-agent vary via warning www-authenticate method get status";
-const MORE_WORDS: [&str; 8] = ["200 OK", "version", "HTTP/1.1", "url", "public", "set-cookie", "keep-alive", "origin"];
+const MORE_WORDS: [&str; 8] = [
+    "200 OK",
+    "version",
+    "HTTP/1.1",
+    "url",
+    "public",
+    "set-cookie",
+    "keep-alive",
+    "origin",
+];
 const TAIL: &str = "100101201202205206300302303304305306307402405406407408409410411412413414415416417502504505\
 203 Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 Unauthorized403 Forbidden\
 404 Not Found500 Internal Server Error501 Not Implemented503 Service Unavailable\

@@ -6,7 +6,8 @@ use super::{Error, PIECE, headers};
 
 const VERSION: u16 = 3;
 const HEAD: usize = 8;
-/// It has to be held whole. A frame of data is passed on in pieces, and may be as long as its head can say.
+/// It has to be held whole. A frame of data is passed on in pieces, and may be as long as its head
+/// can say.
 const MAX_CONTROL_LENGTH: usize = 64 * 1024;
 const FIN: u8 = 1;
 
@@ -24,10 +25,22 @@ pub const REFUSED: u32 = 3;
 /// What a client sends that means something here.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Frame {
-    Open { stream: u32, headers: Vec<(String, String)>, fin: bool },
-    Data { stream: u32, data: Bytes, fin: bool },
-    Reset { stream: u32 },
-    Ping { id: u32 },
+    Open {
+        stream: u32,
+        headers: Vec<(String, String)>,
+        fin: bool,
+    },
+    Data {
+        stream: u32,
+        data: Bytes,
+        fin: bool,
+    },
+    Reset {
+        stream: u32,
+    },
+    Ping {
+        id: u32,
+    },
     GoAway,
 }
 
@@ -39,17 +52,22 @@ pub struct Reader {
 
 impl Reader {
     pub fn new() -> Reader {
-        Reader { buffer: BytesMut::new(), inflater: headers::Inflater::new() }
+        Reader {
+            buffer: BytesMut::new(),
+            inflater: headers::Inflater::new(),
+        }
     }
 
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next frame, or piece of a long one; None until more bytes come. Frames without meaning here are passed over.
+    /// The next frame, or piece of a long one; None until more bytes come. Frames without meaning
+    /// here are passed over.
     pub fn next(&mut self) -> Result<Option<Frame>, Error> {
         while self.buffer.len() >= HEAD {
-            let length = u32::from_be_bytes([0, self.buffer[5], self.buffer[6], self.buffer[7]]) as usize;
+            let length =
+                u32::from_be_bytes([0, self.buffer[5], self.buffer[6], self.buffer[7]]) as usize;
             let is_data = self.buffer[0] >> 7 == 0;
             if !is_data && length > MAX_CONTROL_LENGTH {
                 return Err(Error::TooLong(length));
@@ -65,7 +83,11 @@ impl Reader {
             let first = head.get_u32();
             let flags = head.get_u8();
             let frame = match first >> 31 {
-                0 => Some(Frame::Data { stream: first, data: content, fin: flags & FIN != 0 }),
+                0 => Some(Frame::Data {
+                    stream: first,
+                    data: content,
+                    fin: flags & FIN != 0,
+                }),
                 _ => self.control((first >> 16) as u16 & 0x7fff, first as u16, flags, content)?,
             };
             if frame.is_some() {
@@ -84,10 +106,20 @@ impl Reader {
         let mut head = &mut self.buffer[..HEAD];
         head.put_u32(stream);
         head.put_u32((u32::from(flags) << 24) | (length - PIECE) as u32);
-        Frame::Data { stream, data, fin: false }
+        Frame::Data {
+            stream,
+            data,
+            fin: false,
+        }
     }
 
-    fn control(&mut self, version: u16, kind: u16, flags: u8, mut content: Bytes) -> Result<Option<Frame>, Error> {
+    fn control(
+        &mut self,
+        version: u16,
+        kind: u16,
+        flags: u8,
+        mut content: Bytes,
+    ) -> Result<Option<Frame>, Error> {
         if version != VERSION {
             return Err(Error::Version(version));
         }
@@ -100,15 +132,23 @@ impl Reader {
                 long_enough(10, &content, "SYN_STREAM")?;
                 let stream = content.get_u32() & 0x7fff_ffff;
                 content.advance(6);
-                Some(Frame::Open { stream, headers: self.inflater.block(&content)?, fin: flags & FIN != 0 })
+                Some(Frame::Open {
+                    stream,
+                    headers: self.inflater.block(&content)?,
+                    fin: flags & FIN != 0,
+                })
             }
             RST_STREAM => {
                 long_enough(8, &content, "RST_STREAM")?;
-                Some(Frame::Reset { stream: content.get_u32() & 0x7fff_ffff })
+                Some(Frame::Reset {
+                    stream: content.get_u32() & 0x7fff_ffff,
+                })
             }
             PING => {
                 long_enough(4, &content, "PING")?;
-                Some(Frame::Ping { id: content.get_u32() })
+                Some(Frame::Ping {
+                    id: content.get_u32(),
+                })
             }
             GOAWAY => Some(Frame::GoAway),
             // these share the compression's window, so they must be read even where nobody asks
@@ -158,7 +198,11 @@ pub fn pong(id: u32) -> Bytes {
 
 /// Refuses or ends a stream: status 5, CANCEL, or 1, PROTOCOL_ERROR.
 pub fn reset(stream: u32, status: u32) -> Bytes {
-    control(RST_STREAM, 0, &[stream.to_be_bytes(), status.to_be_bytes()].concat())
+    control(
+        RST_STREAM,
+        0,
+        &[stream.to_be_bytes(), status.to_be_bytes()].concat(),
+    )
 }
 
 #[cfg(test)]
@@ -184,7 +228,11 @@ mod tests {
         assert_eq!(
             frames,
             [
-                Frame::Data { stream: 3, data: Bytes::from_static(b"hello"), fin: false },
+                Frame::Data {
+                    stream: 3,
+                    data: Bytes::from_static(b"hello"),
+                    fin: false
+                },
                 Frame::Ping { id: 7 },
                 Frame::Reset { stream: 3 },
                 Frame::GoAway,
@@ -199,7 +247,12 @@ mod tests {
         let (mut reader, mut got, mut ends) = (Reader::new(), Vec::new(), Vec::new());
         for piece in data(3, &content, true).chunks(10_000) {
             reader.push(piece);
-            while let Some(Frame::Data { stream: 3, data, fin }) = reader.next().unwrap() {
+            while let Some(Frame::Data {
+                stream: 3,
+                data,
+                fin,
+            }) = reader.next().unwrap()
+            {
                 got.extend_from_slice(&data);
                 ends.extend(fin.then_some(got.len()));
             }
@@ -215,7 +268,10 @@ mod tests {
             reader.push(bytes);
             reader.next()
         };
-        assert_eq!(read(&[0x80, 3, 0, 1, 0, 0xff, 0xff, 0xff]), Err(Error::TooLong(0xff_ffff)));
+        assert_eq!(
+            read(&[0x80, 3, 0, 1, 0, 0xff, 0xff, 0xff]),
+            Err(Error::TooLong(0xff_ffff))
+        );
         assert_eq!(read(&[0x80, 9, 0, 6, 0, 0, 0, 0]), Err(Error::Version(9)));
         assert_eq!(read(&control(PING, 0, &[0])), Err(Error::TooShort("PING")));
         assert_eq!(read(&[0, 0, 0]), Ok(None));

@@ -1,8 +1,9 @@
 //! Header blocks: one zlib stream in each direction for the life of a connection.
 //!
-//! The inflater at hand takes no preset dictionary. A dictionary is nothing but output that was there before, so a
-//! stored block with its bytes is inflated first and thrown away; what follows finds it in the window. In the other
-//! direction the few headers that a server sends are written as stored blocks: valid zlib, and nothing to compress.
+//! The inflater at hand takes no preset dictionary. A dictionary is nothing but output that was
+//! there before, so a stored block with its bytes is inflated first and thrown away; what follows
+//! finds it in the window. In the other direction the few headers that a server sends are written
+//! as stored blocks: valid zlib, and nothing to compress.
 
 use flate2::{Decompress, FlushDecompress, Status};
 
@@ -22,7 +23,10 @@ const PREAMBLE: usize = 6;
 
 impl Inflater {
     pub fn new() -> Inflater {
-        Inflater { inner: None, preamble: Vec::with_capacity(PREAMBLE) }
+        Inflater {
+            inner: None,
+            preamble: Vec::with_capacity(PREAMBLE),
+        }
     }
 
     /// The names (lower case) and values of one block.
@@ -37,7 +41,9 @@ impl Inflater {
         if self.inner.is_none() {
             self.inner = Some(primed(&self.preamble)?);
         }
-        let Some(inner) = &mut self.inner else { return Err(Error::Headers("no inflater")) };
+        let Some(inner) = &mut self.inner else {
+            return Err(Error::Headers("no inflater"));
+        };
         parse(&inflate(inner, bytes)?)
     }
 }
@@ -45,8 +51,11 @@ impl Inflater {
 fn primed(preamble: &[u8]) -> Result<Decompress, Error> {
     const DEFLATE: u8 = 8;
     const HAS_DICTIONARY: u8 = 0x20;
-    let [method, flags, id @ ..] = preamble else { return Err(Error::Headers("no preamble")) };
-    if method & 0x0f != DEFLATE || flags & HAS_DICTIONARY == 0 || id != dictionary::ID.to_be_bytes() {
+    let [method, flags, id @ ..] = preamble else {
+        return Err(Error::Headers("no preamble"));
+    };
+    if method & 0x0f != DEFLATE || flags & HAS_DICTIONARY == 0 || id != dictionary::ID.to_be_bytes()
+    {
         return Err(Error::Headers("not the zlib stream of SPDY/3"));
     }
     let mut inner = Decompress::new(false);
@@ -99,7 +108,9 @@ fn parse(mut block: &[u8]) -> Result<Vec<(String, String)>, Error> {
 }
 
 fn number(block: &mut &[u8]) -> Result<usize, Error> {
-    let (bytes, rest) = block.split_first_chunk::<4>().ok_or(Error::Headers("a block ends too early"))?;
+    let (bytes, rest) = block
+        .split_first_chunk::<4>()
+        .ok_or(Error::Headers("a block ends too early"))?;
     *block = rest;
     Ok(u32::from_be_bytes(*bytes) as usize)
 }
@@ -136,31 +147,46 @@ mod tests {
     use super::*;
 
     /// Two blocks of one connection as zlib writes them with the dictionary and a flush after each.
-    const FIRST: &str =
-        "78f9e3c6a7c202253a703a2b294a4dcc851625aca9a0808614cb45e01c6061606100a4398b20d198094ade8c0600000000ffff";
+    const FIRST: &str = "78f9e3c6a7c202253a703a2b294a4dcc851625aca9a0808614cb45e01c6061606100a4398b20d198094ade8c0600000000ffff";
     const SECOND: &str = "c2aa19540e2512d60b000000ffff";
 
     #[test]
     fn blocks_of_one_connection_share_their_window() {
         let mut inflater = Inflater::new();
-        let pairs = |block: &str, inflater: &mut Inflater| inflater.block(&hex::decode(block).unwrap()).unwrap();
+        let pairs = |block: &str, inflater: &mut Inflater| {
+            inflater.block(&hex::decode(block).unwrap()).unwrap()
+        };
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         assert_eq!(
             pairs(FIRST, &mut inflater),
-            [pair("streamtype", "error"), pair("port", "8080"), pair("requestid", "0")]
+            [
+                pair("streamtype", "error"),
+                pair("port", "8080"),
+                pair("requestid", "0")
+            ]
         );
         assert_eq!(
             pairs(SECOND, &mut inflater),
-            [pair("streamtype", "data"), pair("port", "8080"), pair("requestid", "0")]
+            [
+                pair("streamtype", "data"),
+                pair("port", "8080"),
+                pair("requestid", "0")
+            ]
         );
     }
 
     #[test]
     fn what_is_no_spdy_stream_is_refused() {
         let mut inflater = Inflater::new();
-        assert_eq!(inflater.block(b"x"), Err(Error::Headers("the first block ends in its preamble")));
+        assert_eq!(
+            inflater.block(b"x"),
+            Err(Error::Headers("the first block ends in its preamble"))
+        );
         let mut inflater = Inflater::new();
-        assert_eq!(inflater.block(b"GET / HTTP/1.1"), Err(Error::Headers("not the zlib stream of SPDY/3")));
+        assert_eq!(
+            inflater.block(b"GET / HTTP/1.1"),
+            Err(Error::Headers("not the zlib stream of SPDY/3"))
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! SPDY/3.1 as far as clients of Kubernetes speak it: on the connection itself, or tunnelled through a WebSocket (KEP-4006).
+//! SPDY/3.1 as far as clients of Kubernetes speak it: on the connection itself, or tunnelled
+//! through a WebSocket (KEP-4006).
 //!
-//! Clients send no window updates and expect none (the Go library behind them has no flow control); the connection's own
-//! back-pressure holds.
+//! Clients send no window updates and expect none (the Go library behind them has no flow control);
+//! the connection's own back-pressure holds.
 
 pub mod command;
 mod dictionary;

@@ -1,12 +1,16 @@
-//! What a PodDisruptionBudget says of an eviction. Its controller keeps the numbers; an eviction takes one off, and names
-//! the pod, so that the controller does not count it as healthy while it is still there.
+//! What a PodDisruptionBudget says of an eviction. Its controller keeps the numbers; an eviction
+//! takes one off, and names the pod, so that the controller does not count it as healthy while it
+//! is still there.
 
 use apiserver_validation::fields::{Fields, FieldsMut};
 use apiserver_validation::{conditions, selectors};
 use keelson_objects::status::{GroupResource, StatusError};
 use serde_json::{Value, json};
 
-const RESOURCE: GroupResource<'static> = GroupResource { group: "policy", resource: "poddisruptionbudget" };
+const RESOURCE: GroupResource<'static> = GroupResource {
+    group: "policy",
+    resource: "poddisruptionbudget",
+};
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 const CAUSE: &str = "DisruptionBudget";
 /// More evictions than this, of which the controller has seen nothing yet, are too many.
@@ -18,11 +22,13 @@ pub fn covers(budget: &Value, pod: &Value) -> bool {
     !selector.is_null() && selectors::matches(selector, pod.sub("metadata").sub("labels"))
 }
 
-/// A pod that is not ready is no loss while the others are enough, or where the budget says that it never is.
+/// A pod that is not ready is no loss while the others are enough, or where the budget says that it
+/// never is.
 pub fn gives_up_unready(budget: &Value) -> bool {
     let count = |field| budget.sub("status").int(field).unwrap_or(0);
     let (healthy, desired) = (count("currentHealthy"), count("desiredHealthy"));
-    budget.sub("spec").text("unhealthyPodEvictionPolicy") == "AlwaysAllow" || (healthy >= desired && desired > 0)
+    budget.sub("spec").text("unhealthyPodEvictionPolicy") == "AlwaysAllow"
+        || (healthy >= desired && desired > 0)
 }
 
 /// Takes the pod off the budget, or says why it must stay.
@@ -36,15 +42,24 @@ pub fn spend(budget: &mut Value, pod: &str, now: &str) -> Result<(), StatusError
     }
     let allowed = count("disruptionsAllowed");
     if allowed < 0 {
-        return Err(StatusError::forbidden(&RESOURCE, name, "pdb disruptions allowed is negative"));
+        return Err(StatusError::forbidden(
+            &RESOURCE,
+            name,
+            "pdb disruptions allowed is negative",
+        ));
     }
-    if status.map("disruptedPods").is_some_and(|pods| pods.len() > MAX_DISRUPTED) {
+    if status
+        .map("disruptedPods")
+        .is_some_and(|pods| pods.len() > MAX_DISRUPTED)
+    {
         let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
         return Err(StatusError::forbidden(&RESOURCE, name, why));
     }
     if allowed == 0 {
         let (desired, healthy) = (count("desiredHealthy"), count("currentHealthy"));
-        let cause = format!("The disruption budget {name} needs {desired} healthy pods and has {healthy} currently");
+        let cause = format!(
+            "The disruption budget {name} needs {desired} healthy pods and has {healthy} currently"
+        );
         return Err(StatusError::too_many_requests(VIOLATION, 0).with_cause(CAUSE, cause, ""));
     }
     let generation = count("observedGeneration");
@@ -86,12 +101,24 @@ mod tests {
         assert_eq!(budget["status"]["disruptionsAllowed"], 1);
         assert!(budget["status"].items("conditions").is_empty());
         spend(&mut budget, "b", "2").unwrap();
-        assert_eq!(budget["status"]["disruptedPods"], json!({"a": "1", "b": "2"}));
-        assert_eq!(budget["status"]["conditions"][0]["reason"], "InsufficientPods");
+        assert_eq!(
+            budget["status"]["disruptedPods"],
+            json!({"a": "1", "b": "2"})
+        );
+        assert_eq!(
+            budget["status"]["conditions"][0]["reason"],
+            "InsufficientPods"
+        );
         let rejection = spend(&mut budget, "c", "3").unwrap_err();
         let causes = &rejection.status().details.as_ref().unwrap().causes;
-        assert_eq!((rejection.code(), rejection.retry_after_seconds()), (429, None));
-        assert_eq!(causes[0].message, "The disruption budget web needs 2 healthy pods and has 3 currently");
+        assert_eq!(
+            (rejection.code(), rejection.retry_after_seconds()),
+            (429, None)
+        );
+        assert_eq!(
+            causes[0].message,
+            "The disruption budget web needs 2 healthy pods and has 3 currently"
+        );
     }
 
     #[test]
@@ -99,19 +126,30 @@ mod tests {
         let mut changed = budget(1);
         changed["metadata"]["generation"] = 3.into();
         let rejection = spend(&mut changed, "a", "1").unwrap_err();
-        assert_eq!((rejection.code(), rejection.retry_after_seconds()), (429, Some(10)));
+        assert_eq!(
+            (rejection.code(), rejection.retry_after_seconds()),
+            (429, Some(10))
+        );
         let mut unseen = budget(1);
-        unseen["status"]["disruptedPods"] = (0..=MAX_DISRUPTED).map(|pod| (pod.to_string(), json!("1"))).collect();
+        unseen["status"]["disruptedPods"] = (0..=MAX_DISRUPTED)
+            .map(|pod| (pod.to_string(), json!("1")))
+            .collect();
         assert_eq!(spend(&mut unseen, "a", "1").unwrap_err().code(), 403);
     }
 
     #[test]
     fn no_selector_covers_nothing_and_an_empty_one_all() {
         let pod = json!({"metadata": {"labels": {"app": "web"}}});
-        for (selector, expected) in
-            [(Value::Null, false), (json!({}), true), (json!({"matchLabels": {"app": "db"}}), false)]
-        {
-            assert_eq!(covers(&json!({"spec": {"selector": selector}}), &pod), expected, "{selector}");
+        for (selector, expected) in [
+            (Value::Null, false),
+            (json!({}), true),
+            (json!({"matchLabels": {"app": "db"}}), false),
+        ] {
+            assert_eq!(
+                covers(&json!({"spec": {"selector": selector}}), &pod),
+                expected,
+                "{selector}"
+            );
         }
     }
 

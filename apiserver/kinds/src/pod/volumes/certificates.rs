@@ -1,4 +1,5 @@
-//! The rules of the sources `clusterTrustBundle` and `podCertificate` of a projected volume. Each returns the paths of its files.
+//! The rules of the sources `clusterTrustBundle` and `podCertificate` of a projected volume. Each
+//! returns the paths of its files.
 
 use apiserver_validation::fields::Fields;
 use apiserver_validation::{Errors, Path, selectors};
@@ -7,20 +8,42 @@ use serde_json::Value;
 use super::file_path;
 use crate::signers;
 
-const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
+const KEY_TYPES: [&str; 6] = [
+    "RSA3072",
+    "RSA4096",
+    "ECDSAP256",
+    "ECDSAP384",
+    "ECDSAP521",
+    "ED25519",
+];
 
 pub fn trust_bundle<'a>(source: &'a Value, path: &Path, errors: &mut Errors) -> &'a str {
     let (selector, selector_path) = (source.sub("labelSelector"), path.child("labelSelector"));
-    match (source.sub("name").as_str(), source.sub("signerName").as_str()) {
-        (Some(_), Some(_)) => errors.invalid(path, source.clone(), "only one of name and signerName may be used"),
+    match (
+        source.sub("name").as_str(),
+        source.sub("signerName").as_str(),
+    ) {
+        (Some(_), Some(_)) => errors.invalid(
+            path,
+            source.clone(),
+            "only one of name and signerName may be used",
+        ),
         (None, None) => errors.required(path, "either name or signerName must be specified"),
         (Some(name), None) => {
             let signer = name.rsplit_once(':').map_or("", |(signer, _)| signer);
             for why in signers::check_bundle_name(name, signer) {
-                errors.invalid(&path.child("name"), name, format!("not a valid clustertrustbundlename: {why}"));
+                errors.invalid(
+                    &path.child("name"),
+                    name,
+                    format!("not a valid clustertrustbundlename: {why}"),
+                );
             }
             if !selector.is_null() {
-                errors.invalid(&selector_path, selector.clone(), "labelSelector must be unset if name is specified");
+                errors.invalid(
+                    &selector_path,
+                    selector.clone(),
+                    "labelSelector must be unset if name is specified",
+                );
             }
         }
         (None, Some(signer)) => {
@@ -34,14 +57,24 @@ pub fn trust_bundle<'a>(source: &'a Value, path: &Path, errors: &mut Errors) -> 
 
 pub fn pod_certificate<'a>(source: &'a Value, path: &Path, errors: &mut Errors) -> Vec<&'a str> {
     signers::validate_name(source.text("signerName"), &path.child("signerName"), errors);
-    signers::validate_annotations(source.sub("userAnnotations"), &path.child("userAnnotations"), errors);
+    signers::validate_annotations(
+        source.sub("userAnnotations"),
+        &path.child("userAnnotations"),
+        errors,
+    );
     if !KEY_TYPES.contains(&source.text("keyType")) {
         errors.not_supported_in_order(&path.child("keyType"), source.text("keyType"), &KEY_TYPES);
     }
     let (shortest, longest) = signers::lifetimes(source.text("signerName")).into_inner();
-    if let Some(seconds) = source.int("maxExpirationSeconds").filter(|seconds| !(shortest..=longest).contains(seconds))
+    if let Some(seconds) = source
+        .int("maxExpirationSeconds")
+        .filter(|seconds| !(shortest..=longest).contains(seconds))
     {
-        let bound = if seconds < shortest { format!(">= {shortest}") } else { format!("<= {longest}") };
+        let bound = if seconds < shortest {
+            format!(">= {shortest}")
+        } else {
+            format!("<= {longest}")
+        };
         let why = format!("if provided, maxExpirationSeconds must be {bound}");
         errors.invalid(&path.child("maxExpirationSeconds"), seconds, why);
     }
@@ -53,7 +86,10 @@ pub fn pod_certificate<'a>(source: &'a Value, path: &Path, errors: &mut Errors) 
         }
     }
     if files.is_empty() {
-        errors.required(path, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
+        errors.required(
+            path,
+            "specify at least one of credentialBundlePath, keyPath, and certificateChainPath",
+        );
     }
     files
 }

@@ -65,28 +65,46 @@ pub const SOURCES: &[(&str, SourceRule)] = &[
     ("iscsi", legacy::iscsi),
     ("glusterfs", legacy::glusterfs),
     ("flocker", legacy::flocker),
-    ("persistentVolumeClaim", |source, _, path, errors| need(source, &["claimName"], path, errors)),
-    ("rbd", |source, _, path, errors| need(source, &["monitors", "image"], path, errors)),
+    ("persistentVolumeClaim", |source, _, path, errors| {
+        need(source, &["claimName"], path, errors)
+    }),
+    ("rbd", |source, _, path, errors| {
+        need(source, &["monitors", "image"], path, errors)
+    }),
     ("cinder", legacy::cinder),
-    ("cephfs", |source, _, path, errors| need(source, &["monitors"], path, errors)),
+    ("cephfs", |source, _, path, errors| {
+        need(source, &["monitors"], path, errors)
+    }),
     ("quobyte", legacy::quobyte),
     ("downwardAPI", downward_api),
     ("fc", legacy::fibre_channel),
     ("flexVolume", legacy::flex),
     ("configMap", config_map),
     ("azureFile", legacy::azure_file),
-    ("vsphereVolume", |source, _, path, errors| need(source, &["volumePath"], path, errors)),
-    ("photonPersistentDisk", |source, _, path, errors| need(source, &["pdID"], path, errors)),
-    ("portworxVolume", |source, _, path, errors| need(source, &["volumeID"], path, errors)),
+    ("vsphereVolume", |source, _, path, errors| {
+        need(source, &["volumePath"], path, errors)
+    }),
+    ("photonPersistentDisk", |source, _, path, errors| {
+        need(source, &["pdID"], path, errors)
+    }),
+    ("portworxVolume", |source, _, path, errors| {
+        need(source, &["volumeID"], path, errors)
+    }),
     ("azureDisk", legacy::azure_disk),
     ("storageos", legacy::storage_os),
     ("projected", projected),
-    ("scaleIO", |source, _, path, errors| need(source, &["gateway", "system", "volumeName"], path, errors)),
+    ("scaleIO", |source, _, path, errors| {
+        need(source, &["gateway", "system", "volumeName"], path, errors)
+    }),
     ("csi", csi),
     ("ephemeral", ephemeral),
     ("image", |source, _, path, errors| {
         need(source, &["reference"], path, errors);
-        errors.one_of(&path.child("pullPolicy"), source.text("pullPolicy"), &["Always", "IfNotPresent", "Never"])
+        errors.one_of(
+            &path.child("pullPolicy"),
+            source.text("pullPolicy"),
+            &["Always", "IfNotPresent", "Never"],
+        )
     }),
 ];
 
@@ -132,13 +150,24 @@ fn empty_dir(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     if let Some(limit) = quantity_of(source.sub("sizeLimit"))
         && limit.is_negative()
     {
-        errors.forbidden(&path.child("sizeLimit"), "SizeLimit field must be a valid resource quantity");
+        errors.forbidden(
+            &path.child("sizeLimit"),
+            "SizeLimit field must be a valid resource quantity",
+        );
     }
 }
 
 fn host_path(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
-    const TYPES: &[&str] =
-        &["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
+    const TYPES: &[&str] = &[
+        "",
+        "BlockDevice",
+        "CharDevice",
+        "Directory",
+        "DirectoryOrCreate",
+        "File",
+        "FileOrCreate",
+        "Socket",
+    ];
     let host = source.text("path");
     if host.is_empty() {
         errors.required(&path.child("path"), "");
@@ -161,13 +190,21 @@ fn nfs(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
 
 fn secret(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     need(source, &["secretName"], path, errors);
-    mode(source.int("defaultMode"), &path.child("defaultMode"), errors);
+    mode(
+        source.int("defaultMode"),
+        &path.child("defaultMode"),
+        errors,
+    );
     key_items(source.items("items"), &path.child("items"), errors);
 }
 
 fn config_map(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     need(source, &["name"], path, errors);
-    mode(source.int("defaultMode"), &path.child("defaultMode"), errors);
+    mode(
+        source.int("defaultMode"),
+        &path.child("defaultMode"),
+        errors,
+    );
     key_items(source.items("items"), &path.child("items"), errors);
 }
 
@@ -182,7 +219,8 @@ fn key_items(items: &[Value], path: &Path, errors: &mut Errors) {
     }
 }
 
-/// A file's path inside a volume: relative, without steps back, and not where the atomic writer keeps its links.
+/// A file's path inside a volume: relative, without steps back, and not where the atomic writer
+/// keeps its links.
 fn file_path(file: &str, path: &Path, errors: &mut Errors) {
     if file.is_empty() {
         errors.required(path, "");
@@ -201,7 +239,11 @@ fn mode(mode: Option<i64>, path: &Path, errors: &mut Errors) {
 }
 
 fn downward_api(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
-    mode(source.int("defaultMode"), &path.child("defaultMode"), errors);
+    mode(
+        source.int("defaultMode"),
+        &path.child("defaultMode"),
+        errors,
+    );
     downward_items(source.items("items"), path, errors);
 }
 
@@ -210,12 +252,26 @@ fn downward_items(files: &[Value], path: &Path, errors: &mut Errors) {
         file_path(file.text("path"), &path.child("path"), errors);
         let (field, resource) = (file.sub("fieldRef"), file.sub("resourceFieldRef"));
         if !field.is_null() {
-            downward::validate_field_ref(field, downward::VOLUME_FIELDS, &path.child("fieldRef"), errors);
+            downward::validate_field_ref(
+                field,
+                downward::VOLUME_FIELDS,
+                &path.child("fieldRef"),
+                errors,
+            );
             if !resource.is_null() {
-                errors.invalid(path, "resource", "fieldRef and resourceFieldRef can not be specified simultaneously");
+                errors.invalid(
+                    path,
+                    "resource",
+                    "fieldRef and resourceFieldRef can not be specified simultaneously",
+                );
             }
         } else if !resource.is_null() {
-            downward::validate_resource_ref(resource, true, &path.child("resourceFieldRef"), errors);
+            downward::validate_resource_ref(
+                resource,
+                true,
+                &path.child("resourceFieldRef"),
+                errors,
+            );
         } else {
             errors.required(path, "one of fieldRef and resourceFieldRef is required");
         }
@@ -224,16 +280,25 @@ fn downward_items(files: &[Value], path: &Path, errors: &mut Errors) {
 }
 
 fn projected(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
-    mode(source.int("defaultMode"), &path.child("defaultMode"), errors);
+    mode(
+        source.int("defaultMode"),
+        &path.child("defaultMode"),
+        errors,
+    );
     let sources_path = path.child("sources");
     let mut paths = std::collections::HashSet::new();
     for (index, source) in source.items("sources").iter().enumerate() {
         let path = sources_path.index(index);
         let mut count = 0;
         let mut written: Vec<&str> = Vec::new();
-        for field in
-            ["secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate"]
-        {
+        for field in [
+            "secret",
+            "configMap",
+            "downwardAPI",
+            "serviceAccountToken",
+            "clusterTrustBundle",
+            "podCertificate",
+        ] {
             let part = source.sub(field);
             if part.is_null() {
                 continue;
@@ -255,13 +320,19 @@ fn projected(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
                     written.extend(part.items("items").iter().map(|item| item.text("path")));
                 }
                 "serviceAccountToken" => token(part, &path, errors),
-                "clusterTrustBundle" => written.push(certificates::trust_bundle(part, &path, errors)),
+                "clusterTrustBundle" => {
+                    written.push(certificates::trust_bundle(part, &path, errors))
+                }
                 _ => written.extend(certificates::pod_certificate(part, &path, errors)),
             }
         }
         for file in written {
             if !file.is_empty() && !paths.insert(file) {
-                errors.invalid(&path, Value::Null, format!("conflicting duplicate paths: {file}"));
+                errors.invalid(
+                    &path,
+                    Value::Null,
+                    format!("conflicting duplicate paths: {file}"),
+                );
             }
         }
     }
@@ -272,7 +343,11 @@ fn token(source: &Value, path: &Path, errors: &mut Errors) {
     const MAX_TOKEN_SECONDS: i64 = 1 << 32;
     let seconds = source.int("expirationSeconds").unwrap_or(3600);
     if seconds < MIN_TOKEN_SECONDS {
-        errors.invalid(&path.child("expirationSeconds"), seconds, "may not specify a duration less than 10 minutes");
+        errors.invalid(
+            &path.child("expirationSeconds"),
+            seconds,
+            "may not specify a duration less than 10 minutes",
+        );
     }
     if seconds > MAX_TOKEN_SECONDS {
         errors.invalid(
@@ -287,7 +362,10 @@ fn token(source: &Value, path: &Path, errors: &mut Errors) {
 fn csi(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     names::csi_driver(source.text("driver"), &path.child("driver"), errors);
     if source.present("nodePublishSecretRef") {
-        let (secret, path) = (source.sub("nodePublishSecretRef"), path.child("nodePublishSecretRef"));
+        let (secret, path) = (
+            source.sub("nodePublishSecretRef"),
+            path.child("nodePublishSecretRef"),
+        );
         names::required(secret, "name", names::dns1123_subdomain, &path, errors);
     }
 }
@@ -300,7 +378,11 @@ fn ephemeral(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
         return;
     }
     let (metadata, of_metadata) = (template.sub("metadata"), path.child("metadata"));
-    meta::annotations(metadata.sub("annotations"), &of_metadata.child("annotations"), errors);
+    meta::annotations(
+        metadata.sub("annotations"),
+        &of_metadata.child("annotations"),
+        errors,
+    );
     meta::labels(metadata.sub("labels"), &of_metadata.child("labels"), errors);
     for (field, _) in template.map("metadata").into_iter().flatten() {
         if field != "labels" && field != "annotations" {
@@ -310,12 +392,18 @@ fn ephemeral(source: &Value, _: &Value, path: &Path, errors: &mut Errors) {
     claims::validate_spec(template.sub("spec"), &path.child("spec"), errors);
 }
 
-/// The claim of an ephemeral volume is named after the pod and the volume, and is that volume's alone.
+/// The claim of an ephemeral volume is named after the pod and the volume, and is that volume's
+/// alone.
 pub(super) fn validate_claim_names(pod: &Value, path: &Path, errors: &mut Errors) {
-    let (name, volumes) = (pod.sub("metadata").text("name"), pod.sub("spec").items("volumes"));
+    let (name, volumes) = (
+        pod.sub("metadata").text("name"),
+        pod.sub("spec").items("volumes"),
+    );
     let mut created = std::collections::HashSet::new();
-    for (index, volume) in
-        volumes.iter().enumerate().filter(|(_, volume)| volume.present("ephemeral") && !name.is_empty())
+    for (index, volume) in volumes
+        .iter()
+        .enumerate()
+        .filter(|(_, volume)| volume.present("ephemeral") && !name.is_empty())
     {
         let claim = format!("{name}-{}", volume.text("name"));
         for problem in names::dns1123_subdomain(&claim) {
@@ -331,7 +419,14 @@ pub(super) fn validate_claim_names(pod: &Value, path: &Path, errors: &mut Errors
         let claim = volume.sub("persistentVolumeClaim").text("claimName");
         if created.contains(claim) {
             let detail = "must not reference a PVC that gets created for an ephemeral volume";
-            errors.invalid(&path.index(index).child("persistentVolumeClaim").child("claimName"), claim, detail);
+            errors.invalid(
+                &path
+                    .index(index)
+                    .child("persistentVolumeClaim")
+                    .child("claimName"),
+                claim,
+                detail,
+            );
         }
     }
 }

@@ -8,7 +8,8 @@ use apiserver_validation::{Path, quantity_of};
 use serde_json::Value;
 
 const LISTS: [&str; 2] = ["initContainers", "containers"];
-/// How many earlier ports of the same number one is compared with: else the work grows with the square of a request.
+/// How many earlier ports of the same number one is compared with: else the work grows with the
+/// square of a request.
 const MAX_COMPARED_PORTS: usize = 16;
 
 pub fn warn(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
@@ -24,7 +25,16 @@ pub fn warn(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
             }
             hidden_variables(container, &at, warnings);
             for (position, value) in container.items("ports").iter().enumerate() {
-                ports.add(Port { value, spec: path, list, container: index, index: position }, warnings);
+                ports.add(
+                    Port {
+                        value,
+                        spec: path,
+                        list,
+                        container: index,
+                        index: position,
+                    },
+                    warnings,
+                );
             }
         }
     }
@@ -34,7 +44,9 @@ pub fn warn(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
 fn fractional_bytes(amounts: &Value, path: &Path, warnings: &mut Vec<String>) {
     for name in ["memory", "ephemeral-storage"] {
         if let Some(amount) = quantity_of(amounts.sub(name)).filter(|amount| !amount.is_integer()) {
-            warnings.push(format!("{path}[{name}]: fractional byte value \"{amount}\" is invalid, must be an integer"));
+            warnings.push(format!(
+                "{path}[{name}]: fractional byte value \"{amount}\" is invalid, must be an integer"
+            ));
         }
     }
 }
@@ -50,7 +62,9 @@ fn hidden_variables(container: &Value, path: &Path, warnings: &mut Vec<String>) 
         let itself = format!("$({name})");
         if !value.contains(&itself) || value == itself {
             let why = "which may be dropped when using apply";
-            warnings.push(format!("{path}.env[{index}]: hides previous definition of {name:?}, {why}"));
+            warnings.push(format!(
+                "{path}.env[{index}]: hides previous definition of {name:?}, {why}"
+            ));
         }
     }
 }
@@ -66,13 +80,20 @@ struct Port<'a> {
 
 impl fmt::Display for Port<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}[{}].ports[{}]", self.spec, self.list, self.container, self.index)
+        write!(
+            f,
+            "{}.{}[{}].ports[{}]",
+            self.spec, self.list, self.container, self.index
+        )
     }
 }
 
 impl<'a> Port<'a> {
     fn on_host(&self) -> (&'a str, i64) {
-        (self.value.text("hostIP"), self.value.int("hostPort").unwrap_or(0))
+        (
+            self.value.text("hostIP"),
+            self.value.int("hostPort").unwrap_or(0),
+        )
     }
 
     /// How it stands to another of the same number and protocol.
@@ -80,7 +101,9 @@ impl<'a> Port<'a> {
         match (self.on_host(), other.on_host()) {
             (one, other) if one == other => Some("duplicate"),
             ((_, 0), _) | (_, (_, 0)) => Some("overlapping"),
-            (("", one), (_, other)) | ((_, one), ("", other)) if one == other => Some("dangerously ambiguous"),
+            (("", one), (_, other)) | ((_, one), ("", other)) if one == other => {
+                Some("dangerously ambiguous")
+            }
             _ => None,
         }
     }
@@ -100,20 +123,26 @@ impl<'a> Ports<'a> {
         if let (address, 0) = port.on_host()
             && !address.is_empty()
         {
-            let whole =
-                format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{address}}}");
+            let whole = format!(
+                "{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{address}}}"
+            );
             warnings.push(format!("{port}: hostIP set without hostPort: {whole}"));
         }
         let rivals = self.by_number.entry((number, protocol)).or_default();
         for rival in rivals.iter() {
-            warnings.extend(port.clash(rival).map(|how| format!("{port}: {how} port definition with {rival}")));
+            warnings.extend(
+                port.clash(rival)
+                    .map(|how| format!("{port}: {how} port definition with {rival}")),
+            );
         }
         if rivals.len() < MAX_COMPARED_PORTS {
             rivals.push(port);
         }
         if let Some(first) = self.by_name.get(name) {
             let effect = "services and probes that select ports by name will use";
-            warnings.push(format!("{port}: duplicate port name {name:?} with {first}, {effect} {first}"));
+            warnings.push(format!(
+                "{port}: duplicate port name {name:?} with {first}, {effect} {first}"
+            ));
         } else if !name.is_empty() {
             self.by_name.insert(name, port);
         }

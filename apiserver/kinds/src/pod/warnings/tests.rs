@@ -30,7 +30,10 @@ fn what_is_hardly_meant_is_told() {
             json!({"volumes": [{"name": "v", "projected": {"sources": [{}]}}]}),
             r#"volume "v" (Projected) has no sources provided"#,
         ),
-        (json!({"imagePullSecrets": [{}]}), r#"spec.imagePullSecrets[0].name: invalid empty name """#),
+        (
+            json!({"imagePullSecrets": [{}]}),
+            r#"spec.imagePullSecrets[0].name: invalid empty name """#,
+        ),
     ];
     for (spec, expected) in table {
         assert_eq!(of_pod(&json!({ "spec": spec }), None), [expected]);
@@ -39,13 +42,21 @@ fn what_is_hardly_meant_is_told() {
 
 #[test]
 fn an_annotation_is_well_beside_its_field() {
-    let metadata = json!({"annotations": {"seccomp.security.alpha.kubernetes.io/pod": "runtime/default"}});
-    let told = |spec: Value| of_pod(&json!({"metadata": metadata, "spec": spec}), Some(&Path::root("template")));
+    let metadata =
+        json!({"annotations": {"seccomp.security.alpha.kubernetes.io/pod": "runtime/default"}});
+    let told = |spec: Value| {
+        of_pod(
+            &json!({"metadata": metadata, "spec": spec}),
+            Some(&Path::root("template")),
+        )
+    };
     assert_eq!(
         told(json!({})),
         [
             r#"template.metadata.annotations[seccomp.security.alpha.kubernetes.io/pod]: non-functional in v1.27+; use the "seccompProfile" field instead"#
         ]
     );
-    assert!(told(json!({"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}})).is_empty());
+    assert!(
+        told(json!({"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}})).is_empty()
+    );
 }

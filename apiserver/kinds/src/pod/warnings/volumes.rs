@@ -10,18 +10,54 @@ use crate::persistent_volume_claim as claims;
 
 /// The field, how warnings spell it, and what became of it.
 const OLD_TYPES: [(&str, &str, &str); 9] = [
-    ("cephfs", "cephfs", "deprecated in v1.28, non-functional in v1.31+"),
-    ("flocker", "flocker", "deprecated in v1.22, non-functional in v1.25+"),
+    (
+        "cephfs",
+        "cephfs",
+        "deprecated in v1.28, non-functional in v1.31+",
+    ),
+    (
+        "flocker",
+        "flocker",
+        "deprecated in v1.22, non-functional in v1.25+",
+    ),
     ("gitRepo", "gitRepo", "deprecated in v1.11"),
-    ("glusterfs", "glusterfs", "deprecated in v1.25, non-functional in v1.26+"),
-    ("photonPersistentDisk", "photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
-    ("quobyte", "quobyte", "deprecated in v1.22, non-functional in v1.25+"),
-    ("rbd", "rbd", "deprecated in v1.28, non-functional in v1.31+"),
-    ("scaleIO", "scaleIO", "deprecated in v1.16, non-functional in v1.22+"),
-    ("storageos", "storageOS", "deprecated in v1.22, non-functional in v1.25+"),
+    (
+        "glusterfs",
+        "glusterfs",
+        "deprecated in v1.25, non-functional in v1.26+",
+    ),
+    (
+        "photonPersistentDisk",
+        "photonPersistentDisk",
+        "deprecated in v1.11, non-functional in v1.16+",
+    ),
+    (
+        "quobyte",
+        "quobyte",
+        "deprecated in v1.22, non-functional in v1.25+",
+    ),
+    (
+        "rbd",
+        "rbd",
+        "deprecated in v1.28, non-functional in v1.31+",
+    ),
+    (
+        "scaleIO",
+        "scaleIO",
+        "deprecated in v1.16, non-functional in v1.22+",
+    ),
+    (
+        "storageos",
+        "storageOS",
+        "deprecated in v1.22, non-functional in v1.25+",
+    ),
 ];
 /// The sources that list their files, and what warnings call them.
-const SOURCES: [(&str, &str); 3] = [("configMap", "ConfigMap"), ("secret", "Secret"), ("downwardAPI", "DownwardAPI")];
+const SOURCES: [(&str, &str); 3] = [
+    ("configMap", "ConfigMap"),
+    ("secret", "Secret"),
+    ("downwardAPI", "DownwardAPI"),
+];
 /// Each file of a volume is compared with each: so many of them at most.
 const MAX_FILES: usize = 256;
 /// More than the header holds.
@@ -43,13 +79,20 @@ pub fn warn(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
             .iter()
             .any(|source| source.as_object().is_some_and(|fields| fields.is_empty()))
         {
-            warnings.push(format!("volume {name:?} (Projected) has no sources provided"));
+            warnings.push(format!(
+                "volume {name:?} (Projected) has no sources provided"
+            ));
         }
         let files: Vec<File<'_>> = files(volume).take(MAX_FILES).collect();
-        let pairs =
-            files.iter().enumerate().flat_map(|(index, file)| files[..index].iter().map(move |other| (file, other)));
+        let pairs = files
+            .iter()
+            .enumerate()
+            .flat_map(|(index, file)| files[..index].iter().map(move |other| (file, other)));
         let room = MAX_WARNINGS.saturating_sub(warnings.len());
-        for (file, other) in pairs.filter(|(file, other)| file.holds(other) || other.holds(file)).take(room) {
+        for (file, other) in pairs
+            .filter(|(file, other)| file.holds(other) || other.holds(file))
+            .take(room)
+        {
             let (whose, one, another) = (file.source, file.path, other.path);
             warnings.push(match volume.present("projected") {
                 true => format!(
@@ -68,7 +111,11 @@ struct Source<'a>(&'static str, &'a str);
 
 impl fmt::Display for Source<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.1.is_empty() { f.write_str(self.0) } else { write!(f, "{} {:?}", self.0, self.1) }
+        if self.1.is_empty() {
+            f.write_str(self.0)
+        } else {
+            write!(f, "{} {:?}", self.0, self.1)
+        }
     }
 }
 
@@ -79,7 +126,10 @@ struct File<'a> {
 
 impl File<'_> {
     fn holds(&self, other: &File<'_>) -> bool {
-        other.path.strip_prefix(self.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        other
+            .path
+            .strip_prefix(self.path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
@@ -88,11 +138,23 @@ fn files(volume: &Value) -> impl Iterator<Item = File<'_>> {
     let all = sources.flat_map(|source| {
         let listed = SOURCES.into_iter().flat_map(move |(field, called)| {
             let from = source.sub(field);
-            let name = if from.present("secretName") { from.text("secretName") } else { from.text("name") };
-            from.items("items").iter().map(move |item| (item, Source(called, name)))
+            let name = if from.present("secretName") {
+                from.text("secretName")
+            } else {
+                from.text("name")
+            };
+            from.items("items")
+                .iter()
+                .map(move |item| (item, Source(called, name)))
         });
-        listed.chain([(source.sub("serviceAccountToken"), Source("ServiceAccountToken", ""))])
+        listed.chain([(
+            source.sub("serviceAccountToken"),
+            Source("ServiceAccountToken", ""),
+        )])
     });
-    all.map(|(item, source)| File { path: item.text("path").trim_end_matches('/'), source })
-        .filter(|file| !file.path.is_empty())
+    all.map(|(item, source)| File {
+        path: item.text("path").trim_end_matches('/'),
+        source,
+    })
+    .filter(|file| !file.path.is_empty())
 }

@@ -15,14 +15,20 @@ impl PatchRules for Rules {
     fn field(&self, name: &str) -> Option<FieldRule<Rules>> {
         let rule = |strategy, key: &str, inner| {
             let merge_key = Some(key.to_owned()).filter(|key| !key.is_empty());
-            Some(FieldRule { strategy, merge_key, inner: Some(inner) })
+            Some(FieldRule {
+                strategy,
+                merge_key,
+                inner: Some(inner),
+            })
         };
         match (self, name) {
             (Rules::Spec, "containers") => rule(ListStrategy::Merge, "name", Rules::Container),
             (Rules::Spec, "tolerations") => rule(ListStrategy::Atomic, "", Rules::Opaque),
             (Rules::Spec, "metadata") => rule(ListStrategy::Atomic, "", Rules::Metadata),
             (Rules::Spec, "strategy") => rule(ListStrategy::Atomic, "", Rules::Opaque),
-            (Rules::Container, "ports") => rule(ListStrategy::Merge, "containerPort", Rules::Opaque),
+            (Rules::Container, "ports") => {
+                rule(ListStrategy::Merge, "containerPort", Rules::Opaque)
+            }
             (Rules::Container, "env") => rule(ListStrategy::Merge, "name", Rules::Opaque),
             (Rules::Metadata, "finalizers") => rule(ListStrategy::Merge, "", Rules::Opaque),
             _ => None,
@@ -62,7 +68,12 @@ fn patches_apply_by_the_rules() {
             json!({"tolerations": [{"key": "b"}]}),
             json!({"tolerations": [{"key": "b"}]}),
         ),
-        ("null removes", json!({"a": 1, "b": 2}), json!({"a": null, "c": null}), json!({"b": 2})),
+        (
+            "null removes",
+            json!({"a": 1, "b": 2}),
+            json!({"a": null, "c": null}),
+            json!({"b": 2}),
+        ),
         (
             "a set of texts unites",
             json!({"metadata": {"finalizers": ["a", "b"]}}),
@@ -121,17 +132,35 @@ fn patches_apply_by_the_rules() {
 fn bad_patches_are_refused_in_upstreams_words() {
     let containers = json!({"containers": [{"name": "a"}]});
     let table = [
-        (json!({"containers": [{"image": "1"}]}), "map: {\"image\":\"1\"} does not contain declared merge key: name"),
-        (json!({"$patch": "brew"}), "unknown patch type: \"brew\" in map: {}"),
+        (
+            json!({"containers": [{"image": "1"}]}),
+            "map: {\"image\":\"1\"} does not contain declared merge key: name",
+        ),
+        (
+            json!({"$patch": "brew"}),
+            "unknown patch type: \"brew\" in map: {}",
+        ),
         (
             json!({"containers": [{"name": "a", "$patch": "merge"}]}),
             "merging lists cannot yet be specified in the patch",
         ),
-        (json!({"$retainKeys": ["a"], "b": 1}), "invalid patch format of retainKeys"),
-        (json!({"$setElementOrder/containers": "x"}), "invalid patch format of setElementOrder list"),
-        (json!({"containers": ["a"]}), "list element types are not identical"),
+        (
+            json!({"$retainKeys": ["a"], "b": 1}),
+            "invalid patch format of retainKeys",
+        ),
+        (
+            json!({"$setElementOrder/containers": "x"}),
+            "invalid patch format of setElementOrder list",
+        ),
+        (
+            json!({"containers": ["a"]}),
+            "list element types are not identical",
+        ),
     ];
     for (patch, text) in table {
-        assert_eq!(merged(containers.clone(), patch).unwrap_err().to_string(), text);
+        assert_eq!(
+            merged(containers.clone(), patch).unwrap_err().to_string(),
+            text
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Envelope encryption with a KMS v2 plugin (KEP-3299).
 //!
-//! The server makes one random seed, has the plugin encrypt it, and derives a key from it for each value. A value carries the
-//! encrypted seed with it. So the plugin is called when its key changes and when another server's seed is first seen, not for
-//! each object.
+//! The server makes one random seed, has the plugin encrypt it, and derives a key from it for each
+//! value. A value carries the encrypted seed with it. So the plugin is called when its key changes
+//! and when another server's seed is first seen, not for each object.
 
 mod plugin;
 
@@ -73,7 +73,10 @@ impl Kms {
     pub fn new(name: &str, socket: &str, timeout: Duration) -> Kms {
         Kms {
             name: name.to_owned(),
-            plugin: Plugin { socket: socket.to_owned(), timeout },
+            plugin: Plugin {
+                socket: socket.to_owned(),
+                timeout,
+            },
             seed: ArcSwapOption::empty(),
             cache: Mutex::default(),
             health: Mutex::new(Ok(())),
@@ -101,8 +104,10 @@ impl Kms {
 
     /// Returns the time until the next poll.
     async fn poll(&self) -> Duration {
-        let health =
-            self.renew_seed().await.map_err(|cause| Error::Unhealthy { name: self.name.clone(), cause: cause.into() });
+        let health = self.renew_seed().await.map_err(|cause| Error::Unhealthy {
+            name: self.name.clone(),
+            cause: cause.into(),
+        });
         let before = std::mem::replace(&mut *self.health.lock(), health.clone());
         match health {
             Ok(()) => return POLL_INTERVAL,
@@ -120,7 +125,11 @@ impl Kms {
         if !matches!(&*status.version, "v2" | "v2beta1") {
             return Err(Error::Version(status.version));
         }
-        let (secret, wrapped) = match self.seed.load_full().filter(|seed| seed.wrapped.key_id == status.key_id) {
+        let (secret, wrapped) = match self
+            .seed
+            .load_full()
+            .filter(|seed| seed.wrapped.key_id == status.key_id)
+        {
             Some(seed) => (seed.secret, seed.wrapped.clone()),
             None => {
                 let secret: [u8; 32] = ciphers::random().map_err(|_| Error::Cipher)?;
@@ -132,62 +141,117 @@ impl Kms {
             return Err(Error::KeyChanged);
         }
         self.remember(wrapped.clone(), Cached::Secret(secret.into()));
-        self.seed.store(Some(Arc::new(Seed { secret, wrapped, confirmed: Instant::now() })));
+        self.seed.store(Some(Arc::new(Seed {
+            secret,
+            wrapped,
+            confirmed: Instant::now(),
+        })));
         Ok(())
     }
 
     /// Appends the encrypted value to `out`.
     pub fn encrypt(&self, key: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
-        let Some(seed) = self.seed.load_full().filter(|seed| seed.confirmed.elapsed() < SEED_LIFETIME) else {
-            return Err(self.health().err().unwrap_or_else(|| Error::Unresponsive { name: self.name.clone() }));
+        let Some(seed) = self
+            .seed
+            .load_full()
+            .filter(|seed| seed.confirmed.elapsed() < SEED_LIFETIME)
+        else {
+            return Err(self.health().err().unwrap_or_else(|| Error::Unresponsive {
+                name: self.name.clone(),
+            }));
         };
         let mut data = Vec::new();
-        Algorithm::DerivedAesGcm.encrypt(&seed.secret, key, plain, &mut data).map_err(|_| Error::Cipher)?;
-        let WrappedKey { ciphertext: source, key_id, annotations } = seed.wrapped.clone();
-        let object = EncryptedObject { data, key_id, source, annotations, source_type: HKDF_SEED };
+        Algorithm::DerivedAesGcm
+            .encrypt(&seed.secret, key, plain, &mut data)
+            .map_err(|_| Error::Cipher)?;
+        let WrappedKey {
+            ciphertext: source,
+            key_id,
+            annotations,
+        } = seed.wrapped.clone();
+        let object = EncryptedObject {
+            data,
+            key_id,
+            source,
+            annotations,
+            source_type: HKDF_SEED,
+        };
         object.encode(out).expect("a vector grows as needed");
         Ok(())
     }
 
     /// The value, and whether the plugin's key has changed since it was written.
     #[keelson_process::boxed]
-    pub async fn decrypt(self: &Arc<Kms>, key: &[u8], stored: &[u8]) -> Result<(Vec<u8>, bool), Error> {
+    pub async fn decrypt(
+        self: &Arc<Kms>,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<(Vec<u8>, bool), Error> {
         let object = EncryptedObject::decode(stored).map_err(|_| Error::Damaged)?;
         let algorithm = match object.source_type {
             AES_GCM_KEY => Algorithm::AesGcm,
             HKDF_SEED => Algorithm::DerivedAesGcm,
             other => return Err(Error::UnknownSourceType(other)),
         };
-        let wrapped = WrappedKey { ciphertext: object.source, key_id: object.key_id, annotations: object.annotations };
+        let wrapped = WrappedKey {
+            ciphertext: object.source,
+            key_id: object.key_id,
+            annotations: object.annotations,
+        };
         validate(&wrapped)?;
-        let has_old_key = self.seed.load_full().is_some_and(|seed| seed.wrapped.key_id != wrapped.key_id);
-        let secret = self.secret(wrapped).await.map_err(|cause| Error::DataKey(cause.into()))?;
-        let value = algorithm.decrypt(&secret, key, &object.data).map_err(|_| Error::Damaged)?;
+        let has_old_key = self
+            .seed
+            .load_full()
+            .is_some_and(|seed| seed.wrapped.key_id != wrapped.key_id);
+        let secret = self
+            .secret(wrapped)
+            .await
+            .map_err(|cause| Error::DataKey(cause.into()))?;
+        let value = algorithm
+            .decrypt(&secret, key, &object.data)
+            .map_err(|_| Error::Damaged)?;
         Ok((value, has_old_key || object.source_type != HKDF_SEED))
     }
 
-    /// The watch cache of all kinds waits for this. So it waits once for a seed at most, and not at all for a plugin that is known
-    /// to be down: further attempts are made in the background.
+    /// The watch cache of all kinds waits for this. So it waits once for a seed at most, and not at
+    /// all for a plugin that is known to be down: further attempts are made in the background.
     async fn secret(self: &Arc<Kms>, wrapped: WrappedKey) -> Result<Arc<[u8]>, Error> {
         let failure = match self.cache.lock().get(&wrapped) {
             Some(Cached::Secret(secret)) => return Ok(secret.clone()),
-            Some(Cached::Failed { reason, retry_at }) if Instant::now() < *retry_at => return Err(reason.clone()),
+            Some(Cached::Failed { reason, retry_at }) if Instant::now() < *retry_at => {
+                return Err(reason.clone());
+            }
             Some(Cached::Failed { reason, .. }) => Some(reason.clone()),
             None => self.health().err(),
         };
-        let Some(reason) = failure else { return self.fetch(wrapped).await };
+        let Some(reason) = failure else {
+            return self.fetch(wrapped).await;
+        };
         let retry_at = Instant::now() + self.plugin.timeout;
-        self.remember(wrapped.clone(), Cached::Failed { reason: reason.clone(), retry_at });
+        self.remember(
+            wrapped.clone(),
+            Cached::Failed {
+                reason: reason.clone(),
+                retry_at,
+            },
+        );
         let kms = self.clone();
         keelson_process::spawn(async move { drop(kms.fetch(wrapped).await) });
         Err(reason)
     }
 
     async fn fetch(&self, wrapped: WrappedKey) -> Result<Arc<[u8]>, Error> {
-        let secret = self.plugin.decrypt(wrapped.clone()).await.map(Arc::<[u8]>::from);
+        let secret = self
+            .plugin
+            .decrypt(wrapped.clone())
+            .await
+            .map(Arc::<[u8]>::from);
         let cached = match secret.clone() {
             Ok(secret) => Cached::Secret(secret),
-            Err(reason) => Cached::Failed { reason, retry_at: Instant::now() + RETRY_INTERVAL },
+            Err(reason) => Cached::Failed {
+                reason,
+                retry_at: Instant::now() + RETRY_INTERVAL,
+            },
         };
         self.remember(wrapped, cached);
         secret
@@ -207,14 +271,30 @@ impl Kms {
 
 /// Upstream's limits, on what a plugin returns and on what is stored.
 fn validate(wrapped: &WrappedKey) -> Result<(), Error> {
-    let annotations = wrapped.annotations.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let annotations = wrapped
+        .annotations
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
     for (what, length, allowed) in [
         ("keyID", wrapped.key_id.len(), 1..=MAX_KEY_ID),
-        ("encrypted DEK source", wrapped.ciphertext.len(), 1..=MAX_WRAPPED_KEY),
-        ("total size of annotations", annotations, 0..=MAX_ANNOTATIONS),
+        (
+            "encrypted DEK source",
+            wrapped.ciphertext.len(),
+            1..=MAX_WRAPPED_KEY,
+        ),
+        (
+            "total size of annotations",
+            annotations,
+            0..=MAX_ANNOTATIONS,
+        ),
     ] {
         if !allowed.contains(&length) {
-            return Err(Error::Size { what, length, allowed });
+            return Err(Error::Size {
+                what,
+                length,
+                allowed,
+            });
         }
     }
     Ok(())

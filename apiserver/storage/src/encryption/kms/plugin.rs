@@ -75,13 +75,30 @@ impl Plugin {
     }
 
     pub async fn encrypt(&self, key: &[u8]) -> Result<WrappedKey, Error> {
-        let request = EncryptRequest { plaintext: key.to_vec(), uid: uuid::Uuid::new_v4().to_string() };
+        let request = EncryptRequest {
+            plaintext: key.to_vec(),
+            uid: uuid::Uuid::new_v4().to_string(),
+        };
         self.call("/v2.KeyManagementService/Encrypt", request).await
     }
 
-    pub async fn decrypt(&self, WrappedKey { ciphertext, key_id, annotations }: WrappedKey) -> Result<Vec<u8>, Error> {
-        let request = DecryptRequest { ciphertext, uid: uuid::Uuid::new_v4().to_string(), key_id, annotations };
-        let response: DecryptResponse = self.call("/v2.KeyManagementService/Decrypt", request).await?;
+    pub async fn decrypt(
+        &self,
+        WrappedKey {
+            ciphertext,
+            key_id,
+            annotations,
+        }: WrappedKey,
+    ) -> Result<Vec<u8>, Error> {
+        let request = DecryptRequest {
+            ciphertext,
+            uid: uuid::Uuid::new_v4().to_string(),
+            key_id,
+            annotations,
+        };
+        let response: DecryptResponse = self
+            .call("/v2.KeyManagementService/Decrypt", request)
+            .await?;
         Ok(response.plaintext)
     }
 
@@ -96,24 +113,52 @@ impl Plugin {
                 socket: self.socket.clone(),
                 cause: cause.to_string(),
             };
-            let stream = UnixStream::connect(&self.socket).await.map_err(|error| unreached(&error))?;
-            let channel = channel_over(stream).await.map_err(|error| unreached(&error))?;
-            let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
+            let stream = UnixStream::connect(&self.socket)
+                .await
+                .map_err(|error| unreached(&error))?;
+            let channel = channel_over(stream)
+                .await
+                .map_err(|error| unreached(&error))?;
+            let mut client =
+                tonic::client::Grpc::new(channel).max_decoding_message_size(MESSAGE_LIMIT);
             client.ready().await.map_err(|error| unreached(&error))?;
-            let (path, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::default());
-            match client.unary(tonic::Request::new(request), path, codec).await {
+            let (path, codec) = (
+                PathAndQuery::from_static(method),
+                tonic_prost::ProstCodec::default(),
+            );
+            match client
+                .unary(tonic::Request::new(request), path, codec)
+                .await
+            {
                 Ok(response) => Ok(response.into_inner()),
-                Err(status) => Err(Error::Call { method, code: status.code(), message: status.message().to_owned() }),
+                Err(status) => Err(Error::Call {
+                    method,
+                    code: status.code(),
+                    message: status.message().to_owned(),
+                }),
             }
         };
-        let timed_out = |_| Err(Error::TimedOut { method, timeout: self.timeout });
-        tokio::time::timeout(self.timeout, call).await.unwrap_or_else(timed_out)
+        let timed_out = |_| {
+            Err(Error::TimedOut {
+                method,
+                timeout: self.timeout,
+            })
+        };
+        tokio::time::timeout(self.timeout, call)
+            .await
+            .unwrap_or_else(timed_out)
     }
 }
 
 #[inline(never)]
 fn channel_over(stream: UnixStream) -> Connecting<'static> {
     let mut stream = Some(TokioIo::new(stream));
-    let connector = tower::service_fn(move |_| std::future::ready(stream.take().ok_or("the connection was lost")));
-    Box::pin(async { Endpoint::from_static("http://localhost").connect_with_connector(connector).await })
+    let connector = tower::service_fn(move |_| {
+        std::future::ready(stream.take().ok_or("the connection was lost"))
+    });
+    Box::pin(async {
+        Endpoint::from_static("http://localhost")
+            .connect_with_connector(connector)
+            .await
+    })
 }

@@ -17,31 +17,52 @@ const KEY: &str = "account.json";
 
 pub struct Accounts {
     secrets: Api<Secret>,
-    /// The credentials of those that could not be stored yet: the key of an external account may be good only once. Locked while an
-    /// account is read or made, so that there is one.
+    /// The credentials of those that could not be stored yet: the key of an external account may be
+    /// good only once. Locked while an account is read or made, so that there is one.
     unsaved: tokio::sync::Mutex<HashMap<String, Vec<u8>>>,
 }
 
 impl Accounts {
     pub fn new(client: &Client) -> Accounts {
-        Accounts { secrets: client.namespaced(NAMESPACE), unsaved: Default::default() }
+        Accounts {
+            secrets: client.namespaced(NAMESPACE),
+            unsaved: Default::default(),
+        }
     }
 
     /// The account in the Secret of this name, which is made if there is none.
-    pub async fn open(&self, name: &str, server: &Server, http: &Http) -> Result<Account, BoxError> {
+    pub async fn open(
+        &self,
+        name: &str,
+        server: &Server,
+        http: &Http,
+    ) -> Result<Account, BoxError> {
         let stored = self.credentials(name, server, http).await?;
         // The parser's error may quote the key.
         let credentials = serde_json::from_slice(&stored).map_err(|_| {
-            format!("the Secret {NAMESPACE}/{name} has no ACME account. An administrator can delete it")
+            format!(
+                "the Secret {NAMESPACE}/{name} has no ACME account. An administrator can delete it"
+            )
         })?;
-        Ok(Account::builder_with_http(Box::new(http.clone())).from_credentials(credentials).await?)
+        Ok(Account::builder_with_http(Box::new(http.clone()))
+            .from_credentials(credentials)
+            .await?)
     }
 
-    async fn credentials(&self, name: &str, server: &Server, http: &Http) -> Result<Vec<u8>, BoxError> {
+    async fn credentials(
+        &self,
+        name: &str,
+        server: &Server,
+        http: &Http,
+    ) -> Result<Vec<u8>, BoxError> {
         let mut unsaved = self.unsaved.lock().await;
         if let Some(secret) = self.secrets.find(name).await? {
             unsaved.remove(name);
-            return Ok(secret.data.and_then(|mut data| data.remove(KEY)).unwrap_or_default().0);
+            return Ok(secret
+                .data
+                .and_then(|mut data| data.remove(KEY))
+                .unwrap_or_default()
+                .0);
         }
         let credentials = match unsaved.get(name) {
             Some(credentials) => credentials.clone(),
@@ -49,7 +70,12 @@ impl Accounts {
         };
         unsaved.insert(name.to_owned(), credentials.clone());
         let data = [(KEY.to_owned(), ByteString(credentials.clone()))];
-        self.secrets.create(&Secret { data: Some(data.into()), ..named(name) }).await?;
+        self.secrets
+            .create(&Secret {
+                data: Some(data.into()),
+                ..named(name)
+            })
+            .await?;
         unsaved.remove(name);
         Ok(credentials)
     }
@@ -62,11 +88,20 @@ impl Accounts {
 }
 
 async fn register(server: &Server, http: &Http) -> Result<Vec<u8>, BoxError> {
-    let binding = server.binding.clone()?.map(|(id, key)| ExternalAccountKey::new(id, &key));
+    let binding = server
+        .binding
+        .clone()?
+        .map(|(id, key)| ExternalAccountKey::new(id, &key));
     let contact = server.email.as_ref().map(|email| format!("mailto:{email}"));
     let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-    let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+    let new = NewAccount {
+        contact: &contact,
+        terms_of_service_agreed: true,
+        only_return_existing: false,
+    };
     let builder = Account::builder_with_http(Box::new(http.clone()));
-    let (_, credentials) = builder.create(&new, server.directory.clone(), binding.as_ref()).await?;
+    let (_, credentials) = builder
+        .create(&new, server.directory.clone(), binding.as_ref())
+        .await?;
     Ok(serde_json::to_vec(&credentials)?)
 }

@@ -27,10 +27,19 @@ pub struct Credentials {
 
 impl From<Secret> for Credentials {
     fn from(Secret { metadata, data, .. }: Secret) -> Credentials {
-        let mut this = Credentials { meta: Meta::from(&metadata), data: BTreeMap::new() };
+        let mut this = Credentials {
+            meta: Meta::from(&metadata),
+            data: BTreeMap::new(),
+        };
         if this.is_for_acme() {
             for (key, value) in data.into_iter().flatten() {
-                this.data.insert(key, keelson_formats::text::decode(&value.0).unwrap_or_default().trim().to_owned());
+                this.data.insert(
+                    key,
+                    keelson_formats::text::decode(&value.0)
+                        .unwrap_or_default()
+                        .trim()
+                        .to_owned(),
+                );
             }
         }
         this
@@ -43,15 +52,22 @@ impl Credentials {
     }
 
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.data.get(key).map(String::as_str).filter(|value| !value.is_empty())
+        self.data
+            .get(key)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     pub fn require(&self, key: &str) -> Result<&str, String> {
-        self.get(key).ok_or_else(|| self.mistake(&format!("it needs the key {key}")))
+        self.get(key)
+            .ok_or_else(|| self.mistake(&format!("it needs the key {key}")))
     }
 
     pub fn mistake(&self, what: &str) -> String {
-        format!("An administrator has to correct the Secret {}: {what}", self.meta.key)
+        format!(
+            "An administrator has to correct the Secret {}: {what}",
+            self.meta.key
+        )
     }
 }
 
@@ -62,5 +78,12 @@ pub fn is_https(url: &str) -> bool {
 /// Keys are handed out in both alphabets, with and without padding.
 pub fn base64_of(text: &str) -> Option<Vec<u8>> {
     let plain: String = text.split_whitespace().collect();
-    BASE64_URL_SAFE_NO_PAD.decode(plain.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+    BASE64_URL_SAFE_NO_PAD
+        .decode(
+            plain
+                .trim_end_matches('=')
+                .replace('+', "-")
+                .replace('/', "_"),
+        )
+        .ok()
 }

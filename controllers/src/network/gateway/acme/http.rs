@@ -1,5 +1,5 @@
-//! HTTPS for the ACME client and for DNS providers. The ACME library shows neither the status nor the `Retry-After` of an error,
-//! so both are read here.
+//! HTTPS for the ACME client and for DNS providers. The ACME library shows neither the status nor
+//! the `Retry-After` of an error, so both are read here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,15 +41,33 @@ impl Http {
     /// `ca` is PEM, and is trusted beside the machine's own.
     pub fn new(ca: Option<&str>) -> Result<Http, BoxError> {
         let ca = ca.filter(|ca| !ca.trim().is_empty());
-        let named = ca.map(|ca| keelson_tls::chain(ca.as_bytes())).transpose()?.unwrap_or_default();
-        let trusted = keelson_tls::Bundle::new(rustls_native_certs::load_native_certs().certs.into_iter().chain(named));
+        let named = ca
+            .map(|ca| keelson_tls::chain(ca.as_bytes()))
+            .transpose()?
+            .unwrap_or_default();
+        let trusted = keelson_tls::Bundle::new(
+            rustls_native_certs::load_native_certs()
+                .certs
+                .into_iter()
+                .chain(named),
+        );
         if trusted.certificates().is_empty() {
-            return Err("this machine has no CA certificates: install the package ca-certificates".into());
+            return Err(
+                "this machine has no CA certificates: install the package ca-certificates".into(),
+            );
         }
         let tls = trusted.client_config().with_no_client_auth();
-        let builder = reqwest::Client::builder().https_only(true).timeout(TIMEOUT).tls_backend_preconfigured(tls);
-        let client = builder.user_agent(concat!("keelson/", keelson_process::version::number!())).build()?;
-        Ok(Http { client, retry_after: Arc::default() })
+        let builder = reqwest::Client::builder()
+            .https_only(true)
+            .timeout(TIMEOUT)
+            .tls_backend_preconfigured(tls);
+        let client = builder
+            .user_agent(concat!("keelson/", keelson_process::version::number!()))
+            .build()?;
+        Ok(Http {
+            client,
+            retry_after: Arc::default(),
+        })
     }
 
     /// Returns the time that the last response's `Retry-After` header names.
@@ -59,25 +77,46 @@ impl Http {
 
     pub async fn send(&self, request: reqwest::Request) -> Result<Response<Bytes>, BoxError> {
         *self.retry_after.lock() = None;
-        let (mut parts, body) = Response::<reqwest::Body>::from(self.client.execute(request).await?).into_parts();
+        let (mut parts, body) =
+            Response::<reqwest::Body>::from(self.client.execute(request).await?).into_parts();
         // The library would panic over a number that is too large for a time.
         let header = parts.headers.remove(RETRY_AFTER);
-        *self.retry_after.lock() = header.and_then(|value| retry_after(value.to_str().ok()?, time::now()));
-        Ok(Response::from_parts(parts, Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes()))
+        *self.retry_after.lock() =
+            header.and_then(|value| retry_after(value.to_str().ok()?, time::now()));
+        Ok(Response::from_parts(
+            parts,
+            Limited::new(body, MAX_RESPONSE_BYTES)
+                .collect()
+                .await?
+                .to_bytes(),
+        ))
     }
 
-    /// Any error but 400 Bad Request, after which the library tries another nonce, becomes a [`Rejection`].
-    pub async fn send_to_acme(&self, request: reqwest::Request) -> Result<Response<Bytes>, BoxError> {
+    /// Any error but 400 Bad Request, after which the library tries another nonce, becomes a
+    /// [`Rejection`].
+    pub async fn send_to_acme(
+        &self,
+        request: reqwest::Request,
+    ) -> Result<Response<Bytes>, BoxError> {
         let response = self.send(request).await?;
         let status = response.status();
         if status <= StatusCode::BAD_REQUEST {
             return Ok(response);
         }
-        let problem = serde_json::from_slice::<Problem>(response.body()).ok().filter(|it| it.r#type.is_some());
-        let why =
-            problem.as_ref().map_or_else(|| format!("the ACME server responded with {status}"), |it| it.to_string());
-        Err(Rejection { status, problem: problem.and_then(|it| it.r#type), why, retry_after: self.retry_after() }
-            .into())
+        let problem = serde_json::from_slice::<Problem>(response.body())
+            .ok()
+            .filter(|it| it.r#type.is_some());
+        let why = problem.as_ref().map_or_else(
+            || format!("the ACME server responded with {status}"),
+            |it| it.to_string(),
+        );
+        Err(Rejection {
+            status,
+            problem: problem.and_then(|it| it.r#type),
+            why,
+            retry_after: self.retry_after(),
+        }
+        .into())
     }
 }
 
@@ -86,10 +125,16 @@ impl HttpClient for Http {
         &self,
         request: http::Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (this, request) = (self.clone(), reqwest::Request::try_from(request.map(reqwest::Body::wrap)));
+        let (this, request) = (
+            self.clone(),
+            reqwest::Request::try_from(request.map(reqwest::Body::wrap)),
+        );
         Box::pin(async move {
             let response = async { this.send_to_acme(request?).await }.await;
-            Ok(response.map_err(instant_acme::Error::Other)?.map(Full::new).into())
+            Ok(response
+                .map_err(instant_acme::Error::Other)?
+                .map(Full::new)
+                .into())
         })
     }
 }
@@ -101,7 +146,11 @@ fn retry_after(value: &str, now: Time) -> Option<Time> {
         // `now` is rounded down.
         value.parse().unwrap_or(Time::MAX).saturating_add(1)
     } else {
-        jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?.as_second() - now
+        jiff::fmt::rfc2822::DateTimeParser::new()
+            .parse_timestamp(value)
+            .ok()?
+            .as_second()
+            - now
     };
     Some(now + seconds.clamp(0, MAX_RETRY_AFTER))
 }
@@ -121,7 +170,11 @@ mod tests {
             ("-5", None),
             ("", None),
         ] {
-            assert_eq!(retry_after(value, now).map(|time| time - now), seconds, "{value}");
+            assert_eq!(
+                retry_after(value, now).map(|time| time - now),
+                seconds,
+                "{value}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One step for one record, as a task. It may be dropped at any point, and the next begins with what the record says.
+//! One step for one record, as a task. It may be dropped at any point, and the next begins with
+//! what the record says.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

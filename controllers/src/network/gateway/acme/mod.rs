@@ -1,9 +1,9 @@
-//! Certificates by ACME. Each round finds what is [requested](requests) and [needed](needs), and starts the [jobs](job) that
-//! the [schedule] allows.
+//! Certificates by ACME. Each round finds what is [requested](requests) and [needed](needs), and
+//! starts the [jobs](job) that the [schedule] allows.
 //!
-//! An administrator names the directory and the DNS providers in `kube-system`, so no tenant can make the controller call a URL.
-//! What a job has done is in its [record], so a certificate that has been issued is never ordered again, whatever keeps it from
-//! its Secret.
+//! An administrator names the directory and the DNS providers in `kube-system`, so no tenant can
+//! make the controller call a URL. What a job has done is in its [record], so a certificate that
+//! has been issued is never ordered again, whatever keeps it from its Secret.
 
 mod account;
 mod choice;
@@ -85,7 +85,14 @@ impl Acme {
             pace: Default::default(),
         };
         let (renewals, tasks) = Default::default();
-        Acme { shared: Arc::new(shared), is_loaded: false, watches: None, settings: None, renewals, tasks }
+        Acme {
+            shared: Arc::new(shared),
+            is_loaded: false,
+            watches: None,
+            settings: None,
+            renewals,
+            tasks,
+        }
     }
 
     /// Nothing is done before this has succeeded once.
@@ -103,42 +110,85 @@ impl Acme {
             return self.shared.published.borrow().clone();
         }
         let records = self.shared.records.lock();
-        let mut with_tokens: Vec<_> = records.iter().filter(|(_, record)| !record.tokens.is_empty()).collect();
+        let mut with_tokens: Vec<_> = records
+            .iter()
+            .filter(|(_, record)| !record.tokens.is_empty())
+            .collect();
         with_tokens.sort_by_key(|(name, _)| self.tasks.running(name).is_none());
-        with_tokens.into_iter().flat_map(|(_, record)| record.tokens.clone()).take(MAX_TOKENS).collect()
+        with_tokens
+            .into_iter()
+            .flat_map(|(_, record)| record.tokens.clone())
+            .take(MAX_TOKENS)
+            .collect()
     }
 
     /// `stored` is the state that the nodes see.
     pub fn sync(&mut self, plan: &Plan, view: &View, stored: &State) -> Outcome {
-        self.shared.published.send_replace(stored.challenges.clone());
+        self.shared
+            .published
+            .send_replace(stored.challenges.clone());
         if !self.is_loaded || (!requests::is_any(plan) && self.shared.records.lock().is_empty()) {
             (self.watches, self.settings) = (None, None);
             return Outcome::default();
         }
-        let Some(settings) = self.settings() else { return Outcome::default() };
-        let (now, requests, mut problems) = (time::now(), requests::of(plan, &settings), Problems::default());
-        let needs =
-            needs::of(&requests, |key| view.secret(key), (&settings.server, &self.renewals), &mut problems, now);
+        let Some(settings) = self.settings() else {
+            return Outcome::default();
+        };
+        let (now, requests, mut problems) = (
+            time::now(),
+            requests::of(plan, &settings),
+            Problems::default(),
+        );
+        let needs = needs::of(
+            &requests,
+            |key| view.secret(key),
+            (&settings.server, &self.renewals),
+            &mut problems,
+            now,
+        );
         self.tasks.collect(|name| needs.contains_key(name), now);
 
         let (tasks, renewals, shared) = (&mut self.tasks, &self.renewals, &self.shared);
-        let mut round = Round { settings: &settings, shared, tasks, renewals, problems, now, next: now + time::HOUR };
+        let mut round = Round {
+            settings: &settings,
+            shared,
+            tasks,
+            renewals,
+            problems,
+            now,
+            next: now + time::HOUR,
+        };
         let is_port_80_open = view.is_open((Transport::Tcp, 80));
         shared.is_port_80_open.send_replace(is_port_80_open);
         round.run(&needs, is_port_80_open);
-        let Round { problems, mut next, .. } = round;
+        let Round {
+            problems, mut next, ..
+        } = round;
         if let Ok(server) = &settings.server {
-            let in_use = needs.values().flatten().filter_map(|it| Some((it.key, it.leaf?.id.clone()?))).collect();
-            next = next.min(self.renewals.refresh(in_use, server, self.shared.watcher.wake.clone()).unwrap_or(next));
+            let in_use = needs
+                .values()
+                .flatten()
+                .filter_map(|it| Some((it.key, it.leaf?.id.clone()?)))
+                .collect();
+            next = next.min(
+                self.renewals
+                    .refresh(in_use, server, self.shared.watcher.wake.clone())
+                    .unwrap_or(next),
+            );
         }
-        Outcome { problems, again: Some(time::until(next)) }
+        Outcome {
+            problems,
+            again: Some(time::until(next)),
+        }
     }
 
     /// None until their watches have synced.
     fn settings(&mut self) -> Option<Arc<Settings>> {
         let watcher = &self.shared.watcher;
         let (config, secrets) = self.watches.get_or_insert_with(|| {
-            let one = InformerOptions::default().namespace(NAMESPACE).fields(format!("metadata.name={CONFIG_MAP}"));
+            let one = InformerOptions::default()
+                .namespace(NAMESPACE)
+                .fields(format!("metadata.name={CONFIG_MAP}"));
             let matters = |event: &Event<Credentials>| match event {
                 Event::Applied { new: secret, .. } | Event::Deleted(secret) => secret.is_for_acme(),
                 Event::Resync => true,
@@ -151,8 +201,16 @@ impl Acme {
         });
         (config.has_synced() && secrets.has_synced()).then_some(())?;
         let (config, secrets) = (config.get(NAMESPACE, CONFIG_MAP), secrets.store());
-        let secrets: Vec<&Credentials> = secrets.values().map(|it| &**it).filter(|it| it.is_for_acme()).collect();
-        if self.settings.as_ref().is_none_or(|known| known.version != Settings::version(config.as_deref(), &secrets)) {
+        let secrets: Vec<&Credentials> = secrets
+            .values()
+            .map(|it| &**it)
+            .filter(|it| it.is_for_acme())
+            .collect();
+        if self
+            .settings
+            .as_ref()
+            .is_none_or(|known| known.version != Settings::version(config.as_deref(), &secrets))
+        {
             self.settings = Some(Arc::new(Settings::read(config.as_deref(), &secrets)));
             self.tasks.end_pauses();
         }

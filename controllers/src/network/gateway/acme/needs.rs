@@ -1,4 +1,5 @@
-//! Compares what is requested with what the Secrets have, and groups the Secrets by the record that serves them. Pure.
+//! Compares what is requested with what the Secrets have, and groups the Secrets by the record that
+//! serves them. Pure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -33,7 +34,11 @@ impl Problems {
     }
 
     pub fn fail(&mut self, secret: &ObjectKey, request: &Request<'_>, why: &str) {
-        self.add(request, "CertificateFailed", &format!("No certificate for the Secret {secret}: {why}"));
+        self.add(
+            request,
+            "CertificateFailed",
+            &format!("No certificate for the Secret {secret}: {why}"),
+        );
     }
 }
 
@@ -49,14 +54,22 @@ pub struct Destination<'a> {
 
 impl Destination<'_> {
     pub fn target(&self, record: &Record, now: Time) -> Target {
-        let pair = self.secret.filter(|_| self.leaf.is_some()).and_then(|secret| secret.certificate().ok());
-        let has_kept =
-            pair.zip(record.certificate.as_ref()).is_some_and(|(pair, kept)| pair.key.0 == kept.key.as_bytes());
-        Target { is_due: self.due <= now, has_kept }
+        let pair = self
+            .secret
+            .filter(|_| self.leaf.is_some())
+            .and_then(|secret| secret.certificate().ok());
+        let has_kept = pair
+            .zip(record.certificate.as_ref())
+            .is_some_and(|(pair, kept)| pair.key.0 == kept.key.as_bytes());
+        Target {
+            is_due: self.due <= now,
+            has_kept,
+        }
     }
 }
 
-/// The destinations of each record, keyed by record name. A record without a destination is still wanted.
+/// The destinations of each record, keyed by record name. A record without a destination is still
+/// wanted.
 pub type Needs<'a> = BTreeMap<String, Vec<Destination<'a>>>;
 
 pub fn of<'a>(
@@ -69,7 +82,11 @@ pub fn of<'a>(
     let mut needs = Needs::new();
     for (key, request) in requests {
         if let Some((wildcard, why)) = request.denied.first_key_value() {
-            problems.add(request, "CertificateFailed", &format!("No certificate is ordered for {wildcard}: {why}"));
+            problems.add(
+                request,
+                "CertificateFailed",
+                &format!("No certificate is ordered for {wildcard}: {why}"),
+            );
         }
         let directory = match server {
             _ if request.hosts.is_empty() => continue,
@@ -79,11 +96,18 @@ pub fn of<'a>(
                 continue;
             }
         };
-        let destinations = needs.entry(record::name(&key.namespace, &request.describe(directory))).or_default();
+        let destinations = needs
+            .entry(record::name(&key.namespace, &request.describe(directory)))
+            .or_default();
         let secret = secret(key);
-        let is_current =
-            |it: &&Secret| it.ordered.as_ref().is_some_and(|ordered| request.is_met_by(ordered, directory));
-        let leaf = secret.filter(is_current).and_then(|secret| secret.certificate().ok()?.leaf());
+        let is_current = |it: &&Secret| {
+            it.ordered
+                .as_ref()
+                .is_some_and(|ordered| request.is_met_by(ordered, directory))
+        };
+        let leaf = secret
+            .filter(is_current)
+            .and_then(|secret| secret.certificate().ok()?.leaf());
         let due = leaf.map_or(0, |leaf| renewals.due(leaf));
         // No certificate is ordered for a Secret that is known not to take it.
         match secret {
@@ -97,7 +121,13 @@ pub fn of<'a>(
             Some(secret) if secret.is_immutable && due <= now => {
                 problems.fail(key, request, "it is immutable. Delete it, or name another");
             }
-            _ => destinations.push(Destination { key, request, secret, leaf, due }),
+            _ => destinations.push(Destination {
+                key,
+                request,
+                secret,
+                leaf,
+                due,
+            }),
         }
     }
     needs

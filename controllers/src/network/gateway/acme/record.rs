@@ -1,9 +1,9 @@
-//! What is remembered of the certificate that one namespace wants for one set of hosts: a Secret in `kube-system`, which neither
-//! tenants nor nodes can read.
+//! What is remembered of the certificate that one namespace wants for one set of hosts: a Secret in
+//! `kube-system`, which neither tenants nor nodes can read.
 //!
-//! It is a write-ahead log. An order is recorded before it is proved, a TXT record before it is created, and a key before its
-//! certificate is asked for. So the next leader can finish or undo whatever was begun. Fields may be added, and none may change
-//! its meaning.
+//! It is a write-ahead log. An order is recorded before it is proved, a TXT record before it is
+//! created, and a key before its certificate is asked for. So the next leader can finish or undo
+//! whatever was begun. Fields may be added, and none may change its meaning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,12 +96,17 @@ pub struct Failure {
     pub retry_after: Time,
 }
 
-/// `ordered` is the directory and the hosts. The Secret's name plays no part, so naming another costs no certificate.
+/// `ordered` is the directory and the hosts. The Secret's name plays no part, so naming another
+/// costs no certificate.
 pub fn name(namespace: &str, ordered: &str) -> String {
-    format!("keelson-acme-order-{}", hex::encode(&Sha256::digest(format!("{namespace} {ordered}"))[..16]))
+    format!(
+        "keelson-acme-order-{}",
+        hex::encode(&Sha256::digest(format!("{namespace} {ordered}"))[..16])
+    )
 }
 
-/// All records by their names. Only the leader writes them, so they are read once. Memory is ahead while a write fails.
+/// All records by their names. Only the leader writes them, so they are read once. Memory is ahead
+/// while a write fails.
 pub struct Records {
     secrets: Api<Secret>,
     all: Mutex<BTreeMap<String, Record>>,
@@ -109,16 +114,25 @@ pub struct Records {
 
 impl Records {
     pub fn new(client: &Client) -> Records {
-        Records { secrets: client.namespaced(NAMESPACE), all: Mutex::default() }
+        Records {
+            secrets: client.namespaced(NAMESPACE),
+            all: Mutex::default(),
+        }
     }
 
     /// From the store, because a cache may lack the last leader's last write.
     pub async fn load(&self) -> Result<(), Error> {
         for secret in self.secrets.list(&ListOptions::labels(LABEL)).await?.items {
             let name = secret.metadata.name.unwrap_or_default();
-            match secret.data.and_then(|data| serde_json::from_slice(&data.get(KEY)?.0).ok()) {
+            match secret
+                .data
+                .and_then(|data| serde_json::from_slice(&data.get(KEY)?.0).ok())
+            {
                 Some(record) => drop(self.lock().insert(name, record)),
-                None => tracing::warn!(name, "ignoring a record of an ACME order that cannot be read"),
+                None => tracing::warn!(
+                    name,
+                    "ignoring a record of an ACME order that cannot be read"
+                ),
             }
         }
         Ok(())
@@ -142,22 +156,40 @@ impl Records {
 
     pub async fn save(&self, name: &str) -> Result<(), Error> {
         let record = self.get(name);
-        let data = BTreeMap::from([(KEY.to_owned(), ByteString(json!(record).to_string().into_bytes()))]);
-        match self.secrets.patch(name, &Patch::Merge(json!({ "data": data }))).await {
+        let data = BTreeMap::from([(
+            KEY.to_owned(),
+            ByteString(json!(record).to_string().into_bytes()),
+        )]);
+        match self
+            .secrets
+            .patch(name, &Patch::Merge(json!({ "data": data })))
+            .await
+        {
             Err(error) if error.is_not_found() => {
-                let mut secret = Secret { data: Some(data), ..named(name) };
+                let mut secret = Secret {
+                    data: Some(data),
+                    ..named(name)
+                };
                 secret.metadata.labels = Some([(LABEL.to_owned(), record.namespace)].into());
                 self.secrets.create(&secret).await?
             }
             outcome => outcome?,
         };
-        self.lock().entry(name.to_owned()).and_modify(|record| record.is_unsaved = false);
+        self.lock()
+            .entry(name.to_owned())
+            .and_modify(|record| record.is_unsaved = false);
         Ok(())
     }
 
     pub async fn delete(&self, name: &str) -> Result<(), Error> {
         let outcome = self.secrets.delete(name, &DeleteOptions::default()).await;
-        outcome.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) })?;
+        outcome.or_else(|error| {
+            if error.is_not_found() {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })?;
         self.lock().remove(name);
         Ok(())
     }

@@ -12,7 +12,8 @@ const FIRST_BACKOFF: Time = MINUTE;
 /// Where the server says when to come back.
 const FIRST_BACKOFF_WITH_RETRY_AFTER: Time = 2;
 const LAST_BACKOFF: Time = 6 * HOUR;
-/// A certificate is put back if its Secret goes sooner than this, as it does where a tool prunes what it does not know.
+/// A certificate is put back if its Secret goes sooner than this, as it does where a tool prunes
+/// what it does not know.
 const KEPT_AFTER_STORING: Time = HOUR;
 /// The time window in which Let's Encrypt counts an account's orders.
 pub const ORDER_WINDOW: Time = 3 * HOUR;
@@ -46,8 +47,18 @@ pub fn needed(record: &Record, targets: &[Target], now: Time) -> Option<Step> {
         return None;
     }
     let is_any_due = targets.iter().any(|target| target.is_due);
-    match record.certificate.as_ref().filter(|kept| kept.expires > now) {
-        Some(_) if targets.iter().any(|target| target.is_due && target.has_kept) => Some(Step::Order),
+    match record
+        .certificate
+        .as_ref()
+        .filter(|kept| kept.expires > now)
+    {
+        Some(_)
+            if targets
+                .iter()
+                .any(|target| target.is_due && target.has_kept) =>
+        {
+            Some(Step::Order)
+        }
         Some(kept) if is_any_due || kept.stored.is_none() => Some(Step::Store),
         _ => (is_any_due || record.order.is_some()).then_some(Step::Order),
     }
@@ -55,25 +66,64 @@ pub fn needed(record: &Record, targets: &[Target], now: Time) -> Option<Step> {
 
 /// The end of the back-off.
 pub fn earliest_order(record: &Record, inputs: &str, now: Time) -> Time {
-    let of_failure = |it: &Failure| if it.inputs == inputs { it.until.max(it.retry_after) } else { it.retry_after };
-    let earliest = record.failure.as_ref().map_or(0, of_failure).max(record.next_order);
+    let of_failure = |it: &Failure| {
+        if it.inputs == inputs {
+            it.until.max(it.retry_after)
+        } else {
+            it.retry_after
+        }
+    };
+    let earliest = record
+        .failure
+        .as_ref()
+        .map_or(0, of_failure)
+        .max(record.next_order);
     // It was written by a clock that was wrong.
-    if earliest > now + MAX_RETRY_AFTER { now } else { earliest }
+    if earliest > now + MAX_RETRY_AFTER {
+        now
+    } else {
+        earliest
+    }
 }
 
-pub fn note_failure(record: &mut Record, why: String, retry_after: Option<Time>, inputs: &str, now: Time) {
-    let count = record.failure.as_ref().filter(|it| it.inputs == inputs).map_or(0, |it| it.count) + 1;
-    let first = if retry_after.is_some() { FIRST_BACKOFF_WITH_RETRY_AFTER } else { FIRST_BACKOFF };
+pub fn note_failure(
+    record: &mut Record,
+    why: String,
+    retry_after: Option<Time>,
+    inputs: &str,
+    now: Time,
+) {
+    let count = record
+        .failure
+        .as_ref()
+        .filter(|it| it.inputs == inputs)
+        .map_or(0, |it| it.count)
+        + 1;
+    let first = if retry_after.is_some() {
+        FIRST_BACKOFF_WITH_RETRY_AFTER
+    } else {
+        FIRST_BACKOFF
+    };
     let until = now + time::backoff(first, LAST_BACKOFF, count);
     let (inputs, retry_after) = (inputs.to_owned(), retry_after.unwrap_or(0));
-    record.failure = Some(Failure { why, count, until, inputs, retry_after });
+    record.failure = Some(Failure {
+        why,
+        count,
+        until,
+        inputs,
+        retry_after,
+    });
 }
 
 /// `life` is that of the new certificate.
 pub fn note_issued(record: &mut Record, life: Time, now: Time) {
     record.issued.retain(|time| *time > now - WEEK.min(life));
     let repeats = record.issued.len();
-    let pause = if repeats == 0 { 0 } else { time::backoff(FIRST_BACKOFF, LAST_BACKOFF.min(life / 3), repeats) };
+    let pause = if repeats == 0 {
+        0
+    } else {
+        time::backoff(FIRST_BACKOFF, LAST_BACKOFF.min(life / 3), repeats)
+    };
     record.issued.push(now);
     record.first_issued.get_or_insert(now);
     record.http_failing_since.clear();
@@ -81,40 +131,74 @@ pub fn note_issued(record: &mut Record, life: Time, now: Time) {
     (record.next_order, record.order, record.failure) = (now + pause, None, None);
 }
 
-/// Whether challenges are out that no server will validate. `is_ordering` says that an order is about to use them.
+/// Whether challenges are out that no server will validate. `is_ordering` says that an order is
+/// about to use them.
 pub fn has_spent_proofs(record: &Record, is_wanted: bool, is_ordering: bool) -> bool {
-    let are_awaited = record.order.as_ref().is_some_and(|it| it.key.is_none() && (it.is_submitted || is_ordering));
+    let are_awaited = record
+        .order
+        .as_ref()
+        .is_some_and(|it| it.key.is_none() && (it.is_submitted || is_ordering));
     !(record.tokens.is_empty() && record.txt.is_empty() || is_wanted && are_awaited)
 }
 
 /// When the copy of the certificate and its key can go.
 pub fn kept_until(record: &Record) -> Option<Time> {
-    record.certificate.as_ref().map(|kept| kept.stored.map_or(kept.expires, |stored| stored + KEPT_AFTER_STORING))
+    record.certificate.as_ref().map(|kept| {
+        kept.stored
+            .map_or(kept.expires, |stored| stored + KEPT_AFTER_STORING)
+    })
 }
 
-/// When a record that nobody wants no longer counts for any limit. A TXT record that cannot be removed is given up then too.
+/// When a record that nobody wants no longer counts for any limit. A TXT record that cannot be
+/// removed is given up then too.
 pub fn remembered_until(record: &Record) -> Time {
-    let may_matter = record.order.as_ref().is_some_and(|order| order.key.is_some()) || !record.txt.is_empty();
-    let window = if may_matter || record.first_issued.is_some() { WEEK } else { ORDER_WINDOW };
-    let retry_after = record.failure.as_ref().map_or(0, |failure| failure.retry_after);
-    (record.attempted + window).max(retry_after).max(kept_until(record).unwrap_or(0))
+    let may_matter = record
+        .order
+        .as_ref()
+        .is_some_and(|order| order.key.is_some())
+        || !record.txt.is_empty();
+    let window = if may_matter || record.first_issued.is_some() {
+        WEEK
+    } else {
+        ORDER_WINDOW
+    };
+    let retry_after = record
+        .failure
+        .as_ref()
+        .map_or(0, |failure| failure.retry_after);
+    (record.attempted + window)
+        .max(retry_after)
+        .max(kept_until(record).unwrap_or(0))
 }
 
 /// What each namespace has used of the limits that all share at the ACME server.
 #[derive(Default)]
 pub struct Usage {
     orders: HashMap<String, Vec<Time>>,
-    /// The times of certificates for new sets of hosts, keyed by namespace and domain. Renewals do not count, as at Let's Encrypt.
+    /// The times of certificates for new sets of hosts, keyed by namespace and domain. Renewals do
+    /// not count, as at Let's Encrypt.
     certificates: HashMap<(String, String), Vec<Time>>,
 }
 
 impl Usage {
     /// `is_ordering` says that a job works on the record, which may end in a certificate.
     pub fn add(&mut self, record: &Record, is_ordering: bool, now: Time) {
-        let recent = record.ordered.iter().filter(|time| **time > now - ORDER_WINDOW);
-        self.orders.entry(record.namespace.clone()).or_default().extend(recent);
-        let may_be_issued = is_ordering || record.order.as_ref().is_some_and(|order| order.key.is_some());
-        let issued = record.first_issued.or(may_be_issued.then_some(record.attempted));
+        let recent = record
+            .ordered
+            .iter()
+            .filter(|time| **time > now - ORDER_WINDOW);
+        self.orders
+            .entry(record.namespace.clone())
+            .or_default()
+            .extend(recent);
+        let may_be_issued = is_ordering
+            || record
+                .order
+                .as_ref()
+                .is_some_and(|order| order.key.is_some());
+        let issued = record
+            .first_issued
+            .or(may_be_issued.then_some(record.attempted));
         if let Some(issued) = issued.filter(|time| *time > now - WEEK) {
             self.add_certificate(record, issued);
         }
@@ -122,7 +206,10 @@ impl Usage {
 
     fn add_certificate(&mut self, record: &Record, time: Time) {
         for domain in domains(record) {
-            self.certificates.entry((record.namespace.clone(), domain.to_owned())).or_default().push(time);
+            self.certificates
+                .entry((record.namespace.clone(), domain.to_owned()))
+                .or_default()
+                .push(time);
         }
     }
 
@@ -131,24 +218,42 @@ impl Usage {
         if is_uncounted(record) {
             self.add_certificate(record, now);
         }
-        self.orders.entry(record.namespace.clone()).or_default().extend(record.order.is_none().then_some(now));
+        self.orders
+            .entry(record.namespace.clone())
+            .or_default()
+            .extend(record.order.is_none().then_some(now));
     }
 
     /// The error says until when an attempt has to wait, and why.
     pub fn check(&self, record: &Record, server: &Server) -> Result<(), (Time, String)> {
-        let full_since = |times: Option<&Vec<Time>>, most| times.filter(|it| it.len() >= most)?.iter().min().copied();
-        let remedy = |key| format!("An administrator can raise {key} in the ConfigMap {CONFIG_MAP}");
+        let full_since = |times: Option<&Vec<Time>>, most| {
+            times.filter(|it| it.len() >= most)?.iter().min().copied()
+        };
+        let remedy =
+            |key| format!("An administrator can raise {key} in the ConfigMap {CONFIG_MAP}");
         let most = server.orders_per_namespace;
-        if let Some(oldest) = full_since(self.orders.get(&record.namespace), most).filter(|_| record.order.is_none()) {
+        if let Some(oldest) =
+            full_since(self.orders.get(&record.namespace), most).filter(|_| record.order.is_none())
+        {
             let why = format!("this namespace has placed its {most} orders of three hours");
-            return Err((oldest + ORDER_WINDOW, format!("{why}. {}", remedy("orders-per-namespace"))));
+            return Err((
+                oldest + ORDER_WINDOW,
+                format!("{why}. {}", remedy("orders-per-namespace")),
+            ));
         }
         let most = server.certificates_per_namespace;
         for domain in domains(record).into_iter().filter(|_| is_uncounted(record)) {
-            let times = self.certificates.get(&(record.namespace.clone(), domain.to_owned()));
+            let times = self
+                .certificates
+                .get(&(record.namespace.clone(), domain.to_owned()));
             if let Some(oldest) = full_since(times, most) {
-                let why = format!("this namespace has had its {most} new certificates of a week under {domain}");
-                return Err((oldest + WEEK, format!("{why}. {}", remedy("certificates-per-namespace"))));
+                let why = format!(
+                    "this namespace has had its {most} new certificates of a week under {domain}"
+                );
+                return Err((
+                    oldest + WEEK,
+                    format!("{why}. {}", remedy("certificates-per-namespace")),
+                ));
             }
         }
         Ok(())
@@ -157,13 +262,24 @@ impl Usage {
 
 /// Whether its certificate would be one more for a new set of hosts.
 fn is_uncounted(record: &Record) -> bool {
-    record.first_issued.is_none() && record.order.as_ref().is_none_or(|order| order.key.is_none())
+    record.first_issued.is_none()
+        && record
+            .order
+            .as_ref()
+            .is_none_or(|order| order.key.is_none())
 }
 
-/// The last two labels. Under a suffix such as `co.uk` that counts several registered domains as one, which errs on the safe side.
+/// The last two labels. Under a suffix such as `co.uk` that counts several registered domains as
+/// one, which errs on the safe side.
 fn domains(record: &Record) -> BTreeSet<&str> {
     let hosts = record.hosts.iter();
-    hosts.map(|host| host.rmatch_indices('.').nth(1).map_or(&**host, |(dot, _)| &host[dot + 1..])).collect()
+    hosts
+        .map(|host| {
+            host.rmatch_indices('.')
+                .nth(1)
+                .map_or(&**host, |(dot, _)| &host[dot + 1..])
+        })
+        .collect()
 }
 
 /// Counts the running jobs, for each namespace and in total.

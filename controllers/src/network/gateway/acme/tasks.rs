@@ -14,7 +14,8 @@ use super::schedule::{Slots, Step};
 use super::time::{self, HOUR, MINUTE, Time};
 use super::work::Work;
 
-/// Short, because these pauses are about the cluster's own API. The back-off at the ACME server is in the record.
+/// Short, because these pauses are about the cluster's own API. The back-off at the ACME server is
+/// in the record.
 const FIRST_PAUSE: Time = 2;
 const LAST_PAUSE: Time = MINUTE;
 /// Tidying may call a DNS provider.
@@ -33,7 +34,8 @@ impl Drop for Running {
     }
 }
 
-/// After a success too: a step that has to be repeated at once, because something undoes it, must not spin.
+/// After a success too: a step that has to be repeated at once, because something undoes it, must
+/// not spin.
 #[derive(Default)]
 pub struct Pause {
     count: usize,
@@ -60,7 +62,9 @@ impl Tasks {
     }
 
     pub fn end_pauses(&mut self) {
-        self.pauses.values_mut().for_each(|pause| (pause.count, pause.until) = (0, time::now()));
+        self.pauses
+            .values_mut()
+            .for_each(|pause| (pause.count, pause.until) = (0, time::now()));
     }
 
     pub fn last_turn(&self, namespace: &str) -> Time {
@@ -69,26 +73,43 @@ impl Tasks {
 
     pub fn slots(&self) -> Slots {
         let mut slots = Slots::default();
-        self.running.values().for_each(|running| slots.take(&running.namespace));
+        self.running
+            .values()
+            .for_each(|running| slots.take(&running.namespace));
         slots
     }
 
-    /// Takes in the jobs that have ended, and stops those for certificates that nobody may have any more.
+    /// Takes in the jobs that have ended, and stops those for certificates that nobody may have any
+    /// more.
     pub fn collect(&mut self, is_wanted: impl Fn(&str) -> bool, now: Time) {
         self.pauses.retain(|_, pause| pause.until > now - HOUR);
         self.turns.retain(|_, time| *time > now - HOUR);
         self.running.retain(|name, running| {
             let (step, outcome) = match running.outcome.try_recv() {
                 Ok(outcome) => (running.step, outcome),
-                Err(TryRecvError::Empty) if running.step > Step::Order || is_wanted(name) => return true,
-                // A TXT record may be on its way to the provider, and has to arrive before it is removed.
+                Err(TryRecvError::Empty) if running.step > Step::Order || is_wanted(name) => {
+                    return true;
+                }
+                // A TXT record may be on its way to the provider, and has to arrive before it is
+                // removed.
                 Err(_) => (Step::Tidy, Ok(())),
             };
             let pause = self.pauses.entry((name.clone(), step)).or_default();
-            let last = if step == Step::Tidy && outcome.is_err() { LAST_PAUSE_OF_TIDYING } else { LAST_PAUSE };
+            let last = if step == Step::Tidy && outcome.is_err() {
+                LAST_PAUSE_OF_TIDYING
+            } else {
+                LAST_PAUSE
+            };
             // The first failure after successes is tried again soon.
-            pause.count = if pause.error.is_some() == outcome.is_err() { pause.count + 1 } else { 1 };
-            (pause.until, pause.error) = (now + time::backoff(FIRST_PAUSE, last, pause.count), outcome.err());
+            pause.count = if pause.error.is_some() == outcome.is_err() {
+                pause.count + 1
+            } else {
+                1
+            };
+            (pause.until, pause.error) = (
+                now + time::backoff(FIRST_PAUSE, last, pause.count),
+                outcome.err(),
+            );
             false
         });
     }
@@ -96,18 +117,37 @@ impl Tasks {
     pub fn start(&mut self, job: Job, step: Step, work: Work, namespace: String, now: Time) {
         let ((sender, outcome), name) = (oneshot::channel(), job.name.clone());
         let task = keelson_process::spawn(async move {
-            let (watcher, run) = (&job.shared.watcher, AssertUnwindSafe(job.run(work)).catch_unwind());
-            let Some(outcome) = watcher.shutdown.token().run_until_cancelled(run).await else { return };
+            let (watcher, run) = (
+                &job.shared.watcher,
+                AssertUnwindSafe(job.run(work)).catch_unwind(),
+            );
+            let Some(outcome) = watcher.shutdown.token().run_until_cancelled(run).await else {
+                return;
+            };
             let outcome = outcome.unwrap_or_else(|_| Err("the ACME client panicked".into()));
-            let outcome = outcome.map_err(|error| failure::describe(&error, &job.settings.confidential));
+            let outcome =
+                outcome.map_err(|error| failure::describe(&error, &job.settings.confidential));
             if let Err(error) = &outcome {
-                tracing::warn!(record = job.name, ?step, error, "a step of an ACME order failed, and will be repeated");
+                tracing::warn!(
+                    record = job.name,
+                    ?step,
+                    error,
+                    "a step of an ACME order failed, and will be repeated"
+                );
             }
             // Nobody may want it any more.
             let _ = sender.send(outcome);
             (watcher.wake)();
         });
         self.turns.insert(namespace.clone(), now);
-        self.running.insert(name, Running { step, namespace, task, outcome });
+        self.running.insert(
+            name,
+            Running {
+                step,
+                namespace,
+                task,
+                outcome,
+            },
+        );
     }
 }

@@ -21,11 +21,17 @@ pub fn until(time: Time) -> Duration {
 }
 
 pub fn text(time: Time) -> String {
-    jiff::Timestamp::from_second(time).unwrap_or_default().to_string()
+    jiff::Timestamp::from_second(time)
+        .unwrap_or_default()
+        .to_string()
 }
 
 /// The wait after the `count`th time: `first`, doubling up to `last`.
 pub fn backoff(first: Time, last: Time, count: usize) -> Time {
-    let [first, last] = [first, last].map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
-    Backoff::new(first, last).after(count.try_into().unwrap_or(u32::MAX)).as_secs().cast_signed()
+    let [first, last] =
+        [first, last].map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
+    Backoff::new(first, last)
+        .after(count.try_into().unwrap_or(u32::MAX))
+        .as_secs()
+        .cast_signed()
 }

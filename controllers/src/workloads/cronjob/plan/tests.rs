@@ -27,11 +27,16 @@ fn active(cron: &mut CronJob, names: &[&str]) {
 
 /// A Job that began so many minutes after noon, and its end, if there was one.
 fn job(name: &str, minute: i64, end: Option<&str>) -> Arc<Job> {
-    let start = Timestamp::from_second(time("2026-01-01T12:00:00Z").as_second() + minute * 60).ok().map(meta::time);
+    let start = Timestamp::from_second(time("2026-01-01T12:00:00Z").as_second() + minute * 60)
+        .ok()
+        .map(meta::time);
     let completion = start.as_ref().filter(|_| end == Some("Complete"));
     let conditions = end.map(|kind| [json!({"type": kind, "status": "True"})]);
-    let status = json!({"startTime": start, "completionTime": completion, "conditions": conditions});
-    Arc::new(object(json!({"metadata": {"name": name, "uid": name}, "status": status})))
+    let status =
+        json!({"startTime": start, "completionTime": completion, "conditions": conditions});
+    Arc::new(object(
+        json!({"metadata": {"name": name, "uid": name}, "status": status}),
+    ))
 }
 
 fn at(cron: &CronJob, now: &str) -> Plan {
@@ -47,11 +52,23 @@ fn a_run_begins_when_it_is_due() {
     let plan = at(&cron(|_| {}), "2026-01-01T12:10:01Z");
     let (due, job) = plan.start.expect("a run is due");
     assert_eq!(due, time("2026-01-01T12:10:00Z"));
-    assert_eq!(job.metadata.name, Some(format!("backup-{}", due.as_second() / 60)));
-    assert_eq!(meta::annotation(&job.metadata, SCHEDULED), Some("2026-01-01T12:10:00Z"));
-    assert_eq!(plan.requeue_after, Some(Duration::from_secs(599) + LATENESS));
+    assert_eq!(
+        job.metadata.name,
+        Some(format!("backup-{}", due.as_second() / 60))
+    );
+    assert_eq!(
+        meta::annotation(&job.metadata, SCHEDULED),
+        Some("2026-01-01T12:10:00Z")
+    );
+    assert_eq!(
+        plan.requeue_after,
+        Some(Duration::from_secs(599) + LATENESS)
+    );
     let early = at(&cron(|_| {}), "2026-01-01T12:09:00Z");
-    assert_eq!((early.start, early.requeue_after), (None, Some(Duration::from_secs(60) + LATENESS)));
+    assert_eq!(
+        (early.start, early.requeue_after),
+        (None, Some(Duration::from_secs(60) + LATENESS))
+    );
     let mut done = cron(|_| {});
     done.status.get_or_insert_default().last_schedule_time = Some(meta::time(due));
     assert_eq!(at(&done, "2026-01-01T12:10:05Z").start, None);
@@ -64,16 +81,33 @@ fn what_keeps_a_run_from_beginning() {
     let table: [(Change, &[&str]); 6] = [
         (|spec| spec.suspend = Some(true), &[]),
         (|spec| spec.starting_deadline_seconds = Some(60), &[]),
-        (|spec| spec.time_zone = Some("Nowhere/Land".into()), &["UnknownTimeZone"]),
-        (|spec| spec.schedule = "often".into(), &["UnparsableSchedule"]),
-        (|spec| spec.concurrency_policy = Some("Forbid".into()), &["JobAlreadyActive"]),
-        (|spec| spec.schedule = "0 0 31 2 *".into(), &["InvalidSchedule"]),
+        (
+            |spec| spec.time_zone = Some("Nowhere/Land".into()),
+            &["UnknownTimeZone"],
+        ),
+        (
+            |spec| spec.schedule = "often".into(),
+            &["UnparsableSchedule"],
+        ),
+        (
+            |spec| spec.concurrency_policy = Some("Forbid".into()),
+            &["JobAlreadyActive"],
+        ),
+        (
+            |spec| spec.schedule = "0 0 31 2 *".into(),
+            &["InvalidSchedule"],
+        ),
     ];
     for (change, expected) in table {
         let mut cron = cron(change);
         active(&mut cron, &["earlier"]);
         let plan = at(&cron, late);
-        assert_eq!((plan.start.is_some(), reasons(&plan)), (false, expected.to_vec()), "{:?}", cron.spec);
+        assert_eq!(
+            (plan.start.is_some(), reasons(&plan)),
+            (false, expected.to_vec()),
+            "{:?}",
+            cron.spec
+        );
     }
 }
 
@@ -90,7 +124,10 @@ fn a_run_may_replace_the_one_before() {
 #[test]
 fn only_the_last_of_many_missed_runs_begins() {
     let plan = at(&cron(|_| {}), "2026-01-05T12:05:00Z");
-    assert_eq!(plan.start.as_ref().map(|(due, _)| *due), Some(time("2026-01-05T12:00:00Z")));
+    assert_eq!(
+        plan.start.as_ref().map(|(due, _)| *due),
+        Some(time("2026-01-05T12:00:00Z"))
+    );
     assert_eq!(reasons(&plan), ["TooManyMissedTimes"]);
 }
 
@@ -107,16 +144,41 @@ fn jobs_that_are_over_leave_the_list_and_then_the_history() {
         job("bad-2", 15, Some("Failed")),
         job("bad-1", 5, Some("Failed")),
     ];
-    let plan = plan(&cron, &jobs, &HashSet::from(["gone".to_owned()]), time("2026-01-01T13:00:00Z"));
-    let names: Vec<_> = plan.status.active.iter().flatten().filter_map(|job| job.name.as_deref()).collect();
+    let plan = plan(
+        &cron,
+        &jobs,
+        &HashSet::from(["gone".to_owned()]),
+        time("2026-01-01T13:00:00Z"),
+    );
+    let names: Vec<_> = plan
+        .status
+        .active
+        .iter()
+        .flatten()
+        .filter_map(|job| job.name.as_deref())
+        .collect();
     assert_eq!(names, ["runs"]);
     assert_eq!(reasons(&plan), ["SawCompletedJob", "MissingJob"]);
-    assert_eq!(plan.status.last_successful_time.as_ref().map(|last| last.0), Some(time("2026-01-01T12:40:00Z")));
-    let surplus: Vec<_> = plan.surplus.iter().map(|job| meta::name(&job.metadata)).collect();
+    assert_eq!(
+        plan.status.last_successful_time.as_ref().map(|last| last.0),
+        Some(time("2026-01-01T12:40:00Z"))
+    );
+    let surplus: Vec<_> = plan
+        .surplus
+        .iter()
+        .map(|job| meta::name(&job.metadata))
+        .collect();
     assert_eq!(surplus, ["old-1", "bad-1"]);
 }
 
 #[test]
 fn every_schedule_runs_that_the_api_takes() {
-    assert!(at(&cron(|spec| spec.schedule = "5,10, * * * *".into()), "2026-01-01T12:10:01Z").start.is_some());
+    assert!(
+        at(
+            &cron(|spec| spec.schedule = "5,10, * * * *".into()),
+            "2026-01-01T12:10:01Z"
+        )
+        .start
+        .is_some()
+    );
 }

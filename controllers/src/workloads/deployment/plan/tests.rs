@@ -12,11 +12,14 @@ fn int(value: i32) -> IntOrString {
 
 fn progressing(status: &DeploymentStatus) -> (&str, &str) {
     let condition = status::condition(status, "Progressing").expect("a Progressing condition");
-    (condition.status.as_deref().unwrap_or_default(), condition.reason.as_deref().unwrap_or_default())
+    (
+        condition.status.as_deref().unwrap_or_default(),
+        condition.reason.as_deref().unwrap_or_default(),
+    )
 }
 
-/// A cluster of one Deployment, in which ReplicaSets do at once what they are told, and pods become available when
-/// the test says so.
+/// A cluster of one Deployment, in which ReplicaSets do at once what they are told, and pods become
+/// available when the test says so.
 struct World {
     deployment: Deployment,
     sets: Vec<Arc<ReplicaSet>>,
@@ -25,7 +28,11 @@ struct World {
 
 impl World {
     fn new(deployment: Deployment) -> Self {
-        Self { deployment, sets: Vec::new(), clock: 0 }
+        Self {
+            deployment,
+            sets: Vec::new(),
+            clock: 0,
+        }
     }
 
     fn now(&self) -> Timestamp {
@@ -53,7 +60,9 @@ impl World {
     fn execute(&mut self, step: Step) {
         let (replaced, mut set) = match step {
             Step::Create(set) => (None, set.as_ref().clone()),
-            Step::Change { observed, decided } => (observed.metadata.uid.clone(), decided.as_ref().clone()),
+            Step::Change { observed, decided } => {
+                (observed.metadata.uid.clone(), decided.as_ref().clone())
+            }
             Step::Delete(set) => {
                 self.sets.retain(|one| one.metadata.uid != set.metadata.uid);
                 return;
@@ -87,7 +96,10 @@ impl World {
             while self.step() {
                 check(self);
             }
-            if status::is_complete(&self.deployment, self.deployment.status.as_ref().expect("a status")) {
+            if status::is_complete(
+                &self.deployment,
+                self.deployment.status.as_ref().expect("a status"),
+            ) {
                 return;
             }
             self.become_available();
@@ -117,13 +129,18 @@ fn rollouts_keep_their_limits_and_end() {
             let mut world = World::new(deployment(replicas, int(surge), int(unavailable)));
             world.roll_out(|_| {});
             world.set_image("nginx:3");
-            let (most, least) =
-                (read::max_replicas(&world.deployment), replicas - read::max_unavailable(&world.deployment));
+            let (most, least) = (
+                read::max_replicas(&world.deployment),
+                replicas - read::max_unavailable(&world.deployment),
+            );
             world.roll_out(|world| {
                 let existing = read::total(&world.sets, read::set_wanted);
                 let available = read::total(&world.sets, read::set_available);
                 assert!(existing <= most, "{existing} pods exist, {most} may");
-                assert!(available >= least, "{available} pods are available, {least} must be");
+                assert!(
+                    available >= least,
+                    "{available} pods are available, {least} must be"
+                );
             });
             let status = world.deployment.status.clone().expect("a status");
             assert_eq!(progressing(&status), ("True", "NewReplicaSetAvailable"));
@@ -156,12 +173,22 @@ fn history_is_cleaned_when_the_rollout_is_complete() {
         world.roll_out(|_| {});
     }
     for set in &mut world.sets {
-        Arc::make_mut(set).status.get_or_insert_default().observed_generation = Some(1);
+        Arc::make_mut(set)
+            .status
+            .get_or_insert_default()
+            .observed_generation = Some(1);
     }
     while world.step() {}
-    let revisions: Vec<i64> = world.sets.iter().map(|set| annotations::revision(set)).collect();
+    let revisions: Vec<i64> = world
+        .sets
+        .iter()
+        .map(|set| annotations::revision(set))
+        .collect();
     assert_eq!(world.sets.len(), 2, "{revisions:?}");
-    assert!(revisions.contains(&3) && revisions.contains(&4), "{revisions:?}");
+    assert!(
+        revisions.contains(&3) && revisions.contains(&4),
+        "{revisions:?}"
+    );
 }
 
 #[test]
@@ -188,14 +215,28 @@ fn a_rollout_that_stands_still_misses_its_deadline() {
     world.roll_out(|_| {});
     world.set_image("broken");
     while world.step() {}
-    let waiting = plan(&world.deployment, &world.sets, &PodsBySet::new(), world.now());
+    let waiting = plan(
+        &world.deployment,
+        &world.sets,
+        &PodsBySet::new(),
+        world.now(),
+    );
     let rest = waiting.requeue_after.expect("a time to look again");
     assert!(rest <= Duration::from_secs(601), "{rest:?}");
     world.clock += 602;
     world.step();
     let status = world.deployment.status.clone().expect("a status");
     assert_eq!(progressing(&status), ("False", "ProgressDeadlineExceeded"));
-    assert_eq!(plan(&world.deployment, &world.sets, &PodsBySet::new(), world.now()).requeue_after, None);
+    assert_eq!(
+        plan(
+            &world.deployment,
+            &world.sets,
+            &PodsBySet::new(),
+            world.now()
+        )
+        .requeue_after,
+        None
+    );
     // What becomes available late is progress all the same.
     world.become_available();
     world.roll_out(|_| {});
@@ -205,7 +246,12 @@ fn a_rollout_that_stands_still_misses_its_deadline() {
 
 #[test]
 fn the_first_plan_creates_and_tells() {
-    let plan = plan(&deployment(3, int(1), int(0)), &[], &PodsBySet::new(), now());
+    let plan = plan(
+        &deployment(3, int(1), int(0)),
+        &[],
+        &PodsBySet::new(),
+        now(),
+    );
     assert_eq!(plan.steps.len(), 1);
     let Step::Create(set) = &plan.steps[0] else {
         panic!("not a creation: {:?}", plan.steps);
@@ -237,7 +283,10 @@ fn an_empty_selector_is_refused() {
     greedy.spec.selector = Default::default();
     let plan = plan(&greedy, &[], &PodsBySet::new(), now());
     assert!(plan.selects_everything && plan.steps.is_empty());
-    assert_eq!(plan.status.and_then(|status| status.observed_generation), Some(1));
+    assert_eq!(
+        plan.status.and_then(|status| status.observed_generation),
+        Some(1)
+    );
 }
 
 #[test]
@@ -245,7 +294,10 @@ fn failures_of_the_new_set_are_told() {
     let deployment = fixtures::deployment(3, int(1), int(0));
     let mut failing = set(&deployment, "nginx:2", 1, 10, 3, 0);
     let condition = json!({"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message": "quota"});
-    Arc::make_mut(&mut failing).status.get_or_insert_default().conditions = Some(vec![object(condition)]);
+    Arc::make_mut(&mut failing)
+        .status
+        .get_or_insert_default()
+        .conditions = Some(vec![object(condition)]);
     let plan = plan(&deployment, &[failing], &PodsBySet::new(), now());
     let status = plan.status.expect("a status");
     let failure = status::condition(&status, "ReplicaFailure").expect("the failure");

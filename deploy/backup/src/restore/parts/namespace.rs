@@ -16,24 +16,44 @@ use super::{plan, pushed};
 use crate::verify;
 use crate::volumes::Contents;
 
-pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, original: &str) -> Result<()> {
+pub async fn restore(
+    target: &Target<'_>,
+    backup: &Layout,
+    contents: &Contents,
+    original: &str,
+) -> Result<()> {
     let name = target.options.new_name.as_deref().unwrap_or(original);
     let mut objects = verify::objects_of_namespace(backup, original)?;
-    let own = objects.iter().position(|object| meta::namespace(object).is_empty());
-    let earlier = objects.remove(own.ok_or_else(|| Error::new(format!("the backup has no namespace {original}")))?);
-    let records = Vec::from_iter(contents.records.iter().filter(|record| record.namespace() == original));
-    records.iter().try_for_each(|record| target.options.copy_in(record).map(drop))?;
-    // Whoever else creates a namespace of that name cannot guess the UID, and so cannot have the Secrets put there.
+    let own = objects
+        .iter()
+        .position(|object| meta::namespace(object).is_empty());
+    let earlier = objects
+        .remove(own.ok_or_else(|| Error::new(format!("the backup has no namespace {original}")))?);
+    let records = Vec::from_iter(
+        contents
+            .records
+            .iter()
+            .filter(|record| record.namespace() == original),
+    );
+    records
+        .iter()
+        .try_for_each(|record| target.options.copy_in(record).map(drop))?;
+    // Whoever else creates a namespace of that name cannot guess the UID, and so cannot have the
+    // Secrets put there.
     let mark = format!("{} of {}", meta::uid(&earlier), target.backup);
     let begun = find_begun(target, name, &mark).await?;
 
     let mut volumes = Vec::new();
-    for object in objects
-        .iter_mut()
-        .filter(|it| meta::kind(it) == "PersistentVolumeClaim" && meta::deletion_timestamp(it).is_none())
-    {
-        let Some(earlier_volume) = object["spec"]["volumeName"].as_str() else { continue };
-        let Some(record) = records.iter().find(|record| record.volume_name() == earlier_volume) else {
+    for object in objects.iter_mut().filter(|it| {
+        meta::kind(it) == "PersistentVolumeClaim" && meta::deletion_timestamp(it).is_none()
+    }) {
+        let Some(earlier_volume) = object["spec"]["volumeName"].as_str() else {
+            continue;
+        };
+        let Some(record) = records
+            .iter()
+            .find(|record| record.volume_name() == earlier_volume)
+        else {
             // It goes on naming its earlier volume, so no pod starts on an empty one.
             // A copy names a volume that does not exist, since the original's may be free to bind.
             if name != original {
@@ -47,16 +67,34 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
         };
         let mut claim = record.claim.clone();
         claim.metadata.namespace = Some(name.to_owned());
-        let volume = Reservation::plan(target, &claim, record, target.home(earlier_volume, record), &volumes).await?;
+        let volume = Reservation::plan(
+            target,
+            &claim,
+            record,
+            target.home(earlier_volume, record),
+            &volumes,
+        )
+        .await?;
         object["spec"]["volumeName"] = volume.name().into();
         volumes.push(volume);
     }
 
     let earlier: ObjectMeta = serde_json::from_value(earlier["metadata"].clone())
         .map_err(|error| Error::tried("read the backup's namespace", error))?;
-    let namespace = if let Some(begun) = begun { begun } else { create(target, &earlier, name, mark).await? };
-    let (uid, namespaces) = (namespace.metadata.uid.unwrap_or_default(), target.client.all::<Namespace>());
-    request("restore the namespace's field managers", namespaces.patch(name, &plan::managers_back(&earlier))).await?;
+    let namespace = if let Some(begun) = begun {
+        begun
+    } else {
+        create(target, &earlier, name, mark).await?
+    };
+    let (uid, namespaces) = (
+        namespace.metadata.uid.unwrap_or_default(),
+        target.client.all::<Namespace>(),
+    );
+    request(
+        "restore the namespace's field managers",
+        namespaces.patch(name, &plan::managers_back(&earlier)),
+    )
+    .await?;
     pushed::restore_of_namespace(target, contents, original, name).await?;
     for volume in &volumes {
         volume.create(target).await?;
@@ -70,7 +108,9 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
     let filled = fill_namespace(&as_admin, original, name, objects).await;
     let claims = target.client.namespaced::<PersistentVolumeClaim>(name);
     for volume in &volumes {
-        if let Some(claim) = request("read a claim", claims.find(volume.record.claim_name())).await? {
+        if let Some(claim) =
+            request("read a claim", claims.find(volume.record.claim_name())).await?
+        {
             target.bind(volume.name(), &claim, &uid).await?;
         }
     }
@@ -82,7 +122,9 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
     }
     say!("Restored the namespace {name}.");
     if name != original {
-        say!("It is stopped, and admits no pod. When nothing in it leads to the original any more, start it:\n");
+        say!(
+            "It is stopped, and admits no pod. When nothing in it leads to the original any more, start it:\n"
+        );
         say!("    sudo keelson restore --start {name}\n");
     }
     Ok(())
@@ -90,17 +132,41 @@ pub async fn restore(target: &Target<'_>, backup: &Layout, contents: &Contents, 
 
 /// Returns the namespace if it exists, which it may only if the same restore has begun it.
 async fn find_begun(target: &Target<'_>, name: &str, mark: &str) -> Result<Option<Namespace>> {
-    match request("read the namespace", target.client.all::<Namespace>().find(name)).await? {
+    match request(
+        "read the namespace",
+        target.client.all::<Namespace>().find(name),
+    )
+    .await?
+    {
         Some(found) if annotation(&found.metadata, RESTORING) != Some(mark) => {
-            Err(Error::new(format!("the namespace {name} exists")).hint("give another name with --as, or delete it"))
+            Err(Error::new(format!("the namespace {name} exists"))
+                .hint("give another name with --as, or delete it"))
         }
         found => Ok(found),
     }
 }
 
-async fn create(target: &Target<'_>, earlier: &ObjectMeta, name: &str, mark: String) -> Result<Namespace> {
-    let mut metadata = ObjectMeta { name: Some(name.to_owned()), ..plan::inherited(earlier.clone()) };
-    metadata.annotations.get_or_insert_default().insert(RESTORING.to_owned(), mark);
-    let namespace = Namespace { metadata, ..Namespace::default() };
-    request("create the namespace", target.client.all::<Namespace>().create(&namespace)).await
+async fn create(
+    target: &Target<'_>,
+    earlier: &ObjectMeta,
+    name: &str,
+    mark: String,
+) -> Result<Namespace> {
+    let mut metadata = ObjectMeta {
+        name: Some(name.to_owned()),
+        ..plan::inherited(earlier.clone())
+    };
+    metadata
+        .annotations
+        .get_or_insert_default()
+        .insert(RESTORING.to_owned(), mark);
+    let namespace = Namespace {
+        metadata,
+        ..Namespace::default()
+    };
+    request(
+        "create the namespace",
+        target.client.all::<Namespace>().create(&namespace),
+    )
+    .await
 }

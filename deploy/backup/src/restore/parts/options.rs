@@ -31,7 +31,8 @@ pub struct Options {
     #[arg(long = "as", value_name = "NAME", requires = "named")]
     pub(super) new_name: Option<String>,
 
-    /// Put the claim in the place of one that exists, and that no pod uses. That one's volume is kept
+    /// Put the claim in the place of one that exists, and that no pod uses. That one's volume is
+    /// kept
     #[arg(long, requires = "claim", conflicts_with_all = ["volumes", "namespace"])]
     pub(super) overwrite: bool,
 
@@ -47,7 +48,8 @@ pub struct Options {
     #[arg(long = "move", value_name = "OLD=NEW", value_parser = pair, conflicts_with = "trial")]
     pub(super) moves: Vec<(String, String)>,
 
-    /// Also restore a volume whose copy lacks files, has damaged ones, or has failed to be of one instant
+    /// Also restore a volume whose copy lacks files, has damaged ones, or has failed to be of one
+    /// instant
     #[arg(long)]
     pub allow_partial: bool,
 }
@@ -68,13 +70,23 @@ impl Options {
         self.volumes || self.namespace.is_some() || self.claim.is_some()
     }
 
-    /// Returns the options with which a node restores this copy as a volume, which begins a new lineage.
+    /// Returns the options with which a node restores this copy as a volume, which begins a new
+    /// lineage.
     pub(super) fn for_copier(&self, record: &Record) -> Result<RestoreOptions> {
         let backed_up = self.copy_in(record)?.lineage();
-        // All backups of a hand-made directory have the same lineage, so a branch would pass for a continuation of the later ones.
+        // All backups of a hand-made directory have the same lineage, so a branch would pass for a
+        // continuation of the later ones.
         let is_hand_made = Record::hand_made_path(&record.volume).is_some();
-        let lineage = Some(if is_hand_made { Lineage::new(rand::random()) } else { backed_up.branch(rand::random()) });
-        Ok(RestoreOptions { lineage, skips_damage: self.allow_partial, ..RestoreOptions::default() })
+        let lineage = Some(if is_hand_made {
+            Lineage::new(rand::random())
+        } else {
+            backed_up.branch(rand::random())
+        });
+        Ok(RestoreOptions {
+            lineage,
+            skips_damage: self.allow_partial,
+            ..RestoreOptions::default()
+        })
     }
 
     /// Fails unless the record has a copy that the user accepts.
@@ -84,8 +96,11 @@ impl Options {
             Ok(_) => "restore it from an earlier backup, or add --allow-partial",
             Err(_) => "restore it from an earlier backup",
         };
-        Err(Error::new(format!("the backup has no whole copy of {}", record.title()))
-            .listing(record.flaws().to_vec())
-            .hint(hint))
+        Err(Error::new(format!(
+            "the backup has no whole copy of {}",
+            record.title()
+        ))
+        .listing(record.flaws().to_vec())
+        .hint(hint))
     }
 }

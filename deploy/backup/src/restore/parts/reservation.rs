@@ -1,4 +1,5 @@
-//! Plans the new volumes of a claim or a namespace. All are checked before the first one is created.
+//! Plans the new volumes of a claim or a namespace. All are checked before the first one is
+//! created.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use keelson_client::local_volumes::shape;
@@ -33,9 +34,16 @@ impl<'a> Reservation<'a> {
                 "start it, or give this restore up: kubectl delete pv {} --wait=false",
                 plan::name(&volume.metadata)
             );
-            let (_, agent) =
-                target.reach(plan::node_of(volume).unwrap_or_default()).await.map_err(|error| error.hint(give_up))?;
-            return Ok(Reservation { record, volume: volume.clone(), agent, size: None });
+            let (_, agent) = target
+                .reach(plan::node_of(volume).unwrap_or_default())
+                .await
+                .map_err(|error| error.hint(give_up))?;
+            return Ok(Reservation {
+                record,
+                volume: volume.clone(),
+                agent,
+                size: None,
+            });
         }
         let mut volume = target.volume_for(claim, record).await?;
         let (node, agent) = target.reach(target.destination(home)).await?;
@@ -45,12 +53,26 @@ impl<'a> Reservation<'a> {
 
         let files = checks::read_source(target.objects, record, "", target.options).await?;
         images::grow_to_hold(&mut volume, &record.volume, files);
-        let beside = others.iter().filter(|other| plan::node_of(&other.volume) == plan::node_of(&volume));
-        let planned = beside.filter_map(|other| other.size).fold(Size::default(), Size::plus);
-        let room = agent.inspect(plan::name(&volume.metadata), Fill::BelowErasure).await?.room;
+        let beside = others
+            .iter()
+            .filter(|other| plan::node_of(&other.volume) == plan::node_of(&volume));
+        let planned = beside
+            .filter_map(|other| other.size)
+            .fold(Size::default(), Size::plus);
+        let room = agent
+            .inspect(plan::name(&volume.metadata), Fill::BelowErasure)
+            .await?
+            .room;
         let size = shape(&volume).map_or(files, |image| Size::of_file(image.image_bytes()));
-        target.require_room(&volume, size.plus(planned), room, home).await?;
-        Ok(Reservation { record, volume, agent, size: Some(size) })
+        target
+            .require_room(&volume, size.plus(planned), room, home)
+            .await?;
+        Ok(Reservation {
+            record,
+            volume,
+            agent,
+            size: Some(size),
+        })
     }
 
     pub fn name(&self) -> &str {
@@ -59,13 +81,25 @@ impl<'a> Reservation<'a> {
 
     pub async fn create(&self, target: &Target<'_>) -> Result<()> {
         if self.size.is_some() {
-            request("create a volume", target.client.all::<PersistentVolume>().create(&self.volume)).await?;
+            request(
+                "create a volume",
+                target.client.all::<PersistentVolume>().create(&self.volume),
+            )
+            .await?;
         }
         Ok(())
     }
 
     /// Gives the volume its data, unless an earlier attempt has done that.
     pub async fn fill(&self, target: &Target<'_>) -> Result<()> {
-        target.fill(&self.agent, &self.volume, self.record, target.options.for_copier(self.record)?).await.map(drop)
+        target
+            .fill(
+                &self.agent,
+                &self.volume,
+                self.record,
+                target.options.for_copier(self.record)?,
+            )
+            .await
+            .map(drop)
     }
 }

@@ -15,7 +15,8 @@ use serde_json::Value;
 const MAX_INPUT_BYTES: u64 = 3 << 20;
 /// The file extensions that kubectl reads in a directory. Hidden files are read too.
 const ENDINGS: [&str; 3] = [".json", ".yaml", ".yml"];
-/// kubectl comes first, because its own version of kustomize is the one that would build the directory.
+/// kubectl comes first, because its own version of kustomize is the one that would build the
+/// directory.
 const KUSTOMIZE: [(&str, &str); 2] = [("kubectl", "kustomize"), ("kustomize", "build")];
 
 #[derive(Args, Default)]
@@ -43,7 +44,11 @@ impl Files {
             None => Vec::new(),
         };
         for path in self.files.iter().flat_map(|argument| split(argument)) {
-            let files = if path.is_dir() { files_in(&path, self.recursive == Some(true))? } else { vec![path] };
+            let files = if path.is_dir() {
+                files_in(&path, self.recursive == Some(true))?
+            } else {
+                vec![path]
+            };
             for file in files {
                 objects.extend(parse(&file, &read(&file)?)?);
             }
@@ -55,18 +60,36 @@ impl Files {
 
 pub fn resource_of<'a>(resources: &'a [Resource], object: &Value) -> Option<&'a Resource> {
     let (group, version) = meta::split_api_version(meta::api_version(object));
-    resources.iter().find(|it| it.group == group && it.version == version && it.kind == meta::kind(object))
+    resources
+        .iter()
+        .find(|it| it.group == group && it.version == version && it.kind == meta::kind(object))
 }
 
-/// Fails if `-n` contradicts an object. The namespace of a kubeconfig's context is only a default, and contradicts nothing.
-pub fn check_namespaces(objects: &[Value], resources: &[Resource], flag: Option<&str>) -> Result<()> {
-    let Some(flag) = flag.filter(|flag| !flag.is_empty()) else { return Ok(()) };
+/// Fails if `-n` contradicts an object. The namespace of a kubeconfig's context is only a default,
+/// and contradicts nothing.
+pub fn check_namespaces(
+    objects: &[Value],
+    resources: &[Resource],
+    flag: Option<&str>,
+) -> Result<()> {
+    let Some(flag) = flag.filter(|flag| !flag.is_empty()) else {
+        return Ok(());
+    };
     for object in objects {
-        let (kind, name, namespace) = (meta::kind(object).to_lowercase(), meta::name(object), meta::namespace(object));
-        let is_namespaced = resource_of(resources, object).is_some_and(|resource| resource.is_namespaced);
+        let (kind, name, namespace) = (
+            meta::kind(object).to_lowercase(),
+            meta::name(object),
+            meta::namespace(object),
+        );
+        let is_namespaced =
+            resource_of(resources, object).is_some_and(|resource| resource.is_namespaced);
         if is_namespaced && !namespace.is_empty() && namespace != flag {
-            let what = format!("{kind}/{name} has the namespace {namespace}, so kubectl refuses it with -n {flag}");
-            return Err(Error::new(what).hint("leave out -n, or remove the namespace from the file"));
+            let what = format!(
+                "{kind}/{name} has the namespace {namespace}, so kubectl refuses it with -n {flag}"
+            );
+            return Err(
+                Error::new(what).hint("leave out -n, or remove the namespace from the file")
+            );
         }
     }
     Ok(())
@@ -80,17 +103,24 @@ fn split(argument: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Lists the manifests in the order of their names. Links to directories are not followed, so there is no cycle.
+/// Lists the manifests in the order of their names. Links to directories are not followed, so there
+/// is no cycle.
 fn files_in(directory: &Path, is_recursive: bool) -> Result<Vec<PathBuf>> {
     let failed = |error| Error::tried(format!("read {}", directory.display()), error);
-    let mut entries: Vec<_> = std::fs::read_dir(directory).and_then(Iterator::collect).map_err(failed)?;
+    let mut entries: Vec<_> = std::fs::read_dir(directory)
+        .and_then(Iterator::collect)
+        .map_err(failed)?;
     entries.sort_by_key(std::fs::DirEntry::file_name);
     let mut files = Vec::new();
     for entry in entries {
         let is_directory = entry.file_type().map_err(failed)?.is_dir();
         if is_directory && is_recursive {
             files.extend(files_in(&entry.path(), true)?);
-        } else if !is_directory && ENDINGS.iter().any(|ending| entry.file_name().to_string_lossy().ends_with(ending)) {
+        } else if !is_directory
+            && ENDINGS
+                .iter()
+                .any(|ending| entry.file_name().to_string_lossy().ends_with(ending))
+        {
             files.push(entry.path());
         }
     }
@@ -99,47 +129,80 @@ fn files_in(directory: &Path, is_recursive: bool) -> Result<Vec<PathBuf>> {
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     if path.starts_with("http:") || path.starts_with("https:") {
-        return Err(Error::new("a plan downloads no files").hint("pipe the output of `curl -fsSL URL` into -f -"));
+        return Err(Error::new("a plan downloads no files")
+            .hint("pipe the output of `curl -fsSL URL` into -f -"));
     }
     let failed = |error: std::io::Error| Error::tried(format!("read {}", path.display()), error);
-    let input: Box<dyn Read> =
-        if path == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path).map_err(failed)?) };
+    let input: Box<dyn Read> = if path == "-" {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(std::fs::File::open(path).map_err(failed)?)
+    };
     let mut bytes = Vec::new();
-    input.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes).map_err(failed)?;
+    input
+        .take(MAX_INPUT_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(failed)?;
     Ok(bytes)
 }
 
 fn kustomize(directory: &Path) -> Result<Vec<u8>> {
     for (binary, subcommand) in KUSTOMIZE {
-        return match Command::new(binary).args([subcommand, "--"]).arg(directory).output() {
+        return match Command::new(binary)
+            .args([subcommand, "--"])
+            .arg(directory)
+            .output()
+        {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             Err(error) => Err(Error::tried(format!("run {binary}"), error)),
             Ok(output) if output.status.success() => Ok(output.stdout),
-            Ok(output) => Err(Error::new(format!("`{binary} {subcommand} {}` has failed", directory.display()))
-                .quoting(&String::from_utf8_lossy(&output.stderr))),
+            Ok(output) => Err(Error::new(format!(
+                "`{binary} {subcommand} {}` has failed",
+                directory.display()
+            ))
+            .quoting(&String::from_utf8_lossy(&output.stderr))),
         };
     }
-    Err(Error::new("-k needs kubectl or kustomize, and neither is in PATH").hint("install one of them"))
+    Err(
+        Error::new("-k needs kubectl or kustomize, and neither is in PATH")
+            .hint("install one of them"),
+    )
 }
 
 fn parse(path: &Path, bytes: &[u8]) -> Result<Vec<Value>> {
     let name = path.display();
     if bytes.len() as u64 > MAX_INPUT_BYTES {
-        return Err(Error::new(format!("{name} is larger than {} MiB", MAX_INPUT_BYTES >> 20)).hint("plan it in parts"));
+        return Err(Error::new(format!(
+            "{name} is larger than {} MiB",
+            MAX_INPUT_BYTES >> 20
+        ))
+        .hint("plan it in parts"));
     }
-    let text = keelson_formats::text::decode(bytes).map_err(|error| Error::tried(format!("read {name}"), error))?;
+    let text = keelson_formats::text::decode(bytes)
+        .map_err(|error| Error::tried(format!("read {name}"), error))?;
     // YAML allows this, and so does the manifests directory of a server.
-    if let Some(index) = text.lines().position(|line| line.starts_with("---") && !manifests::is_separator(line)) {
-        return Err(Error::new(format!("{name}:{}: kubectl takes only a comment after ---", index + 1)));
+    if let Some(index) = text
+        .lines()
+        .position(|line| line.starts_with("---") && !manifests::is_separator(line))
+    {
+        return Err(Error::new(format!(
+            "{name}:{}: kubectl takes only a comment after ---",
+            index + 1
+        )));
     }
     let found = manifests::parse(path, &text).map_err(|error| match path.file_stem() {
-        Some(stem) if stem == "kustomization" => Error::new(error).hint("name its directory with -k instead of -f"),
+        Some(stem) if stem == "kustomization" => {
+            Error::new(error).hint("name its directory with -k instead of -f")
+        }
         _ => Error::new(error),
     })?;
     // YAML reads `namespace: 2024` as a number, which would pass for no namespace at all.
     let checked = |(origin, object): (String, Value)| match object["metadata"]["namespace"] {
         Value::Null | Value::String(_) => Ok(object),
-        _ => Err(Error::new(format!("{origin}: metadata.namespace is not a string")).hint("put it in quotes")),
+        _ => Err(
+            Error::new(format!("{origin}: metadata.namespace is not a string"))
+                .hint("put it in quotes"),
+        ),
     };
     found.into_iter().map(checked).collect()
 }
@@ -159,17 +222,47 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         std::fs::create_dir(path("b.yaml")).unwrap();
-        for name in ["c.json", "a.yml", ".hidden.yaml", "b.yaml/inner.yaml", "LOUD.YAML", "a.yml~"] {
+        for name in [
+            "c.json",
+            "a.yml",
+            ".hidden.yaml",
+            "b.yaml/inner.yaml",
+            "LOUD.YAML",
+            "a.yml~",
+        ] {
             std::fs::write(path(name), map(name).to_string()).unwrap();
         }
         let names = |file: PathBuf, files: Files| {
-            let objects = Files { files: vec![file], ..files }.objects().unwrap();
+            let objects = Files {
+                files: vec![file],
+                ..files
+            }
+            .objects()
+            .unwrap();
             objects.iter().map(meta::name).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(names(path(""), Files::default()), ".hidden.yaml a.yml c.json");
-        let recursive = Files { recursive: Some(true), ..Files::default() };
-        assert_eq!(names(path(""), recursive), ".hidden.yaml a.yml b.yaml/inner.yaml c.json");
-        assert_eq!(names(path(""), Files { selector: Some("file=a.yml".into()), ..Files::default() }), "a.yml");
+        assert_eq!(
+            names(path(""), Files::default()),
+            ".hidden.yaml a.yml c.json"
+        );
+        let recursive = Files {
+            recursive: Some(true),
+            ..Files::default()
+        };
+        assert_eq!(
+            names(path(""), recursive),
+            ".hidden.yaml a.yml b.yaml/inner.yaml c.json"
+        );
+        assert_eq!(
+            names(
+                path(""),
+                Files {
+                    selector: Some("file=a.yml".into()),
+                    ..Files::default()
+                }
+            ),
+            "a.yml"
+        );
         let two = format!("{},{}", path("a.yml~").display(), path("c.json").display());
         assert_eq!(names(two.into(), Files::default()), "a.yml~ c.json");
     }
@@ -190,13 +283,21 @@ mod tests {
 
     #[test]
     fn a_number_is_no_namespace() {
-        let parsed = parse(Path::new("f"), b"{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: 2024}}");
+        let parsed = parse(
+            Path::new("f"),
+            b"{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: 2024}}",
+        );
         assert!(parsed.unwrap_err().to_string().contains("not a string"));
     }
 
     #[test]
     fn an_object_may_not_begin_on_the_line_of_the_separator() {
-        let parsed = |separator: &str| parse(Path::new("f"), format!("{separator}{}", map("a")).as_bytes());
+        let parsed = |separator: &str| {
+            parse(
+                Path::new("f"),
+                format!("{separator}{}", map("a")).as_bytes(),
+            )
+        };
         assert!(parsed("--- # a\n").is_ok() && parsed("--- ").is_err());
     }
 }

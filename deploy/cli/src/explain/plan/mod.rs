@@ -1,5 +1,5 @@
-//! `keelson plan`: what would follow from an action. It takes kubectl's arguments, and fails if something would be stuck
-//! or lost.
+//! `keelson plan`: what would follow from an action. It takes kubectl's arguments, and fails if
+//! something would be stuck or lost.
 
 mod apply;
 mod delete;
@@ -12,8 +12,9 @@ use keelson_remote::Remote;
 use keelson_terminal::Result;
 use serde_json::json;
 
-/// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing. Exits with an error if
-/// something would be stuck, or if a drain, a deletion or an apply would destroy data
+/// Say what a drain, the loss of a node, a deletion or an apply would lead to, and change nothing.
+/// Exits with an error if something would be stuck, or if a drain, a deletion or an apply would
+/// destroy data
 #[derive(Subcommand)]
 pub enum Action {
     /// What `kubectl drain --ignore-daemonsets` would do
@@ -26,7 +27,8 @@ pub enum Action {
     Apply(Untimed<apply::Apply>),
 }
 
-// A plan leaves time out. It takes these flags and ignores them, so that a command line of kubectl can be pasted.
+// A plan leaves time out. It takes these flags and ignores them, so that a command line of kubectl
+// can be pasted.
 #[derive(Args)]
 pub struct Untimed<Options: Args> {
     #[command(flatten)]
@@ -40,12 +42,19 @@ pub struct Untimed<Options: Args> {
 }
 
 pub async fn plan(options: &keelson_remote::Options, action: Action) -> Result<()> {
-    let (remote, namespace_flag) = (Remote::connect(options).await?, options.namespace.as_deref());
+    let (remote, namespace_flag) = (
+        Remote::connect(options).await?,
+        options.namespace.as_deref(),
+    );
     let is_avoidable = !matches!(action, Action::Lose { .. });
     let report = match action {
         Action::Drain(drain) => drain.options.plan(&remote).await?,
         Action::Lose { node } => {
-            report::request(&remote, json!({ "action": "lose", "node": drain::node_name(&node) })).await?
+            report::request(
+                &remote,
+                json!({ "action": "lose", "node": drain::node_name(&node) }),
+            )
+            .await?
         }
         Action::Delete(delete) => delete.options.plan(&remote, namespace_flag).await?,
         Action::Apply(apply) => apply.options.plan(&remote, namespace_flag).await?,

@@ -64,12 +64,15 @@ struct Effect {
     message: String,
 }
 
-/// Options that are not set are not sent, because an older API server rejects the fields that it does not know.
+/// Options that are not set are not sent, because an older API server rejects the fields that it
+/// does not know.
 pub async fn request(remote: &Remote, mut body: Value) -> Result<Report> {
     if let Some(fields) = body.as_object_mut() {
         fields.retain(|_, value| !matches!(value, Value::Null | Value::Bool(false)));
     }
-    remote.call(Method::POST, &keelson_path("plan", &[]), Some(&body)).await
+    remote
+        .call(Method::POST, &keelson_path("plan", &[]), Some(&body))
+        .await
 }
 
 fn reference(object: &Value) -> Value {
@@ -84,14 +87,22 @@ impl Report {
 
     /// Turns an effect into a warning, because a flag says that the user wants it.
     pub fn tolerate(&mut self, r#type: &str, object: &Value) {
-        for effect in self.effects.iter_mut().filter(|it| it["type"] == r#type && it["object"] == reference(object)) {
+        for effect in self
+            .effects
+            .iter_mut()
+            .filter(|it| it["type"] == r#type && it["object"] == reference(object))
+        {
             (effect["type"], effect["stuck"]) = ("Warning".into(), false.into());
         }
     }
 
-    /// Keeps the loss of a pod's emptyDirs in the report, and lets it fail nothing, because a flag says that the user wants it.
+    /// Keeps the loss of a pod's emptyDirs in the report, and lets it fail nothing, because a flag
+    /// says that the user wants it.
     pub fn accept_loss(&mut self, pod: &Value) {
-        let losses = self.effects.iter_mut().filter(|it| it["type"] == "DataLost" && it["object"] == reference(pod));
+        let losses = self
+            .effects
+            .iter_mut()
+            .filter(|it| it["type"] == "DataLost" && it["object"] == reference(pod));
         losses.for_each(|effect| effect[ACCEPTED] = true.into());
     }
 
@@ -99,26 +110,42 @@ impl Report {
         self.notes.push(note.to_owned());
     }
 
-    /// Prints the report, and then fails if something would be stuck, or if data would be lost that the user could keep by not acting.
+    /// Prints the report, and then fails if something would be stuck, or if data would be lost that
+    /// the user could keep by not acting.
     pub fn print(mut self, format: Format, is_avoidable: bool) -> Result<()> {
-        self.effects.sort_by_key(|effect| HEADINGS.iter().position(|(r#type, _)| effect["type"] == *r#type));
+        self.effects.sort_by_key(|effect| {
+            HEADINGS
+                .iter()
+                .position(|(r#type, _)| effect["type"] == *r#type)
+        });
         let effects: Vec<Effect> = self.effects.iter().map(read).collect::<Result<_>>()?;
-        // An object can be stuck for several reasons, while the new pods of a workload share one name.
+        // An object can be stuck for several reasons, while the new pods of a workload share one
+        // name.
         let mut seen = BTreeSet::new();
-        let stuck =
-            effects.iter().filter(|it| it.stuck && (seen.insert(&it.object) || it.object.name.ends_with('*'))).count();
+        let stuck = effects
+            .iter()
+            .filter(|it| it.stuck && (seen.insert(&it.object) || it.object.name.ends_with('*')))
+            .count();
         self.stuck = stuck > 0;
-        let losses = self.effects.iter().filter(|it| it["type"] == "DataLost" && it[ACCEPTED] != true).count();
+        let losses = self
+            .effects
+            .iter()
+            .filter(|it| it["type"] == "DataLost" && it[ACCEPTED] != true)
+            .count();
         self.loses_data = is_avoidable && losses > 0;
         match format {
             Format::Json => output::json(&json!(self))?,
-            Format::Text => output::lines(lines(&effects, &self.notes, stuck == 0 && !self.loses_data))?,
+            Format::Text => {
+                output::lines(lines(&effects, &self.notes, stuck == 0 && !self.loses_data))?
+            }
         }
         match stuck {
             0 if self.loses_data => Err(Error::new("data would be lost; nothing was changed")),
             0 => Ok(()),
             1 => Err(Error::new("1 object would be stuck; nothing was changed")),
-            _ => Err(Error::new(format!("{stuck} objects would be stuck; nothing was changed"))),
+            _ => Err(Error::new(format!(
+                "{stuck} objects would be stuck; nothing was changed"
+            ))),
         }
     }
 }
@@ -135,32 +162,61 @@ fn lines(effects: &[Effect], notes: &[String], is_fine: bool) -> Vec<String> {
         let mut rows: Vec<(&Effect, usize)> = Vec::new();
         for effect in group {
             let recent = rows.len().saturating_sub(MAX_LINES);
-            match rows[recent..].iter_mut().find(|(other, _)| *other == effect) {
+            match rows[recent..]
+                .iter_mut()
+                .find(|(other, _)| *other == effect)
+            {
                 Some((_, times)) => *times += 1,
                 None => rows.push((effect, 1)),
             }
         }
         let name = |(effect, times): &(&Effect, usize)| {
-            if *times == 1 { effect.object.to_string() } else { format!("{} ×{times}", effect.object) }
+            if *times == 1 {
+                effect.object.to_string()
+            } else {
+                format!("{} ×{times}", effect.object)
+            }
         };
         let shown = &rows[..rows.len().min(MAX_LINES)];
-        let namespaces = shown.iter().map(|(effect, _)| effect.object.namespace.len()).max().unwrap_or(0);
-        let names = shown.iter().map(|row| name(row).chars().count()).max().unwrap_or(0);
+        let namespaces = shown
+            .iter()
+            .map(|(effect, _)| effect.object.namespace.len())
+            .max()
+            .unwrap_or(0);
+        let names = shown
+            .iter()
+            .map(|row| name(row).chars().count())
+            .max()
+            .unwrap_or(0);
         for row @ (effect, _) in shown {
-            let namespace =
-                if namespaces == 0 { String::new() } else { format!("{:<namespaces$}  ", effect.object.namespace) };
+            let namespace = if namespaces == 0 {
+                String::new()
+            } else {
+                format!("{:<namespaces$}  ", effect.object.namespace)
+            };
             let node = (!effect.node.is_empty()).then(|| format!("on {}", effect.node));
-            let words: Vec<String> =
-                node.into_iter().chain(Some(effect.message.clone()).filter(|it| !it.is_empty())).collect();
-            lines.push(format!("  {namespace}{:<names$}  {}", name(row), words.join(", ")).trim_end().to_owned());
+            let words: Vec<String> = node
+                .into_iter()
+                .chain(Some(effect.message.clone()).filter(|it| !it.is_empty()))
+                .collect();
+            lines.push(
+                format!("  {namespace}{:<names$}  {}", name(row), words.join(", "))
+                    .trim_end()
+                    .to_owned(),
+            );
         }
         lines.extend(
-            (rows.len() > MAX_LINES).then(|| format!("  and {} more; -o json shows all", rows.len() - MAX_LINES)),
+            (rows.len() > MAX_LINES)
+                .then(|| format!("  and {} more; -o json shows all", rows.len() - MAX_LINES)),
         );
     }
     lines.extend(notes.iter().map(|note| format!("Note: {note}")));
     let is_foreseen = effects.iter().all(|effect| effect.r#type != "Unforeseen");
-    let verdict = if is_foreseen { "Everything would go through" } else { "What can be foreseen would go through" };
+    let verdict = if is_foreseen {
+        "Everything would go through"
+    } else {
+        "What can be foreseen would go through"
+    };
     lines.extend(is_fine.then(|| format!("{verdict}. Nothing was changed.")));
     lines
 }

@@ -1,4 +1,5 @@
-//! Starts a namespace that was restored stopped. Each step can be repeated, so the same command finishes a start that was interrupted.
+//! Starts a namespace that was restored stopped. Each step can be repeated, so the same command
+//! finishes a start that was interrupted.
 
 use keelson_objects::meta;
 use keelson_remote::Remote;
@@ -10,9 +11,11 @@ use serde_json::{Value, json};
 
 use super::{STOPPED, SWITCHES, quota_path};
 
-/// The annotation by which a start makes a controller try again. Its value is the time of the start.
+/// The annotation by which a start makes a controller try again. Its value is the time of the
+/// start.
 const STARTED: &str = "keelson.dev/started";
-/// The group and the resource of each kind whose controller has failed to create pods, and would wait for minutes before it tries again.
+/// The group and the resource of each kind whose controller has failed to create pods, and would
+/// wait for minutes before it tries again.
 const BACKED_OFF: [(&str, &str); 5] = [
     ("apps", "replicasets"),
     ("apps", "statefulsets"),
@@ -27,17 +30,24 @@ struct Starting<'a> {
 }
 
 pub async fn start_namespace(remote: &Remote, namespace: &str) -> Result<()> {
-    let found: Value = remote.get(&format!("/api/v1/namespaces/{namespace}")).await?;
+    let found: Value = remote
+        .get(&format!("/api/v1/namespaces/{namespace}"))
+        .await?;
     if meta::annotation(&found, RESTORING).is_some() {
         return Err(Error::new(format!("the restore of the namespace {namespace} is unfinished")).hint(format!(
             "type that `keelson restore` again; to do without what it lacks: kubectl annotate namespace {namespace} {RESTORING}-"
         )));
     }
     let starting = Starting { remote, namespace };
-    let has_quota = starting.send(Method::GET, &quota_path(namespace), None).await?.is_some();
+    let has_quota = starting
+        .send(Method::GET, &quota_path(namespace), None)
+        .await?
+        .is_some();
     if has_quota {
         starting.delete_derived_replica_sets().await?;
-        starting.send(Method::DELETE, &quota_path(namespace), None).await?;
+        starting
+            .send(Method::DELETE, &quota_path(namespace), None)
+            .await?;
     }
     let switched = starting.switch_on().await?;
     starting.wake_controllers().await?;
@@ -51,25 +61,48 @@ pub async fn start_namespace(remote: &Remote, namespace: &str) -> Result<()> {
 
 impl Starting<'_> {
     fn collection(&self, group: &str, resource: &str) -> String {
-        let root = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
+        let root = if group.is_empty() {
+            "/api".to_owned()
+        } else {
+            format!("/apis/{group}")
+        };
         format!("{root}/v1/namespaces/{}/{resource}", self.namespace)
     }
 
     /// Returns the objects of a kind, each with its path.
     async fn list(&self, group: &str, resource: &str) -> Result<Vec<(String, Value)>> {
         let collection = self.collection(group, resource);
-        let Value::Array(items) = self.remote.get::<Value>(&collection).await?["items"].take() else {
+        let Value::Array(items) = self.remote.get::<Value>(&collection).await?["items"].take()
+        else {
             return Ok(Vec::new());
         };
-        Ok(items.into_iter().map(|item| (format!("{collection}/{}", meta::name(&item)), item)).collect())
+        Ok(items
+            .into_iter()
+            .map(|item| (format!("{collection}/{}", meta::name(&item)), item))
+            .collect())
     }
 
-    /// Sends a request whose body, if it has one, is a merge patch. Returns `None` if the object does not exist.
-    async fn send(&self, method: Method, path: &str, patch: Option<Value>) -> Result<Option<Value>> {
-        let content_type =
-            patch.as_ref().map(|_| (CONTENT_TYPE, HeaderValue::from_static("application/merge-patch+json")));
-        let body = patch.map(|patch| patch.to_string().into_bytes()).unwrap_or_default();
-        let response = self.remote.send(method, path, HeaderMap::from_iter(content_type), body).await?;
+    /// Sends a request whose body, if it has one, is a merge patch. Returns `None` if the object
+    /// does not exist.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        patch: Option<Value>,
+    ) -> Result<Option<Value>> {
+        let content_type = patch.as_ref().map(|_| {
+            (
+                CONTENT_TYPE,
+                HeaderValue::from_static("application/merge-patch+json"),
+            )
+        });
+        let body = patch
+            .map(|patch| patch.to_string().into_bytes())
+            .unwrap_or_default();
+        let response = self
+            .remote
+            .send(method, path, HeaderMap::from_iter(content_type), body)
+            .await?;
         match keelson_remote::with_status(path, response).await {
             Ok(object) => Ok(Some(object)),
             Err((StatusCode::NOT_FOUND, _)) => Ok(None),
@@ -77,11 +110,13 @@ impl Starting<'_> {
         }
     }
 
-    /// Deletes the ReplicaSets without pods that Deployments have made meanwhile, as those of an operator do. One from before the
-    /// user's corrections would otherwise start pods with the original's settings. The Deployment creates its current one again.
+    /// Deletes the ReplicaSets without pods that Deployments have made meanwhile, as those of an
+    /// operator do. One from before the user's corrections would otherwise start pods with the
+    /// original's settings. The Deployment creates its current one again.
     async fn delete_derived_replica_sets(&self) -> Result<()> {
         for (path, set) in self.list("apps", "replicasets").await? {
-            let is_derived = meta::controller(&set).is_some_and(|owner| owner["kind"] == "Deployment");
+            let is_derived =
+                meta::controller(&set).is_some_and(|owner| owner["kind"] == "Deployment");
             if is_derived && set["status"]["replicas"].as_u64().unwrap_or(0) == 0 {
                 self.send(Method::DELETE, &path, None).await?;
             }
@@ -93,8 +128,14 @@ impl Starting<'_> {
     async fn switch_on(&self) -> Result<usize> {
         let mut count = 0;
         for (group, resource, field) in SWITCHES {
-            for (path, _) in self.list(group, resource).await?.iter().filter(|(_, it)| is_stopped(it)) {
-                let patch = json!({"metadata": {"annotations": {STOPPED: null}}, "spec": {field: null}});
+            for (path, _) in self
+                .list(group, resource)
+                .await?
+                .iter()
+                .filter(|(_, it)| is_stopped(it))
+            {
+                let patch =
+                    json!({"metadata": {"annotations": {STOPPED: null}}, "spec": {field: null}});
                 self.send(Method::PATCH, path, Some(patch)).await?;
                 count += 1;
             }
@@ -103,14 +144,20 @@ impl Starting<'_> {
     }
 
     async fn wake_controllers(&self) -> Result<()> {
-        let patch = json!({"metadata": {"annotations": {STARTED: jiff::Timestamp::now().to_string()}}});
+        let patch =
+            json!({"metadata": {"annotations": {STARTED: jiff::Timestamp::now().to_string()}}});
         for (group, resource) in BACKED_OFF {
             let has_no_pods = |object: &Value| {
                 ["replicas", "active", "currentNumberScheduled", "succeeded"]
                     .iter()
                     .all(|field| object["status"][field].as_u64().unwrap_or(0) == 0)
             };
-            for (path, _) in self.list(group, resource).await?.iter().filter(|(_, it)| has_no_pods(it)) {
+            for (path, _) in self
+                .list(group, resource)
+                .await?
+                .iter()
+                .filter(|(_, it)| has_no_pods(it))
+            {
                 self.send(Method::PATCH, path, Some(patch.clone())).await?;
             }
         }
@@ -120,14 +167,27 @@ impl Starting<'_> {
     /// Turns the PodTemplates that stand for pods into these pods, and returns their number.
     async fn create_pods(&self) -> Result<usize> {
         let (pods, mut count, mut failures) = (self.collection("", "pods"), 0, Vec::new());
-        for (path, template) in self.list("", "podtemplates").await?.iter().filter(|(_, it)| is_stopped(it)) {
+        for (path, template) in self
+            .list("", "podtemplates")
+            .await?
+            .iter()
+            .filter(|(_, it)| is_stopped(it))
+        {
             let mut pod = template["template"].clone();
             pod["metadata"]["ownerReferences"] = meta::owner_references(template).into();
             let name = meta::name(&pod);
-            // An earlier attempt may have created the pod, and an API server may take a moment to see that the quota is gone.
-            let create = async || match self.send(Method::GET, &format!("{pods}/{name}"), None).await? {
+            // An earlier attempt may have created the pod, and an API server may take a moment to
+            // see that the quota is gone.
+            let create = async || match self
+                .send(Method::GET, &format!("{pods}/{name}"), None)
+                .await?
+            {
                 Some(present) => Ok(present),
-                None => self.remote.call::<Value>(Method::POST, &pods, Some(&pod)).await,
+                None => {
+                    self.remote
+                        .call::<Value>(Method::POST, &pods, Some(&pod))
+                        .await
+                }
             };
             match keelson_terminal::retry(super::QUOTA_POLL * 20, super::QUOTA_POLL, create).await {
                 Ok(_) => count += self.send(Method::DELETE, path, None).await.map(|_| 1)?,

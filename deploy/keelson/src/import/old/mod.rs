@@ -43,11 +43,22 @@ impl Old {
         let named = k3s_data.or(configured["data-dir"].as_str().map(Path::new));
         let data = named.map_or_else(|| root.join("var/lib/rancher/k3s"), Path::to_owned);
         let is_agent = !data.join("server/tls").exists();
-        let unit =
-            if is_agent && root.join("etc/systemd/system/k3s-agent.service").exists() { "k3s-agent" } else { "k3s" };
+        let unit = if is_agent && root.join("etc/systemd/system/k3s-agent.service").exists() {
+            "k3s-agent"
+        } else {
+            "k3s"
+        };
         let candidates = [
-            Self { root: root.clone(), k3s: Some(data), unit: format!("{unit}.service") },
-            Self { root, k3s: None, unit: "kubelet.service".to_owned() },
+            Self {
+                root: root.clone(),
+                k3s: Some(data),
+                unit: format!("{unit}.service"),
+            },
+            Self {
+                root,
+                k3s: None,
+                unit: "kubelet.service".to_owned(),
+            },
         ];
         candidates.into_iter().find(Self::is_installed).ok_or_else(|| {
             Error::new("this machine has neither k3s nor kubeadm's cluster").hint(
@@ -71,7 +82,9 @@ impl Old {
     pub fn admin_kubeconfig(&self) -> PathBuf {
         match &self.k3s {
             // The user's copy may have been moved by --write-kubeconfig.
-            Some(data) if !self.path("/etc/rancher/k3s/k3s.yaml").exists() => data.join("server/cred/admin.kubeconfig"),
+            Some(data) if !self.path("/etc/rancher/k3s/k3s.yaml").exists() => {
+                data.join("server/cred/admin.kubeconfig")
+            }
             Some(_) => self.path("/etc/rancher/k3s/k3s.yaml"),
             None => self.path("/etc/kubernetes/admin.conf"),
         }
@@ -80,7 +93,9 @@ impl Old {
     pub fn kubelet_kubeconfig(&self) -> PathBuf {
         self.k3s
             .as_ref()
-            .map_or(self.path("/etc/kubernetes/kubelet.conf"), |data| data.join("agent/kubelet.kubeconfig"))
+            .map_or(self.path("/etc/kubernetes/kubelet.conf"), |data| {
+                data.join("agent/kubelet.kubeconfig")
+            })
     }
 
     pub fn containerd_socket(&self) -> PathBuf {
@@ -93,7 +108,8 @@ impl Old {
 
     /// Returns the file with the unit's environment variables, as k3s's installer writes it.
     pub fn environment_file(&self) -> PathBuf {
-        self.path("/etc/systemd/system").join(format!("{}.env", self.unit))
+        self.path("/etc/systemd/system")
+            .join(format!("{}.env", self.unit))
     }
 
     /// Returns the name of the machine's Node, which is in the kubelet's certificate.
@@ -101,44 +117,65 @@ impl Old {
         let file = self.kubelet_kubeconfig();
         let kubeconfig: Value = files::yaml(&file)?;
         let pem = match text(&kubeconfig, "/users/0/user/client-certificate") {
-            "" => STANDARD.decode(text(&kubeconfig, "/users/0/user/client-certificate-data")).unwrap_or_default(),
+            "" => STANDARD
+                .decode(text(&kubeconfig, "/users/0/user/client-certificate-data"))
+                .unwrap_or_default(),
             path => files::read(Path::new(path))?,
         };
         let certificates = Certificate::all(&String::from_utf8_lossy(&pem));
-        let name = certificates.iter().find_map(|certificate| certificate.name.strip_prefix("system:node:"));
-        let name = name.ok_or_else(|| Error::new(format!("{} has no node's certificate", file.display())))?;
+        let name = certificates
+            .iter()
+            .find_map(|certificate| certificate.name.strip_prefix("system:node:"));
+        let name = name
+            .ok_or_else(|| Error::new(format!("{} has no node's certificate", file.display())))?;
         keelson_machine::cluster::node_name(name)
             .map_err(|why| Error::new(format!("no node can be called {name}: {why}")))
     }
 
     fn drop_in(&self) -> PathBuf {
-        self.path("/etc/systemd/system").join(format!("{}.d/keelson.conf", self.unit))
+        self.path("/etc/systemd/system")
+            .join(format!("{}.d/keelson.conf", self.unit))
     }
 
-    /// Keeps the unit from starting for as long as `guard` exists: after a reboot, an upgrade of its package, or by hand.
+    /// Keeps the unit from starting for as long as `guard` exists: after a reboot, an upgrade of
+    /// its package, or by hand.
     pub fn block(&self, guard: &Path) -> Result<()> {
-        let unit = format!("# Written by keelson import.\n[Unit]\nConditionPathExists=!{}\n", guard.display());
+        let unit = format!(
+            "# Written by keelson import.\n[Unit]\nConditionPathExists=!{}\n",
+            guard.display()
+        );
         files::write(&self.drop_in(), unit.as_bytes(), 0o644)?;
         systemctl(&["daemon-reload"])
     }
 
-    /// Ends the unit and its containers, and removes their mounts and their network, as a reboot would. `grace` is in seconds.
+    /// Ends the unit and its containers, and removes their mounts and their network, as a reboot
+    /// would. `grace` is in seconds.
     pub async fn stop(&self, grace: u32) -> Result<()> {
         systemctl(&["stop", &self.unit])?;
         for group in POD_GROUPS {
             let left = end_containers(group, grace).await;
             if !left.is_empty() {
-                return Err(Error::new(format!("the processes {left:?} of the old pods do not end"))
-                    .hint("reboot the machine, and type the command again"));
+                return Err(Error::new(format!(
+                    "the processes {left:?} of the old pods do not end"
+                ))
+                .hint("reboot the machine, and type the command again"));
             }
         }
-        let mut mounted = vec![self.path("/var/lib/kubelet/pods"), self.path("/var/lib/kubelet/plugins")];
+        let mut mounted = vec![
+            self.path("/var/lib/kubelet/pods"),
+            self.path("/var/lib/kubelet/plugins"),
+        ];
         if self.k3s.is_some() {
             containers::end_shims(&self.containerd_socket());
             mounted.push(self.path("/run/k3s"));
         }
         // An uninstaller would delete a volume's files through a mount that is left.
-        mounts::unmount(|table| mounted.iter().flat_map(|directory| table.within(directory)).collect())?;
+        mounts::unmount(|table| {
+            mounted
+                .iter()
+                .flat_map(|directory| table.within(directory))
+                .collect()
+        })?;
         network::remove(self.k3s.as_deref()).await
     }
 
@@ -154,27 +191,47 @@ impl Old {
     }
 
     pub fn uninstaller(&self) -> String {
-        if self.k3s.is_some() { self.unit.replace(".service", "-uninstall.sh") } else { "kubeadm reset".to_owned() }
+        if self.k3s.is_some() {
+            self.unit.replace(".service", "-uninstall.sh")
+        } else {
+            "kubeadm reset".to_owned()
+        }
     }
 }
 
-/// Asks the containers of a cgroup to end, and kills them after `grace` seconds. Returns the processes that stay.
+/// Asks the containers of a cgroup to end, and kills them after `grace` seconds. Returns the
+/// processes that stay.
 async fn end_containers(group: &str, grace: u32) -> Vec<i32> {
     let all = containers::processes_in(group);
     let parent_of = |pid: &i32| {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
     };
-    // As with a kubelet, only a container's first process gets the signal. A script would take its child's end for a finished step.
-    for pid in
-        all.iter().filter(|pid| **pid > 0 && parent_of(pid).is_some_and(|parent| all.binary_search(&parent).is_err()))
-    {
+    // As with a kubelet, only a container's first process gets the signal. A script would take its
+    // child's end for a finished step.
+    for pid in all.iter().filter(|pid| {
+        **pid > 0 && parent_of(pid).is_some_and(|parent| all.binary_search(&parent).is_err())
+    }) {
         // An API server has nothing to save, and would wait for its etcd, which ends beside it.
-        let is_api_server =
-            std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "kube-apiserver");
-        let _ = kill(Pid::from_raw(*pid), if is_api_server { Signal::SIGKILL } else { Signal::SIGTERM });
+        let is_api_server = std::fs::read_to_string(format!("/proc/{pid}/comm"))
+            .is_ok_and(|name| name.trim() == "kube-apiserver");
+        let _ = kill(
+            Pid::from_raw(*pid),
+            if is_api_server {
+                Signal::SIGKILL
+            } else {
+                Signal::SIGTERM
+            },
+        );
     }
-    let is_empty = async || containers::processes_in(group).is_empty().then_some(()).ok_or(());
+    let is_empty = async || {
+        containers::processes_in(group)
+            .is_empty()
+            .then_some(())
+            .ok_or(())
+    };
     let _ = retry(Duration::from_secs(grace.into()), POLL, is_empty).await;
     containers::kill_all(group).await
 }
@@ -183,7 +240,8 @@ fn systemctl(arguments: &[&str]) -> Result<()> {
     run("systemctl", arguments, None).map(drop)
 }
 
-/// Runs a program to its end, and returns what it has printed. The program must read all of `input` before it prints much.
+/// Runs a program to its end, and returns what it has printed. The program must read all of `input`
+/// before it prints much.
 pub fn run(
     program: impl AsRef<OsStr>,
     arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
@@ -191,13 +249,23 @@ pub fn run(
 ) -> Result<String> {
     let failed = |error| Error::file("run", Path::new(&program), error);
     let mut command = Command::new(&program);
-    command.args(arguments).current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(arguments)
+        .current_dir("/")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().map_err(failed)?;
-    let fed = child.stdin.take().expect("it is piped").write_all(input.unwrap_or_default());
+    let fed = child
+        .stdin
+        .take()
+        .expect("it is piped")
+        .write_all(input.unwrap_or_default());
     let output = child.wait_with_output().map_err(failed)?;
     if !output.status.success() {
         let error = Error::new(format!("{} has failed", program.as_ref().display()));
         return Err(error.quoting(&String::from_utf8_lossy(&output.stderr)));
     }
-    fed.map_err(failed).map(|()| String::from_utf8_lossy(&output.stdout).into_owned())
+    fed.map_err(failed)
+        .map(|()| String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -48,13 +48,16 @@ pub fn make(mut objects: Vec<Object>, target: &Target<'_>, report: &mut Report) 
     nodes::prepare(&mut objects, target);
     objects.retain_mut(|object| adapt(object, &balanced));
     let namespaces = object::all(&objects, "namespaces").count();
-    let count =
-        format!("{} objects in {namespaces} namespaces, with their UIDs, owners, status and addresses", objects.len());
+    let count = format!(
+        "{} objects in {namespaces} namespaces, with their UIDs, owners, status and addresses",
+        objects.len()
+    );
     report.kept.insert(0, count);
     Plan { objects, volumes }
 }
 
-/// Takes from an object what ties it to the old control plane. Returns false if that has completed its deletion.
+/// Takes from an object what ties it to the old control plane. Returns false if that has completed
+/// its deletion.
 fn adapt(object: &mut Object, balanced: &HashSet<String>) -> bool {
     if object.is("services") {
         let key = meta::key(&object.value);
@@ -68,14 +71,22 @@ fn adapt(object: &mut Object, balanced: &HashSet<String>) -> bool {
     }
     let object = &mut object.value;
     let before = meta::finalizers(object).count();
-    ORPHANED_FINALIZERS.iter().for_each(|finalizer| meta::remove_finalizer(object, finalizer));
-    before == 0 || meta::finalizers(object).count() > 0 || meta::deletion_timestamp(object).is_none()
+    ORPHANED_FINALIZERS
+        .iter()
+        .for_each(|finalizer| meta::remove_finalizer(object, finalizer));
+    before == 0
+        || meta::finalizers(object).count() > 0
+        || meta::deletion_timestamp(object).is_none()
 }
 
-/// Removes the status with its managers. Keelson's load balancer leaves a Service alone whose addresses another manager owns.
+/// Removes the status with its managers. Keelson's load balancer leaves a Service alone whose
+/// addresses another manager owns.
 fn clear_status(object: &mut Value) {
     object["status"] = json!({});
-    if let Some(managers) = object.pointer_mut("/metadata/managedFields").and_then(Value::as_array_mut) {
+    if let Some(managers) = object
+        .pointer_mut("/metadata/managedFields")
+        .and_then(Value::as_array_mut)
+    {
         managers.retain(|entry| text(entry, "/subresource") != "status");
     }
 }

@@ -8,15 +8,17 @@ use serde_json::{Value, json};
 use super::{Target, has_finished};
 use crate::import::object::{Object, items};
 
-/// On a Node whose machine still runs the old cluster. The value says whether the Node was cordoned before, as `true` or `false`.
+/// On a Node whose machine still runs the old cluster. The value says whether the Node was cordoned
+/// before, as `true` or `false`.
 const AWAITS_IMPORT: &str = "keelson.dev/awaits-import";
 
 pub fn is_waiting(node: &Value) -> bool {
     meta::annotation(node, AWAITS_IMPORT).is_some()
 }
 
-/// Returns the merge patch for a node that has yet to follow. It gets no new pods. Those that it has go on running under the old
-/// kubelet, so they are not replaced if that falls silent: a second copy might write to the same volume.
+/// Returns the merge patch for a node that has yet to follow. It gets no new pods. Those that it
+/// has go on running under the old kubelet, so they are not replaced if that falls silent: a second
+/// copy might write to the same volume.
 pub fn hold(node: &Value) -> Value {
     let was_cordoned = (node["spec"]["unschedulable"] == true).to_string();
     let was_cordoned = meta::annotation(node, AWAITS_IMPORT).unwrap_or(&was_cordoned);
@@ -27,7 +29,8 @@ pub fn hold(node: &Value) -> Value {
 /// Returns the merge patch that undoes [`hold`], or `None` if the node is not held.
 pub fn release(node: &Value) -> Option<Value> {
     let unschedulable = (meta::annotation(node, AWAITS_IMPORT)? == "true").then_some(true);
-    let metadata = json!({ "annotations": { AWAITS_IMPORT: null }, "labels": { KEEP_PODS_LABEL: null } });
+    let metadata =
+        json!({ "annotations": { AWAITS_IMPORT: null }, "labels": { KEEP_PODS_LABEL: null } });
     Some(json!({ "metadata": metadata, "spec": { "unschedulable": unschedulable } }))
 }
 
@@ -45,18 +48,21 @@ pub(super) fn prepare(objects: &mut Vec<Object>, target: &Target<'_>) {
     }
 }
 
-/// Returns the merge patch that fails a pod which has started and must not restart. The agent would run it a second time, since it
-/// finds no trace of the first.
+/// Returns the merge patch that fails a pod which has started and must not restart. The agent would
+/// run it a second time, since it finds no trace of the first.
 pub fn interrupt(pod: &Value) -> Option<Value> {
-    let mut statuses =
-        ["/status/initContainerStatuses", "/status/containerStatuses"].into_iter().flat_map(|it| items(pod, it));
-    let has_started =
-        statuses.any(|status| status["state"]["running"].is_object() || status["state"]["terminated"].is_object());
+    let mut statuses = ["/status/initContainerStatuses", "/status/containerStatuses"]
+        .into_iter()
+        .flat_map(|it| items(pod, it));
+    let has_started = statuses.any(|status| {
+        status["state"]["running"].is_object() || status["state"]["terminated"].is_object()
+    });
     if pod["spec"]["restartPolicy"] != "Never" || !has_started || has_finished(pod) {
         return None;
     }
     // A Job's podFailurePolicy can tell by this condition that the pod is not to blame.
-    let disrupted = json!({ "type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet" });
+    let disrupted =
+        json!({ "type": "DisruptionTarget", "status": "True", "reason": "TerminationByKubelet" });
     Some(json!({ "status": {
         "phase": "Failed",
         "reason": "Terminated",
@@ -72,19 +78,30 @@ fn detach(object: &mut Object, node: &str) -> bool {
     if object.is("nodes") {
         let metadata = json!({ "annotations": null, "managedFields": null });
         let spec = json!({ "unschedulable": null, "providerID": null, "taints": null });
-        merge_patch(&mut object.value, &json!({ "metadata": metadata, "spec": spec, "status": null }));
+        merge_patch(
+            &mut object.value,
+            &json!({ "metadata": metadata, "spec": spec, "status": null }),
+        );
         return object.name() == node;
     }
     if object.is("pods") {
-        let is_lone = meta::controller(&object.value).is_none() && meta::deletion_timestamp(&object.value).is_none();
+        let is_lone = meta::controller(&object.value).is_none()
+            && meta::deletion_timestamp(&object.value).is_none();
         let is_kept = is_lone && !has_finished(&object.value);
         object.value["status"] = json!({ "phase": "Pending" });
         merge_patch(&mut object.value, &json!({ "spec": { "nodeName": null } }));
         return is_kept;
     }
     if object.is("secrets") && object.value["type"] == "kubernetes.io/service-account-token" {
-        merge_patch(&mut object.value, &json!({ "data": { "token": null, "ca.crt": null } }));
+        merge_patch(
+            &mut object.value,
+            &json!({ "data": { "token": null, "ca.crt": null } }),
+        );
     }
-    let of_machines = ["csinodes.storage.k8s.io", "resourceslices.resource.k8s.io", "volumeattachments.storage.k8s.io"];
+    let of_machines = [
+        "csinodes.storage.k8s.io",
+        "resourceslices.resource.k8s.io",
+        "volumeattachments.storage.k8s.io",
+    ];
     !of_machines.iter().any(|resource| object.is(resource))
 }

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::import::object::{self, Object, items, text};
 use crate::import::report::Report;
 
-const DNS: &str = "CoreDNS. The ConfigMap coredns-custom counts, but changes to the Corefile itself do not";
+const DNS: &str =
+    "CoreDNS. The ConfigMap coredns-custom counts, but changes to the Corefile itself do not";
 const METRICS: &str = "metrics-server";
 const PROVISIONER: &str = "local-path-provisioner";
 const CONTROL_PLANE: &str = "The control plane and its datastore";
@@ -25,7 +26,12 @@ const ADDONS: [(&str, &str); 9] = [
     ("metrics-server-service", METRICS),
     ("resource-reader", METRICS),
 ];
-const STATIC_CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+const STATIC_CONTROL_PLANE: [&str; 4] = [
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+];
 
 /// Removes the objects of the replaced parts, and all that only they own.
 pub fn remove(objects: &mut Vec<Object>, report: &mut Report) {
@@ -48,7 +54,10 @@ pub fn remove(objects: &mut Vec<Object>, report: &mut Report) {
         let before = objects.len();
         objects.retain(|object| {
             let owners = meta::owner_references(&object.value);
-            let is_orphan = !owners.is_empty() && owners.iter().all(|owner| removed.contains(text(owner, "/uid")));
+            let is_orphan = !owners.is_empty()
+                && owners
+                    .iter()
+                    .all(|owner| removed.contains(text(owner, "/uid")));
             !(is_orphan && removed.insert(meta::uid(&object.value).to_owned()))
         });
         if objects.len() == before {
@@ -59,7 +68,9 @@ pub fn remove(objects: &mut Vec<Object>, report: &mut Report) {
 
 /// Returns the keys of the Services that k3s's own load balancer serves.
 pub fn balanced_services(objects: &[Object]) -> HashSet<String> {
-    object::all(objects, "daemonsets.apps").filter_map(balanced_service).collect()
+    object::all(objects, "daemonsets.apps")
+        .filter_map(balanced_service)
+        .collect()
 }
 
 fn balanced_service(daemon_set: &Value) -> Option<String> {
@@ -75,25 +86,36 @@ fn is_static_pod(pod: &Value) -> bool {
 fn part_of(object: &Object) -> Option<&'static str> {
     let (value, key) = (&object.value, meta::key(&object.value));
     // Pods know the cluster DNS by this Service's address, and claims know their class by name.
-    if object.is("services") && key == "kube-system/kube-dns" || object.is("storageclasses.storage.k8s.io") {
+    if object.is("services") && key == "kube-system/kube-dns"
+        || object.is("storageclasses.storage.k8s.io")
+    {
         return None;
     }
-    let annotation = |name| meta::annotation(value, &format!("objectset.rio.cattle.io/{name}")).unwrap_or_default();
-    let addon = ADDONS.iter().find(|(name, _)| annotation("owner-name") == *name);
+    let annotation = |name| {
+        meta::annotation(value, &format!("objectset.rio.cattle.io/{name}")).unwrap_or_default()
+    };
+    let addon = ADDONS
+        .iter()
+        .find(|(name, _)| annotation("owner-name") == *name);
     if let Some((_, part)) = addon.filter(|_| annotation("owner-gvk").ends_with("Kind=Addon")) {
         return Some(part);
     }
     if object.is("deployments.apps") {
         let containers = items(value, "/spec/template/spec/containers");
         let is_provisioner = object.name().ends_with(PROVISIONER)
-            || containers.iter().any(|it| text(it, "/image").contains(PROVISIONER));
-        return is_provisioner.then_some(PROVISIONER).or((key == "kube-system/coredns").then_some(DNS));
+            || containers
+                .iter()
+                .any(|it| text(it, "/image").contains(PROVISIONER));
+        return is_provisioner
+            .then_some(PROVISIONER)
+            .or((key == "kube-system/coredns").then_some(DNS));
     }
     if object.is("daemonsets.apps") {
         return match object.name() {
             _ if key == "kube-system/kube-proxy" => Some("kube-proxy"),
             name if name.starts_with("kube-flannel") => Some("Flannel"),
-            _ => balanced_service(value).map(|_| "ServiceLB. LoadBalancer Services keep the nodes' addresses"),
+            _ => balanced_service(value)
+                .map(|_| "ServiceLB. LoadBalancer Services keep the nodes' addresses"),
         };
     }
     is_of_control_plane(object, &key).then_some(CONTROL_PLANE)
@@ -109,11 +131,17 @@ fn is_of_control_plane(object: &Object, key: &str) -> bool {
         _ if !is_built_in => false,
         "apiservices" => meta::label(value, "kube-aggregator.kubernetes.io/automanaged").is_some(),
         // With its own ConfigMap, `kubeadm reset` would take the new cluster for its own.
-        "configmaps" => matches!(in_system, "extension-apiserver-authentication" | "kubeadm-config"),
+        "configmaps" => matches!(
+            in_system,
+            "extension-apiserver-authentication" | "kubeadm-config"
+        ),
         "endpoints" | "endpointslices" => key == "default/kubernetes",
         "leases" => {
-            let is_of_a_server = in_system.starts_with("apiserver-") || in_system.starts_with("k3s");
-            is_of_a_server || STATIC_CONTROL_PLANE.contains(&in_system) || key.starts_with("kube-node-lease/")
+            let is_of_a_server =
+                in_system.starts_with("apiserver-") || in_system.starts_with("k3s");
+            is_of_a_server
+                || STATIC_CONTROL_PLANE.contains(&in_system)
+                || key.starts_with("kube-node-lease/")
         }
         // The agent makes new mirrors for the static pods that it runs.
         "pods" => is_static_pod(value),

@@ -7,9 +7,13 @@ fn object(resource: &str, key: &str, rest: Value) -> Object {
     let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let metadata = json!({ "namespace": namespace, "name": name, "uid": key });
-    let mut value = json!({ "apiVersion": meta::join_api_version(group, "v1"), "metadata": metadata });
+    let mut value =
+        json!({ "apiVersion": meta::join_api_version(group, "v1"), "metadata": metadata });
     merge_patch(&mut value, &rest);
-    Object { resource: resource.to_owned(), value }
+    Object {
+        resource: resource.to_owned(),
+        value,
+    }
 }
 
 fn owned_by(uid: &str) -> Value {
@@ -17,62 +21,122 @@ fn owned_by(uid: &str) -> Value {
 }
 
 fn volume(name: &str, path: &str, hostnames: &[&str]) -> Object {
-    let requirement = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": hostnames });
-    let affinity = json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] } });
+    let requirement =
+        json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": hostnames });
+    let affinity =
+        json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [requirement] }] } });
     let annotations = json!({ "pv.kubernetes.io/provisioned-by": "rancher.io/local-path" });
     let spec = json!({ "hostPath": { "path": path }, "nodeAffinity": affinity });
-    object("persistentvolumes", name, json!({ "metadata": { "annotations": annotations }, "spec": spec }))
+    object(
+        "persistentvolumes",
+        name,
+        json!({ "metadata": { "annotations": annotations }, "spec": spec }),
+    )
 }
 
 /// Plans for the node `a` of a cluster that also has `b`, whose host name is `host-b`.
 fn planned(is_new_machine: bool, mut objects: Vec<Object>) -> (Plan, Report) {
     objects.push(object("nodes", "a", json!({})));
-    objects.push(object("nodes", "b", json!({ "metadata": { "labels": { "kubernetes.io/hostname": "host-b" } } })));
+    objects.push(object(
+        "nodes",
+        "b",
+        json!({ "metadata": { "labels": { "kubernetes.io/hostname": "host-b" } } }),
+    ));
     let mut report = Report::default();
-    (make(objects, &Target { layout: &Layout::new("/"), node: "a", is_new_machine }, &mut report), report)
+    (
+        make(
+            objects,
+            &Target {
+                layout: &Layout::new("/"),
+                node: "a",
+                is_new_machine,
+            },
+            &mut report,
+        ),
+        report,
+    )
 }
 
 fn keys(plan: &Plan) -> Vec<String> {
-    plan.objects.iter().map(|object| meta::key(&object.value)).collect()
+    plan.objects
+        .iter()
+        .map(|object| meta::key(&object.value))
+        .collect()
 }
 
 #[test]
 fn a_replaced_part_goes_with_all_that_it_owns_and_what_is_the_users_stays() {
     let of_addon = |name| {
-        let (owner, kind) = ("objectset.rio.cattle.io/owner-name", "objectset.rio.cattle.io/owner-gvk");
+        let (owner, kind) = (
+            "objectset.rio.cattle.io/owner-name",
+            "objectset.rio.cattle.io/owner-gvk",
+        );
         json!({ "metadata": { "annotations": { owner: name, kind: "k3s.cattle.io/v1, Kind=Addon" } } })
     };
     let (plan, _) = planned(
         false,
         vec![
             object("pods", "kube-system/pod", owned_by("kube-system/set")),
-            object("replicasets.apps", "kube-system/set", owned_by("kube-system/metrics")),
-            object("deployments.apps", "kube-system/metrics", of_addon("metrics-server-deployment")),
+            object(
+                "replicasets.apps",
+                "kube-system/set",
+                owned_by("kube-system/metrics"),
+            ),
+            object(
+                "deployments.apps",
+                "kube-system/metrics",
+                of_addon("metrics-server-deployment"),
+            ),
             object("services", "kube-system/kube-dns", of_addon("coredns")),
             object("deployments.apps", "shop/coredns", of_addon("shop")),
-            object("leases.coordination.k8s.io", "kube-system/kube-scheduler", json!({})),
+            object(
+                "leases.coordination.k8s.io",
+                "kube-system/kube-scheduler",
+                json!({}),
+            ),
             object("secrets.example.com", "kube-system/k3s-serving", json!({})),
         ],
     );
-    assert_eq!(keys(&plan), ["kube-system/kube-dns", "shop/coredns", "kube-system/k3s-serving", "a", "b"]);
+    assert_eq!(
+        keys(&plan),
+        [
+            "kube-system/kube-dns",
+            "shop/coredns",
+            "kube-system/k3s-serving",
+            "a",
+            "b"
+        ]
+    );
 }
 
 #[test]
 fn nothing_waits_for_a_controller_of_k3s() {
     let held = |finalizers: &[&str], since: Option<&str>| {
-        let managers = json!([{ "manager": "helm" }, { "manager": "k3s", "subresource": "status" }]);
+        let managers =
+            json!([{ "manager": "helm" }, { "manager": "k3s", "subresource": "status" }]);
         let metadata = json!({ "finalizers": finalizers, "deletionTimestamp": since, "managedFields": managers });
         json!({ "metadata": metadata, "status": { "loadBalancer": { "ingress": [{ "ip": "192.0.2.1" }] } } })
     };
-    let labels =
-        json!({ "svccontroller.k3s.cattle.io/svcname": "served", "svccontroller.k3s.cattle.io/svcnamespace": "n" });
+    let labels = json!({ "svccontroller.k3s.cattle.io/svcname": "served", "svccontroller.k3s.cattle.io/svcnamespace": "n" });
     let (plan, _) = planned(
         false,
         vec![
             object("services", "n/served", held(&ORPHANED_FINALIZERS, None)),
-            object("services", "n/leaving", held(&ORPHANED_FINALIZERS, Some("then"))),
-            object("services", "n/other", held(&["example.com/own"], Some("then"))),
-            object("daemonsets.apps", "kube-system/svclb", json!({ "metadata": { "labels": labels } })),
+            object(
+                "services",
+                "n/leaving",
+                held(&ORPHANED_FINALIZERS, Some("then")),
+            ),
+            object(
+                "services",
+                "n/other",
+                held(&["example.com/own"], Some("then")),
+            ),
+            object(
+                "daemonsets.apps",
+                "kube-system/svclb",
+                json!({ "metadata": { "labels": labels } }),
+            ),
         ],
     );
     assert_eq!(keys(&plan), ["n/served", "n/other", "a", "b"]);
@@ -82,7 +146,10 @@ fn nothing_waits_for_a_controller_of_k3s() {
         (&served["status"], &served["metadata"]["managedFields"]),
         (&json!({}), &json!([{ "manager": "helm" }]))
     );
-    assert_eq!(text(other, "/status/loadBalancer/ingress/0/ip"), "192.0.2.1");
+    assert_eq!(
+        text(other, "/status/loadBalancer/ingress/0/ip"),
+        "192.0.2.1"
+    );
 }
 
 #[test]
@@ -94,40 +161,85 @@ fn only_a_directory_that_one_volume_has_on_one_node_is_adopted() {
         volume("outer", "/data/outer", &["a"]),
         volume("inner", "/data/outer/inner", &["a"]),
         volume("top", "/srv", &["a"]),
-        object("pods", "n/backup", json!({ "spec": { "volumes": [{ "hostPath": { "path": "/data" } }] } })),
+        object(
+            "pods",
+            "n/backup",
+            json!({ "spec": { "volumes": [{ "hostPath": { "path": "/data" } }] } }),
+        ),
     ];
     for (is_new_machine, node_of_second) in [(false, "b"), (true, "a")] {
         let (plan, report) = planned(is_new_machine, objects.clone());
-        let adopted = Vec::from_iter(plan.volumes.iter().map(|(node, it)| format!("{node} {}", it.new.display())));
+        let adopted = Vec::from_iter(
+            plan.volumes
+                .iter()
+                .map(|(node, it)| format!("{node} {}", it.new.display())),
+        );
         let second = format!("b /var/lib/keelson/nodes/{node_of_second}/agent/volumes/there");
-        assert_eq!(adopted, ["a /var/lib/keelson/nodes/a/agent/volumes/here", &second]);
-        assert_eq!(volumes::adopted(&plan.objects[1].value).as_ref(), Some(&plan.volumes[1].1));
-        assert_eq!(report.problems.iter().filter(|problem| problem.contains("is not backed up")).count(), 4);
-        assert!(
+        assert_eq!(
+            adopted,
+            ["a /var/lib/keelson/nodes/a/agent/volumes/here", &second]
+        );
+        assert_eq!(
+            volumes::adopted(&plan.objects[1].value).as_ref(),
+            Some(&plan.volumes[1].1)
+        );
+        assert_eq!(
             report
                 .problems
                 .iter()
-                .any(|problem| problem.contains("directory that moves") && problem.contains("n/backup"))
+                .filter(|problem| problem.contains("is not backed up"))
+                .count(),
+            4
         );
+        assert!(report.problems.iter().any(
+            |problem| problem.contains("directory that moves") && problem.contains("n/backup")
+        ));
     }
 }
 
 #[test]
 fn another_node_is_held_until_it_follows_and_keeps_a_cordon_of_its_own() {
-    let (plan, _) = planned(false, vec![object("nodes", "c", json!({ "spec": { "unschedulable": true } }))]);
-    let states = plan.objects.into_iter().map(|Object { value: mut node, .. }| {
-        let was_held = nodes::is_waiting(&node) && node["spec"]["unschedulable"] == true;
-        nodes::release(&node).inspect(|patch| merge_patch(&mut node, patch));
-        (was_held, nodes::is_waiting(&node), node["spec"]["unschedulable"] == true)
-    });
-    assert_eq!(Vec::from_iter(states), [(true, false, true), (false, false, false), (true, false, false)]);
+    let (plan, _) = planned(
+        false,
+        vec![object(
+            "nodes",
+            "c",
+            json!({ "spec": { "unschedulable": true } }),
+        )],
+    );
+    let states = plan.objects.into_iter().map(
+        |Object {
+             value: mut node, ..
+         }| {
+            let was_held = nodes::is_waiting(&node) && node["spec"]["unschedulable"] == true;
+            nodes::release(&node).inspect(|patch| merge_patch(&mut node, patch));
+            (
+                was_held,
+                nodes::is_waiting(&node),
+                node["spec"]["unschedulable"] == true,
+            )
+        },
+    );
+    assert_eq!(
+        Vec::from_iter(states),
+        [
+            (true, false, true),
+            (false, false, false),
+            (true, false, false)
+        ]
+    );
 }
 
 #[test]
 fn a_pod_that_must_not_restart_fails_once_its_node_is_taken_over() {
     let pod = |name, node, policy, state: &str| {
-        let status = json!({ "phase": "Running", "containerStatuses": [{ "state": { state: {} } }] });
-        object("pods", name, json!({ "spec": { "nodeName": node, "restartPolicy": policy }, "status": status }))
+        let status =
+            json!({ "phase": "Running", "containerStatuses": [{ "state": { state: {} } }] });
+        object(
+            "pods",
+            name,
+            json!({ "spec": { "nodeName": node, "restartPolicy": policy }, "status": status }),
+        )
     };
     let pods = vec![
         pod("n/once", "a", "Never", "running"),
@@ -143,7 +255,8 @@ fn a_pod_that_must_not_restart_fails_once_its_node_is_taken_over() {
 #[test]
 fn a_new_machine_gets_nothing_that_is_tied_to_an_old_one() {
     let pod = |phase| json!({ "spec": { "nodeName": "b" }, "status": { "phase": phase } });
-    let token = json!({ "type": "kubernetes.io/service-account-token", "data": { "token": "b2xk" } });
+    let token =
+        json!({ "type": "kubernetes.io/service-account-token", "data": { "token": "b2xk" } });
     let (plan, _) = planned(
         true,
         vec![
@@ -156,5 +269,8 @@ fn a_new_machine_gets_nothing_that_is_tied_to_an_old_one() {
     );
     assert_eq!(keys(&plan), ["n/lone", "n/token", "a"]);
     let [pod, secret, node] = [0, 1, 2].map(|index| &plan.objects[index].value);
-    assert_eq!((&pod["spec"], &secret["data"], &node["spec"]), (&json!({}), &json!({}), &json!({})));
+    assert_eq!(
+        (&pod["spec"], &secret["data"], &node["spec"]),
+        (&json!({}), &json!({}), &json!({}))
+    );
 }

@@ -1,4 +1,5 @@
-//! Carries over the flags that the user gave to Kubernetes' components, as far as Keelson's accept them.
+//! Carries over the flags that the user gave to Kubernetes' components, as far as Keelson's accept
+//! them.
 
 use std::path::Path;
 
@@ -12,7 +13,8 @@ use super::flags::{Flag, K3S};
 use crate::import::old::run;
 use crate::import::report::Report;
 
-/// Keelson sets these itself, or they are read elsewhere. Each is a flag with its value, or how flags begin.
+/// Keelson sets these itself, or they are read elsewhere. Each is a flag with its value, or how
+/// flags begin.
 const MANAGED: [&str; 33] = [
     "advertise-address=",
     "allocate-node-cidrs=",
@@ -48,7 +50,8 @@ const MANAGED: [&str; 33] = [
     "tls-private-key-file=",
     "use-service-account-credentials=",
 ];
-/// These flags of k3s are read elsewhere, are on the Node already, or mean nothing afterwards. Each is how a flag's name begins.
+/// These flags of k3s are read elsewhere, are on the Node already, or mean nothing afterwards. Each
+/// is how a flag's name begins.
 const OF_K3S: [&str; 20] = [
     "advertise-address",
     "agent-token",
@@ -73,26 +76,45 @@ const OF_K3S: [&str; 20] = [
 ];
 
 /// `has_files` says whether the files that flags name are on this machine.
-pub fn carry_over(settings: &mut Settings<'_>, binaries: &Path, has_files: bool, report: &mut Report) {
+pub fn carry_over(
+    settings: &mut Settings<'_>,
+    binaries: &Path,
+    has_files: bool,
+    report: &mut Report,
+) {
     let flags = std::mem::take(&mut settings.flags.all);
-    for flag @ Flag { component, name, value } in &flags {
+    for flag @ Flag {
+        component,
+        name,
+        value,
+    } in &flags
+    {
         let outcome = match (*component, name.as_str()) {
             (K3S, "resolv-conf") => carry(settings, "nodeagent", flag, binaries, has_files, false),
             (K3S, _) if OF_K3S.iter().any(|start| name.starts_with(start)) => Ok(()),
-            (K3S, _) => {
-                Err(k3s::for_key(name).unwrap_or("Keelson has no such setting").trim_start_matches("remove it, and "))
-            }
+            (K3S, _) => Err(k3s::for_key(name)
+                .unwrap_or("Keelson has no such setting")
+                .trim_start_matches("remove it, and ")),
             _ if is_managed(name, value) => Ok(()),
-            (_, "audit-log-path") if is_uninstalled(value) => Err("the audit log is in /var/log/keelson from now on"),
-            (_, "secure-port") => Err("the API listens on port 6443, so kubeconfigs need that port"),
+            (_, "audit-log-path") if is_uninstalled(value) => {
+                Err("the audit log is in /var/log/keelson from now on")
+            }
+            (_, "secure-port") => {
+                Err("the API listens on port 6443, so kubeconfigs need that port")
+            }
             _ => {
-                let is_repeated =
-                    flags.iter().filter(|other| (other.component, &other.name) == (component, name)).count() > 1;
+                let is_repeated = flags
+                    .iter()
+                    .filter(|other| (other.component, &other.name) == (component, name))
+                    .count()
+                    > 1;
                 carry(settings, component, flag, binaries, has_files, is_repeated)
             }
         };
         if let Err(why) = outcome {
-            report.problems.insert(format!("The flag --{name} of {component} is dropped: {why}."));
+            report.problems.insert(format!(
+                "The flag --{name} of {component} is dropped: {why}."
+            ));
         }
     }
     settings.flags.all = flags;
@@ -100,9 +122,14 @@ pub fn carry_over(settings: &mut Settings<'_>, binaries: &Path, has_files: bool,
 
 /// Whether a path goes with the old cluster.
 fn is_uninstalled(path: &str) -> bool {
-    ["/etc/kubernetes", "/etc/rancher", "/var/lib/rancher", "/var/lib/kubelet"]
-        .iter()
-        .any(|start| path.starts_with(start))
+    [
+        "/etc/kubernetes",
+        "/etc/rancher",
+        "/var/lib/rancher",
+        "/var/lib/kubelet",
+    ]
+    .iter()
+    .any(|start| path.starts_with(start))
 }
 
 fn is_managed(name: &str, value: &str) -> bool {
@@ -125,26 +152,50 @@ fn carry(
     let Flag { name, value, .. } = flag;
     // If there are several issuers, the first one signs the tokens.
     let is_issuer = name == "service-account-issuer";
-    if is_issuer && settings.config.pointer("/apiserver/service-account-issuer").is_some() {
+    if is_issuer
+        && settings
+            .config
+            .pointer("/apiserver/service-account-issuer")
+            .is_some()
+    {
         return Err("Keelson has one issuer");
     }
-    // A component reads its arguments in their order, and reports a wrong one before the help that ends them.
+    // A component reads its arguments in their order, and reports a wrong one before the help that
+    // ends them.
     let accepts = |word: String| run(binary(binaries, component), [&word, "--help"], None).is_ok();
-    let is_accepted = accepts(format!("--{name}={value}")) || value == "true" && accepts(format!("--{name}"));
+    let is_accepted =
+        accepts(format!("--{name}={value}")) || value == "true" && accepts(format!("--{name}"));
     if !is_accepted {
         return Err("Keelson does not accept it");
     }
     if is_repeated && !is_issuer {
-        // A mapping has a key once, and each value may count: an `oidc-required-claim` that is lost lets more users in.
-        settings.repeated.push(format!("--flag={component}=--{name}={value}"));
+        // A mapping has a key once, and each value may count: an `oidc-required-claim` that is lost
+        // lets more users in.
+        settings
+            .repeated
+            .push(format!("--flag={component}=--{name}={value}"));
         return Ok(());
     }
-    let mut value = value.parse::<bool>().map_or_else(|_| Value::from(value.as_str()), Value::from);
-    if let Some(path) = value.as_str().filter(|_| ["file", "config", "-conf"].iter().any(|end| name.ends_with(end))) {
-        let content = files::read(Path::new(path)).ok().filter(|_| has_files).ok_or("its file cannot be read here")?;
-        // A file that no uninstaller deletes stays where the user edits it, and so does one that the system writes.
+    let mut value = value
+        .parse::<bool>()
+        .map_or_else(|_| Value::from(value.as_str()), Value::from);
+    if let Some(path) = value.as_str().filter(|_| {
+        ["file", "config", "-conf"]
+            .iter()
+            .any(|end| name.ends_with(end))
+    }) {
+        let content = files::read(Path::new(path))
+            .ok()
+            .filter(|_| has_files)
+            .ok_or("its file cannot be read here")?;
+        // A file that no uninstaller deletes stays where the user edits it, and so does one that
+        // the system writes.
         if is_uninstalled(path) {
-            value = settings.keep_file(&format!("{component}-{name}"), content).display().to_string().into();
+            value = settings
+                .keep_file(&format!("{component}-{name}"), content)
+                .display()
+                .to_string()
+                .into();
         }
     }
     settings.config[component][name] = value;

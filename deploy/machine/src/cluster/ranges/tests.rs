@@ -8,7 +8,13 @@ use crate::cluster::families::PerFamily;
 const FOUR: PerFamily<Family> = PerFamily::one(Family::V4);
 
 fn routes(networks: &[&str]) -> Vec<Route> {
-    networks.iter().map(|text| Route { network: text.parse().expect("a network"), link: "eth0".into() }).collect()
+    networks
+        .iter()
+        .map(|text| Route {
+            network: text.parse().expect("a network"),
+            link: "eth0".into(),
+        })
+        .collect()
 }
 
 fn options(flags: &str) -> Options {
@@ -21,38 +27,80 @@ fn options(flags: &str) -> Options {
 }
 
 fn shown(ranges: &Ranges) -> String {
-    format!("{} {} {:?}", ranges.pods, ranges.services, ranges.node_mask_ipv6)
+    format!(
+        "{} {} {:?}",
+        ranges.pods, ranges.services, ranges.node_mask_ipv6
+    )
 }
 
 #[test]
 fn the_usual_ranges_are_taken_if_they_are_free_and_else_free_ones() -> Result<()> {
     for (used, family, expected) in [
-        (&["192.168.1.0/24", "10.97.0.0/16"][..], Family::V4, "10.244.0.0/16 10.96.0.0/16 None"),
-        (&["10.96.40.0/24"], Family::V4, "10.244.0.0/16 10.43.0.0/16 None"),
-        (&["10.0.0.0/8", "172.26.3.1/32"], Family::V4, "172.24.0.0/16 172.27.0.0/16 None"),
-        (&["fd00::/64"], Family::V6, "fd00:10:244::/48 fd00:10:96::/112 Some(64)"),
-        (&["fd00:10::/32"], Family::V6, "fd00:172:26::/48 fd00:172:27::/112 Some(64)"),
+        (
+            &["192.168.1.0/24", "10.97.0.0/16"][..],
+            Family::V4,
+            "10.244.0.0/16 10.96.0.0/16 None",
+        ),
+        (
+            &["10.96.40.0/24"],
+            Family::V4,
+            "10.244.0.0/16 10.43.0.0/16 None",
+        ),
+        (
+            &["10.0.0.0/8", "172.26.3.1/32"],
+            Family::V4,
+            "172.24.0.0/16 172.27.0.0/16 None",
+        ),
+        (
+            &["fd00::/64"],
+            Family::V6,
+            "fd00:10:244::/48 fd00:10:96::/112 Some(64)",
+        ),
+        (
+            &["fd00:10::/32"],
+            Family::V6,
+            "fd00:172:26::/48 fd00:172:27::/112 Some(64)",
+        ),
     ] {
         let ranges = Options::default().choose(&routes(used), PerFamily::one(family), 1, false)?;
         assert_eq!(shown(&ranges), expected);
         ranges.refuse_overlap(&routes(used))?;
     }
-    let error = Ranges::default().refuse_overlap(&routes(&["10.244.3.1/32", "10.244.3.0/24"])).expect_err("overlaps");
-    assert!(error.to_string().contains("10.244.0.0/16, overlaps this machine's network 10.244.3.0/24"), "{error}");
+    let error = Ranges::default()
+        .refuse_overlap(&routes(&["10.244.3.1/32", "10.244.3.0/24"]))
+        .expect_err("overlaps");
+    assert!(
+        error
+            .to_string()
+            .contains("10.244.0.0/16, overlaps this machine's network 10.244.3.0/24"),
+        "{error}"
+    );
     Ok(())
 }
 
 #[test]
 fn one_flag_names_the_families_and_the_other_follows() -> Result<()> {
     for (flags, expected) in [
-        ("--cluster-cidr fd00:1::/64,10.1.0.0/16", "fd00:1::/64,10.1.0.0/16 fd00:10:96::/112,10.96.0.0/16 Some(80)"),
-        ("--service-cidr fd00:2::/108", "fd00:10:244::/48 fd00:2::/108 Some(64)"),
-        ("--cluster-dns fd00:10:96::53", "fd00:10:244::/48 fd00:10:96::/112 Some(64)"),
+        (
+            "--cluster-cidr fd00:1::/64,10.1.0.0/16",
+            "fd00:1::/64,10.1.0.0/16 fd00:10:96::/112,10.96.0.0/16 Some(80)",
+        ),
+        (
+            "--service-cidr fd00:2::/108",
+            "fd00:10:244::/48 fd00:2::/108 Some(64)",
+        ),
+        (
+            "--cluster-dns fd00:10:96::53",
+            "fd00:10:244::/48 fd00:10:96::/112 Some(64)",
+        ),
     ] {
         let ranges = options(flags).choose(&[], FOUR, 2, true)?;
         assert_eq!(shown(&ranges), expected);
         assert_eq!(ranges.api_address().family(), Family::V6);
-        assert_eq!(serde_json::from_value::<Ranges>(serde_json::json!(ranges)).ok(), Some(ranges));
+        assert_eq!(
+            serde_json::from_value::<Ranges>(serde_json::json!(ranges)).ok(),
+            Some(ranges)
+        );
     }
     Ok(())
 }
@@ -62,12 +110,24 @@ fn a_cluster_gains_a_family_and_changes_nothing_else() -> Result<()> {
     let own = options("--node-cidr-mask-size 25").choose(&[], FOUR, 1, false)?;
     let taken_up = |flags: &str, own: &Ranges| {
         let options = options(flags);
-        let ranges = if options.add_a_family(own) { options.extend(own, &[], 1, false)? } else { *own };
-        options.refuse_change(&ranges, own.dns_address()).map(|()| ranges)
+        let ranges = if options.add_a_family(own) {
+            options.extend(own, &[], 1, false)?
+        } else {
+            *own
+        };
+        options
+            .refuse_change(&ranges, own.dns_address())
+            .map(|()| ranges)
     };
     let dual = taken_up("--cluster-cidr 10.244.0.0/16,fd00:1::/56", &own)?;
-    assert_eq!(shown(&dual), "10.244.0.0/16,fd00:1::/56 10.96.0.0/16,fd00:10:96::/112 Some(64)");
-    assert_eq!((dual.node_mask, dual.dns_address()), (25, own.dns_address()));
+    assert_eq!(
+        shown(&dual),
+        "10.244.0.0/16,fd00:1::/56 10.96.0.0/16,fd00:10:96::/112 Some(64)"
+    );
+    assert_eq!(
+        (dual.node_mask, dual.dns_address()),
+        (25, own.dns_address())
+    );
     assert_eq!(taken_up(&dual.as_flags().join(" "), &own)?, dual);
     assert_eq!(taken_up(&own.as_flags().join(" "), &dual)?, dual);
     for (flags, own) in [
@@ -84,7 +144,15 @@ fn a_cluster_gains_a_family_and_changes_nothing_else() -> Result<()> {
 
 #[test]
 fn ranges_that_cannot_work_are_refused() {
-    for text in ["10.0.0.1/16", "10.0.0.0/29", "0.0.0.0/0", "127.1.0.0/16", "10.0.0.0", "fe80::/64", "::ffff:0:0/96"] {
+    for text in [
+        "10.0.0.1/16",
+        "10.0.0.0/29",
+        "0.0.0.0/0",
+        "127.1.0.0/16",
+        "10.0.0.0",
+        "fe80::/64",
+        "::ffff:0:0/96",
+    ] {
         assert!(cidrs(text, POD_BITS).is_err(), "{text}");
     }
     assert!(service_cidrs("fd00::/56").is_err());
@@ -102,6 +170,9 @@ fn ranges_that_cannot_work_are_refused() {
         "--cluster-cidr fd00:172:29::/56",
         "--node-cidr-mask-size-ipv6 64",
     ] {
-        assert!(options(flags).choose(&[], FOUR, 2, true).is_err(), "{flags}");
+        assert!(
+            options(flags).choose(&[], FOUR, 2, true).is_err(),
+            "{flags}"
+        );
     }
 }

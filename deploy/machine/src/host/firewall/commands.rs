@@ -10,19 +10,33 @@ use crate::host::path::find;
 /// What a command prints. The first word is its binary.
 pub fn run(words: &[impl AsRef<str>]) -> Result<String> {
     let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
-    let failed = |error: &dyn std::fmt::Display| Error::tried(format!("run {}", words.join(" ")), error);
-    let output = command(words[0]).args(&words[1..]).output().map_err(|error| failed(&error))?;
+    let failed =
+        |error: &dyn std::fmt::Display| Error::tried(format!("run {}", words.join(" ")), error);
+    let output = command(words[0])
+        .args(&words[1..])
+        .output()
+        .map_err(|error| failed(&error))?;
     printed(&output).map_err(|said| failed(&said))
 }
 
 /// Applies a script in one transaction.
 pub fn nft(script: &str) -> Result<()> {
-    let failed =
-        |error: &dyn std::fmt::Display| Error::tried("program nftables", error).hint("install the package nftables");
+    let failed = |error: &dyn std::fmt::Display| {
+        Error::tried("program nftables", error).hint("install the package nftables")
+    };
     let mut command = command("nft");
-    command.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    command
+        .args(["-f", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| failed(&error))?;
-    child.stdin.take().expect("it was piped").write_all(script.as_bytes()).map_err(|error| failed(&error))?;
+    child
+        .stdin
+        .take()
+        .expect("it was piped")
+        .write_all(script.as_bytes())
+        .map_err(|error| failed(&error))?;
     let output = child.wait_with_output().map_err(|error| failed(&error))?;
     printed(&output).map(drop).map_err(|said| failed(&said))
 }

@@ -5,14 +5,21 @@ use keelson_nftables::{Family, dump};
 
 use super::commands::run;
 
-/// None where no such firewall stands in the way of these networks. `bridge` is the link from which their packets come.
+/// None where no such firewall stands in the way of these networks. `bridge` is the link from which
+/// their packets come.
 pub fn problem(networks: &[IpNet], bridge: &str) -> Option<String> {
-    dump::tables(Family::Inet).ok()?.iter().find(|table| *table == "firewalld")?;
+    dump::tables(Family::Inet)
+        .ok()?
+        .iter()
+        .find(|table| *table == "firewalld")?;
     let ask = |flag| run(&["firewall-cmd", flag]).unwrap_or_default();
     let zones = ask("--list-all-zones");
     let mut missing = networks.to_vec();
     missing.retain(|network| !is_trusted(&zones, network, bridge, || ask("--get-default-zone")));
-    let sources: String = missing.iter().map(|network| format!(" --add-source={network}")).collect();
+    let sources: String = missing
+        .iter()
+        .map(|network| format!(" --add-source={network}"))
+        .collect();
     (!missing.is_empty()).then(|| {
         format!(
             "firewalld keeps pods from DNS, each other and the world; type: \
@@ -22,20 +29,35 @@ pub fn problem(networks: &[IpNet], bridge: &str) -> Option<String> {
 }
 
 /// A packet is in the zone of its source, or else of its interface, or else in the default zone.
-fn is_trusted(listing: &str, network: &IpNet, bridge: &str, default_zone: impl Fn() -> String) -> bool {
+fn is_trusted(
+    listing: &str,
+    network: &IpNet,
+    bridge: &str,
+    default_zone: impl Fn() -> String,
+) -> bool {
     let zones = || listing.split("\n\n").map(str::trim);
-    let has_source = |zone: &&str| values(zone, "sources:").flat_map(str::parse).any(|it: IpNet| it.contains(network));
+    let has_source = |zone: &&str| {
+        values(zone, "sources:")
+            .flat_map(str::parse)
+            .any(|it: IpNet| it.contains(network))
+    };
     let has_bridge = |zone: &&str| values(zone, "interfaces:").any(|interface| interface == bridge);
     let by_default = || {
         let name = default_zone();
         zones().find(|zone| zone.split_whitespace().next() == Some(name.trim()))
     };
-    let zone = zones().find(has_source).or_else(|| zones().find(has_bridge)).or_else(by_default);
+    let zone = zones()
+        .find(has_source)
+        .or_else(|| zones().find(has_bridge))
+        .or_else(by_default);
     zone.is_some_and(|zone| values(zone, "target:").eq(["ACCEPT"]))
 }
 
 fn values<'a>(zone: &'a str, key: &str) -> impl Iterator<Item = &'a str> {
-    zone.lines().find_map(|line| line.trim_start().strip_prefix(key)).unwrap_or_default().split_whitespace()
+    zone.lines()
+        .find_map(|line| line.trim_start().strip_prefix(key))
+        .unwrap_or_default()
+        .split_whitespace()
 }
 
 #[cfg(test)]
@@ -56,7 +78,11 @@ mod tests {
                 "public (active)\n  target: default\n  interfaces: eth0\n  sources: \n  rich rules: \n\n\
                  trusted\n  target: ACCEPT\n  interfaces: {interfaces}\n  sources: {sources}\n  rich rules: \n\n"
             );
-            assert_eq!(is_trusted(&listing, &pods, "cnio0", || default_zone.to_owned()), expected, "{listing}");
+            assert_eq!(
+                is_trusted(&listing, &pods, "cnio0", || default_zone.to_owned()),
+                expected,
+                "{listing}"
+            );
         }
     }
 }

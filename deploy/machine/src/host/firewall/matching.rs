@@ -1,4 +1,5 @@
-//! Reads what one listed rule of `nft` or `iptables` does with a pod's new connection to its own node. It does no I/O.
+//! Reads what one listed rule of `nft` or `iptables` does with a pod's new connection to its own
+//! node. It does no I/O.
 //!
 //! Only the common conditions are known. Any other makes the rule uncertain: it may apply or not.
 
@@ -49,7 +50,9 @@ enum Field {
 
 impl Conditions {
     pub fn hold_for(&self, port: u16) -> bool {
-        self.ports.iter().all(|(ranges, is_negated)| ranges.iter().any(|range| range.contains(&port)) != *is_negated)
+        self.ports.iter().all(|(ranges, is_negated)| {
+            ranges.iter().any(|range| range.contains(&port)) != *is_negated
+        })
     }
 
     /// Returns the ports at which the result of `hold_for` may change.
@@ -58,9 +61,19 @@ impl Conditions {
         ranges.flat_map(|range| [*range.start(), range.end().saturating_add(1)])
     }
 
-    /// Adds the condition that a field has one of the values. Returns `None` if the packet cannot meet it.
-    fn add(&mut self, packet: &Packet, field: Field, words: &[&str], is_negated: bool) -> Option<()> {
-        let values = words.iter().flat_map(|word| word.split(',')).filter(|value| !value.is_empty());
+    /// Adds the condition that a field has one of the values. Returns `None` if the packet cannot
+    /// meet it.
+    fn add(
+        &mut self,
+        packet: &Packet,
+        field: Field,
+        words: &[&str],
+        is_negated: bool,
+    ) -> Option<()> {
+        let values = words
+            .iter()
+            .flat_map(|word| word.split(','))
+            .filter(|value| !value.is_empty());
         if field == Field::Port {
             match values.map(port_range).collect() {
                 Some(ranges) => self.ports.push((ranges, is_negated)),
@@ -85,7 +98,12 @@ impl Packet<'_> {
         if value.starts_with(['@', '.', '&']) {
             return None;
         }
-        let network = || value.parse::<IpNet>().ok().or_else(|| value.parse::<IpAddr>().ok().map(IpNet::from));
+        let network = || {
+            value
+                .parse::<IpNet>()
+                .ok()
+                .or_else(|| value.parse::<IpAddr>().ok().map(IpNet::from))
+        };
         match field {
             Field::Source if self.source.contains(&network()?) && self.source != network()? => None,
             Field::Source => Some(network()?.contains(&self.source)),
@@ -97,7 +115,9 @@ impl Packet<'_> {
                 None => Some(self.interface? == value),
             },
             Field::IpVersion => Some(["ip", "ipv4"].contains(&value) == self.destination.is_ipv4()),
-            Field::Protocol => Some(value == self.protocol || value == if self.protocol == "tcp" { "6" } else { "17" }),
+            Field::Protocol => Some(
+                value == self.protocol || value == if self.protocol == "tcp" { "6" } else { "17" },
+            ),
             Field::State => Some(value.eq_ignore_ascii_case("new")),
             Field::Port => None,
         }
@@ -138,9 +158,9 @@ pub fn of_nft<'a>(mut words: &[&'a str], packet: &Packet) -> Option<(Conditions,
             ["fib", "daddr", "type", rest @ ..] => (Field::DestinationType, rest),
             ["iif" | "iifname", rest @ ..] => (Field::Interface, rest),
             ["meta", "nfproto" | "protocol", rest @ ..] => (Field::IpVersion, rest),
-            ["meta", "l4proto", rest @ ..] | ["ip", "protocol", rest @ ..] | ["ip6", "nexthdr", rest @ ..] => {
-                (Field::Protocol, rest)
-            }
+            ["meta", "l4proto", rest @ ..]
+            | ["ip", "protocol", rest @ ..]
+            | ["ip6", "nexthdr", rest @ ..] => (Field::Protocol, rest),
             ["tcp" | "udp" | "th", "dport", rest @ ..] => (Field::Port, rest),
             ["ct", "state", rest @ ..] => (Field::State, rest),
             ["comment" | "prefix" | "level", _, rest @ ..] | ["counter" | "log", rest @ ..] => {
@@ -153,7 +173,9 @@ pub fn of_nft<'a>(mut words: &[&'a str], packet: &Packet) -> Option<(Conditions,
                 continue;
             }
         };
-        let (is_negated, rest) = rest.strip_prefix(&["!="]).map_or((false, rest), |rest| (true, rest));
+        let (is_negated, rest) = rest
+            .strip_prefix(&["!="])
+            .map_or((false, rest), |rest| (true, rest));
         let values;
         (values, words) = match rest {
             ["{", set @ ..] => {
@@ -167,7 +189,8 @@ pub fn of_nft<'a>(mut words: &[&'a str], packet: &Packet) -> Option<(Conditions,
     Some((conditions, action))
 }
 
-/// Reads a rule of `iptables --list-rules`, without its chain. Returns `None` if it decides nothing about the packet.
+/// Reads a rule of `iptables --list-rules`, without its chain. Returns `None` if it decides nothing
+/// about the packet.
 pub fn of_iptables<'a>(mut words: &[&'a str], packet: &Packet) -> Option<(Conditions, Action<'a>)> {
     let mut conditions = Conditions::default();
     let action = loop {
@@ -186,7 +209,11 @@ pub fn of_iptables<'a>(mut words: &[&'a str], packet: &Packet) -> Option<(Condit
             ["-p", ..] => Field::Protocol,
             ["--dport" | "--dports", ..] => Field::Port,
             ["--ctstate" | "--state", ..] => Field::State,
-            ["-m", "addrtype" | "comment" | "conntrack" | "multiport" | "state" | "tcp" | "udp", rest @ ..]
+            [
+                "-m",
+                "addrtype" | "comment" | "conntrack" | "multiport" | "state" | "tcp" | "udp",
+                rest @ ..,
+            ]
             | ["--comment", _, rest @ ..] => {
                 words = rest;
                 continue;

@@ -40,8 +40,16 @@ pub struct Certificates(tempfile::TempDir);
 impl Certificates {
     pub fn new() -> Certificates {
         let directory = tempfile::tempdir().expect("a directory");
-        let output = Command::new("bash").args(["-ec", SCRIPT]).current_dir(&directory).output().expect("bash");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = Command::new("bash")
+            .args(["-ec", SCRIPT])
+            .current_dir(&directory)
+            .output()
+            .expect("bash");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Certificates(directory)
     }
 
@@ -55,8 +63,9 @@ impl Certificates {
 
     /// After a dot, the name may have that of a revocation list.
     pub fn authority(&self, name: &str) -> Authority {
-        let (name, list) =
-            name.split_once('.').map_or((name, None), |(name, list)| (name, Some(self.file(&format!("{list}.crl")))));
+        let (name, list) = name.split_once('.').map_or((name, None), |(name, list)| {
+            (name, Some(self.file(&format!("{list}.crl"))))
+        });
         Authority::load(&self.file(&format!("{name}.crt")), list.as_deref()).expect("a CA")
     }
 
@@ -66,7 +75,12 @@ impl Certificates {
     }
 }
 
-pub async fn present(site: &Site, pair: CertifiedKey, name: &str, is_old: bool) -> Box<dyn dial::Stream> {
+pub async fn present(
+    site: &Site,
+    pair: CertifiedKey,
+    name: &str,
+    is_old: bool,
+) -> Box<dyn dial::Stream> {
     handshake(site.connect(true).await, Some(pair), name, is_old).await
 }
 
@@ -77,27 +91,50 @@ pub async fn handshake(
     is_old: bool,
 ) -> Box<dyn dial::Stream> {
     let builder = rustls::ClientConfig::builder_with_provider(keelson_tls::provider());
-    let builder =
-        builder.with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }]).expect("a version").dangerous();
-    let builder = builder.with_custom_certificate_verifier(keelson_process::identity::verifier::any_certificate());
+    let builder = builder
+        .with_protocol_versions(&[if is_old { &TLS12 } else { &TLS13 }])
+        .expect("a version")
+        .dangerous();
+    let builder = builder
+        .with_custom_certificate_verifier(keelson_process::identity::verifier::any_certificate());
     let connector = tokio_rustls::TlsConnector::from(Arc::new(match pair {
         Some(pair) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
         None => builder.with_no_client_auth(),
     }));
-    match connector.connect(name.to_owned().try_into().expect("a name"), stream).await {
+    match connector
+        .connect(name.to_owned().try_into().expect("a name"), stream)
+        .await
+    {
         Ok(stream) => Box::new(stream),
         Err(_) => Box::new(tokio::io::empty()),
     }
 }
 
 async fn get(stream: Box<dyn dial::Stream>) -> Got {
-    exchange(stream, request("GET /", &[("ssl_client_verify", "SUCCESS"), ("ssl-client-subject-dn", "CN=eve")])).await
+    exchange(
+        stream,
+        request(
+            "GET /",
+            &[
+                ("ssl_client_verify", "SUCCESS"),
+                ("ssl-client-subject-dn", "CN=eve"),
+            ],
+        ),
+    )
+    .await
 }
 
 async fn site(certificates: &Certificates, mut annotations: Value) -> Site {
     annotations["nginx/auth-tls-secret"] = "shop/ca".into();
     let of_host = |host, annotations| ingress(host, 0, annotations, &["Prefix / web"]);
-    let site = Site::of("", &objects(&[of_host("app.test", &annotations), of_host("open.test", &Value::Null)])).await;
+    let site = Site::of(
+        "",
+        &objects(&[
+            of_host("app.test", &annotations),
+            of_host("open.test", &Value::Null),
+        ]),
+    )
+    .await;
     site.trust(Some(certificates.authority("ca")));
     site
 }
@@ -112,34 +149,72 @@ async fn only_a_valid_certificate_of_the_hosts_ca_gets_in() {
     .await;
     for (authority, status, clients) in [
         ("mixed", 200, "ann old deep pinned"),
-        ("mixed", 400, "late late-old stranger old-stranger server forged deeper sealer minted old-minted"),
+        (
+            "mixed",
+            400,
+            "late late-old stranger old-stranger server forged deeper sealer minted old-minted",
+        ),
         ("ann", 400, "ann forged"),
         ("ca.stale", 400, "ann"),
         ("ca.ca", 400, "revoked deep"),
         ("ca.ca", 200, "ann old"),
     ] {
         site.trust(Some(certificates.authority(authority)));
-        for (name, is_old) in clients.split(' ').flat_map(|name| [(name, true), (name, false)]) {
+        for (name, is_old) in clients
+            .split(' ')
+            .flat_map(|name| [(name, true), (name, false)])
+        {
             let got = get(present(&site, certificates.pair(name), "app.test", is_old).await).await;
             assert_eq!(got.status, status, "{name}, trusting {authority}");
         }
     }
-    let seen = get(present(&site, certificates.pair("ann"), "app.test", false).await).await.seen();
-    let names = ["ssl-client-verify", "ssl-client-subject-dn", "ssl-client-issuer-dn", "ssl_client_verify"];
+    let seen = get(present(&site, certificates.pair("ann"), "app.test", false).await)
+        .await
+        .seen();
+    let names = [
+        "ssl-client-verify",
+        "ssl-client-subject-dn",
+        "ssl-client-issuer-dn",
+        "ssl_client_verify",
+    ];
     assert_eq!(
         names.map(|name| seen["headers"][name].as_str()),
-        [Some("SUCCESS"), Some(r"CN=ann,O=Shop\, Inc."), Some("CN=ca"), None]
+        [
+            Some("SUCCESS"),
+            Some(r"CN=ann,O=Shop\, Inc."),
+            Some("CN=ca"),
+            None
+        ]
     );
-    let passed = percent_encoding::percent_decode_str(seen["headers"]["ssl-client-cert"].as_str().expect("passed"));
+    let passed = percent_encoding::percent_decode_str(
+        seen["headers"]["ssl-client-cert"].as_str().expect("passed"),
+    );
     assert_eq!(Vec::from_iter(passed), certificates.file("ann.crt"));
 
-    assert_eq!([get(site.secure().await).await.status, get(site.connect(false).await).await.status], [400, 308]);
-    assert_eq!(get(present(&site, certificates.pair("ann"), "open.test", false).await).await.status, 421);
+    assert_eq!(
+        [
+            get(site.secure().await).await.status,
+            get(site.connect(false).await).await.status
+        ],
+        [400, 308]
+    );
+    assert_eq!(
+        get(present(&site, certificates.pair("ann"), "open.test", false).await)
+            .await
+            .status,
+        421
+    );
     for is_old in [true, false] {
-        let stolen = CertifiedKey::new(certificates.pair("ann").cert, certificates.pair("stranger").key);
-        let (mut stream, mut response) = (present(&site, stolen, "app.test", is_old).await, Vec::new());
+        let stolen = CertifiedKey::new(
+            certificates.pair("ann").cert,
+            certificates.pair("stranger").key,
+        );
+        let (mut stream, mut response) =
+            (present(&site, stolen, "app.test", is_old).await, Vec::new());
         // Either may see the alert.
-        let _ = stream.write_all(b"GET / HTTP/1.0\r\nHost: app.test\r\n\r\n").await;
+        let _ = stream
+            .write_all(b"GET / HTTP/1.0\r\nHost: app.test\r\n\r\n")
+            .await;
         let _ = stream.read_to_end(&mut response).await;
         assert_eq!(response, b"");
     }
@@ -150,12 +225,17 @@ async fn a_changed_ca_holds_for_open_connections() {
     let certificates = Certificates::new();
     let site = site(&certificates, json!({})).await;
     let stream = TokioIo::new(present(&site, certificates.pair("ann"), "app.test", false).await);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.expect("HTTP");
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream)
+        .await
+        .expect("HTTP");
     tokio::spawn(connection);
     for (authority, status) in [(Some("ca"), 200), (Some("other"), 400), (None, 503)] {
         site.trust(authority.map(|name| certificates.authority(name)));
         sender.ready().await.expect("it is open");
-        let response = sender.send_request(request("GET /", &[])).await.expect("a response");
+        let response = sender
+            .send_request(request("GET /", &[]))
+            .await
+            .expect("a response");
         assert_eq!(response.status(), status);
         response.collect().await.expect("a body");
     }
@@ -167,21 +247,34 @@ async fn the_other_annotations_mean_what_they_do_in_nginx() {
     for (name, value, client, expected) in [
         ("verify-client", "optional", None, "NONE"),
         ("verify-client", "optional", Some("stranger"), "400"),
-        ("verify-client", "optional_no_ca", Some("stranger"), "FAILED:unable to verify the first certificate"),
+        (
+            "verify-client",
+            "optional_no_ca",
+            Some("stranger"),
+            "FAILED:unable to verify the first certificate",
+        ),
         ("verify-client", "optional_no_ca", Some("late"), "400"),
         ("verify-depth", "2", Some("deeper"), "SUCCESS"),
         ("match-cn", "CN=(ann|bob)", Some("ann"), "SUCCESS"),
         ("match-cn", "CN=(ann|bob)", Some("old"), "403"),
         ("error-page", "https://help.test/", None, "302"),
     ] {
-        let site = site(&certificates, json!({ format!("nginx/auth-tls-{name}"): value })).await;
+        let site = site(
+            &certificates,
+            json!({ format!("nginx/auth-tls-{name}"): value }),
+        )
+        .await;
         let got = match client {
-            Some(name) => get(present(&site, certificates.pair(name), "app.test", false).await).await,
+            Some(name) => {
+                get(present(&site, certificates.pair(name), "app.test", false).await).await
+            }
             None => get(site.secure().await).await,
         };
         let seen = got.seen();
         assert_eq!(
-            seen["headers"]["ssl-client-verify"].as_str().unwrap_or(got.status.as_str()),
+            seen["headers"]["ssl-client-verify"]
+                .as_str()
+                .unwrap_or(got.status.as_str()),
             expected,
             "{name} {value}"
         );

@@ -1,4 +1,5 @@
-//! A gateway with many objects, on both ports, whose Services each have a backend that tells what it got.
+//! A gateway with many objects, on both ports, whose Services each have a backend that tells what
+//! it got.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,7 +46,8 @@ impl Backends {
         }
         let (listener, address) = bind().await;
         addresses.insert((name.to_owned(), tls), address);
-        let (backends, name, acceptor) = (self.clone(), name.to_owned(), tls.then(protocols::acceptor));
+        let (backends, name, acceptor) =
+            (self.clone(), name.to_owned(), tls.then(protocols::acceptor));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let stream: Box<dyn dial::Stream> = match &acceptor {
@@ -54,9 +56,13 @@ impl Backends {
                 };
                 let (backends, name) = (backends.clone(), name.clone());
                 tokio::spawn(async move {
-                    let service = service_fn(|request| backends.clone().respond(name.clone(), request));
-                    let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-                    builder.serve_connection(TokioIo::new(stream), service).await
+                    let service =
+                        service_fn(|request| backends.clone().respond(name.clone(), request));
+                    let builder =
+                        hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+                    builder
+                        .serve_connection(TokioIo::new(stream), service)
+                        .await
                 });
             }
         });
@@ -71,14 +77,21 @@ impl Backends {
     ) -> hyper::Result<Response<Full<Bytes>>> {
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
-        let headers: Value =
-            parts.headers.keys().map(|name| (name.as_str(), distinct_values(&parts.headers, name))).collect();
-        let (uri, checksum) =
-            (parts.uri.path_and_query().map(ToString::to_string), body.iter().rposition(|it| *it == b'!'));
+        let headers: Value = parts
+            .headers
+            .keys()
+            .map(|name| (name.as_str(), distinct_values(&parts.headers, name)))
+            .collect();
+        let (uri, checksum) = (
+            parts.uri.path_and_query().map(ToString::to_string),
+            body.iter().rposition(|it| *it == b'!'),
+        );
         let seen = json!({ "service": name, "method": parts.method.as_str(), "uri": uri, "headers": headers,
             "bytes": body.len(), "mark": checksum });
         self.last.lock().insert(name, seen.clone());
-        let mut response = Response::builder().header("content-type", "application/json").header("etag", "\"1\"");
+        let mut response = Response::builder()
+            .header("content-type", "application/json")
+            .header("etag", "\"1\"");
         response = response.header("content-digest", "a=:AA==:");
         if headers["x-original-url"].is_string() || headers["x-original-method"].is_string() {
             self.asked.lock().clone_from(&seen);
@@ -87,12 +100,18 @@ impl Backends {
             } else {
                 headers["cookie"].as_str()
             } {
-                Some(SIGNED_ON) => self.identity.lock().iter().fold(response, |it, name| it.header(name, "ann")),
+                Some(SIGNED_ON) => self
+                    .identity
+                    .lock()
+                    .iter()
+                    .fold(response, |it, name| it.header(name, "ann")),
                 Some("session=banned") => response.status(403),
                 Some("session=odd") => response.status(302),
                 _ => response.status(401).header("www-authenticate", "Bearer"),
             };
-            response = response.header("set-cookie", "renewed=1").header("x-private", "1");
+            response = response
+                .header("set-cookie", "renewed=1")
+                .header("x-private", "1");
         } else if let Some(status) = headers["x-respond"].as_str() {
             response = response.status(status);
         } else if parts.uri.path() == "/held" {
@@ -105,17 +124,26 @@ impl Backends {
 }
 
 fn distinct_values(headers: &HeaderMap, name: &http::HeaderName) -> String {
-    let mut values =
-        Vec::from_iter(headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())));
+    let mut values = Vec::from_iter(
+        headers
+            .get_all(name)
+            .iter()
+            .map(|value| String::from_utf8_lossy(value.as_bytes())),
+    );
     values.dedup();
     values.join(" | ")
 }
 
-/// `nginx/` in a key stands for the prefix of ingress-nginx. Each path has its type, itself and its Service, separated by blanks.
+/// `nginx/` in a key stands for the prefix of ingress-nginx. Each path has its type, itself and its
+/// Service, separated by blanks.
 pub fn ingress(host: &str, number: usize, annotations: &Value, paths: &[impl AsRef<str>]) -> Value {
     let annotations = annotations.as_object().into_iter().flatten();
-    let annotations =
-        annotations.map(|(key, value)| (key.replace("nginx/", "nginx.ingress.kubernetes.io/"), value.clone()));
+    let annotations = annotations.map(|(key, value)| {
+        (
+            key.replace("nginx/", "nginx.ingress.kubernetes.io/"),
+            value.clone(),
+        )
+    });
     let paths = paths.iter().map(|line| {
         let [kind, path, service] = Vec::from_iter(line.as_ref().split(' '))[..] else { panic!("{}", line.as_ref()) };
         json!({ "path": path, "pathType": kind, "backend": { "service": { "name": service, "port": { "number": 80 } } } })
@@ -131,7 +159,10 @@ pub fn objects(ingresses: &[Value]) -> Objects {
     let class = json!({ "metadata": { "name": "ours" }, "spec": { "controller": keelson_routing::CONTROLLER } });
     Objects {
         ingress_classes: vec![serde_json::from_str(&class.to_string()).expect("a class")],
-        ingresses: ingresses.iter().map(|it| serde_json::from_value(it.clone()).expect("an Ingress")).collect(),
+        ingresses: ingresses
+            .iter()
+            .map(|it| serde_json::from_value(it.clone()).expect("an Ingress"))
+            .collect(),
         ..Objects::default()
     }
 }
@@ -139,7 +170,10 @@ pub fn objects(ingresses: &[Value]) -> Objects {
 /// With a Gateway on port 80, and an HTTPRoute of `app.test` that has these rules.
 pub fn with_route(mut objects: Objects, rules: &Value) -> Objects {
     let gateway = json!({ "gatewayClassName": "a", "listeners": [{ "name": "http", "protocol": "HTTP", "port": 80 }] });
-    objects.gateway_classes = vec![object("GatewayClass", json!({ "controllerName": keelson_routing::CONTROLLER }))];
+    objects.gateway_classes = vec![object(
+        "GatewayClass",
+        json!({ "controllerName": keelson_routing::CONTROLLER }),
+    )];
     objects.gateways = vec![object("Gateway", gateway)];
     objects.routes = vec![object(
         "HTTPRoute",
@@ -150,7 +184,8 @@ pub fn with_route(mut objects: Objects, rules: &Value) -> Objects {
 
 /// It is named `shop/a`.
 pub fn object<K: serde::de::DeserializeOwned>(kind: &str, spec: Value) -> Arc<K> {
-    let object = json!({ "kind": kind, "metadata": { "namespace": "shop", "name": "a" }, "spec": spec });
+    let object =
+        json!({ "kind": kind, "metadata": { "namespace": "shop", "name": "a" }, "spec": spec });
     serde_json::from_str(&object.to_string()).expect("an object")
 }
 
@@ -176,25 +211,48 @@ pub async fn exchange<B>(stream: Box<dyn dial::Stream>, request: Request<B>) -> 
 where
     B: http_body::Body<Data = Bytes, Error = !> + Send + 'static,
 {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.expect("HTTP");
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .expect("HTTP");
     tokio::spawn(connection);
-    let (parts, body) = sender.send_request(request).await.expect("a response").into_parts();
-    Got { status: parts.status, headers: parts.headers, body: body.collect().await.expect("a body").to_bytes() }
+    let (parts, body) = sender
+        .send_request(request)
+        .await
+        .expect("a response")
+        .into_parts();
+    Got {
+        status: parts.status,
+        headers: parts.headers,
+        body: body.collect().await.expect("a body").to_bytes(),
+    }
 }
 
 /// `line` has the method and the target. The host is `app.test` unless the headers have one.
 pub fn request(line: &str, headers: &[(&str, &str)]) -> Request<Full<Bytes>> {
     let (method, target) = line.split_once(' ').expect("a method and a target");
-    let host = [("host", "app.test")].into_iter().filter(|_| headers.iter().all(|(name, _)| *name != "host"));
-    let builder =
-        host.chain(headers.iter().copied()).fold(Request::builder(), |it, (name, value)| it.header(name, value));
-    builder.method(method).uri(target).body(Full::default()).expect("a request")
+    let host = [("host", "app.test")]
+        .into_iter()
+        .filter(|_| headers.iter().all(|(name, _)| *name != "host"));
+    let builder = host
+        .chain(headers.iter().copied())
+        .fold(Request::builder(), |it, (name, value)| {
+            it.header(name, value)
+        });
+    builder
+        .method(method)
+        .uri(target)
+        .body(Full::default())
+        .expect("a request")
 }
 
 impl Site {
     /// With one Ingress of `app.test` for the Service `web`.
     pub async fn with(annotations: Value) -> Site {
-        Site::of("", &objects(&[ingress("app.test", 0, &annotations, &["Prefix / web"])])).await
+        Site::of(
+            "",
+            &objects(&[ingress("app.test", 0, &annotations, &["Prefix / web"])]),
+        )
+        .await
     }
 
     pub async fn with_rules(rules: Value) -> Site {
@@ -202,25 +260,53 @@ impl Site {
     }
 
     pub fn backend(&self, service: &str) -> Arc<Backend> {
-        self.server.routes.load().backends[&ObjectKey::new("shop", service)][0].1.clone()
+        self.server.routes.load().backends[&ObjectKey::new("shop", service)][0]
+            .1
+            .clone()
     }
 
     pub async fn of(flags: &str, objects: &Objects) -> Site {
-        let (server, backends, runtime) =
-            (server(flags), Arc::<Backends>::default(), tokio::runtime::Handle::current());
-        let mut routes =
-            Routes { table: plan(objects, &[], &Default::default(), &Default::default()).table, ..Routes::default() };
-        let passed = routes.table.frontends.values().any(|frontend| frontend.passthrough("app.test").is_some());
+        let (server, backends, runtime) = (
+            server(flags),
+            Arc::<Backends>::default(),
+            tokio::runtime::Handle::current(),
+        );
+        let mut routes = Routes {
+            table: plan(objects, &[], &Default::default(), &Default::default()).table,
+            ..Routes::default()
+        };
+        let passed = routes
+            .table
+            .frontends
+            .values()
+            .any(|frontend| frontend.passthrough("app.test").is_some());
         routes.add_backends(&Routes::default());
         for (BackendKey { target, .. }, backend) in routes.backends.values().flatten() {
             let (name, protocol) = (&target.service.name, target.protocol.unwrap_or_default());
-            backend.set(protocol, [backends.address(name, protocol.tls || passed).await], name);
+            backend.set(
+                protocol,
+                [backends.address(name, protocol.tls || passed).await],
+                name,
+            );
         }
-        for (rule, sign_on) in routes.table.middlewares().filter_map(|(rule, it)| Some((rule, it.sign_on.as_ref()?))) {
-            backends.identity.lock().extend(sign_on.response_headers.iter().cloned());
-            let backend = sign_on.server.as_ref().map_or_else(|| Backend::to_itself(None), |_| Backend::default());
+        for (rule, sign_on) in routes
+            .table
+            .middlewares()
+            .filter_map(|(rule, it)| Some((rule, it.sign_on.as_ref()?)))
+        {
+            backends
+                .identity
+                .lock()
+                .extend(sign_on.response_headers.iter().cloned());
+            let backend = sign_on
+                .server
+                .as_ref()
+                .map_or_else(|| Backend::to_itself(None), |_| Backend::default());
             if let Some(SignOnServer { host, tls, .. }) = &sign_on.server {
-                let protocol = keelson_routing::rule::Protocol { http2: false, tls: *tls };
+                let protocol = keelson_routing::rule::Protocol {
+                    http2: false,
+                    tls: *tls,
+                };
                 backend.set_by(
                     Transport::new(protocol, Way::Named(host.clone()), None),
                     [backends.address("sso", *tls).await],
@@ -228,7 +314,14 @@ impl Site {
                 );
             }
             routes.sign_on.insert(
-                SignOnKey::of(rule, sign_on, &keelson_routing::table::Site { address: None, port: 443 }),
+                SignOnKey::of(
+                    rule,
+                    sign_on,
+                    &keelson_routing::table::Site {
+                        address: None,
+                        port: 443,
+                    },
+                ),
                 Arc::new(backend),
             );
         }
@@ -237,7 +330,11 @@ impl Site {
             let socket = listener::bind(LOOPBACK.into(), 0).expect("a free port");
             Listener::on(&server, &runtime, socket, port).expect("it listens")
         });
-        Site { server, backends, listeners }
+        Site {
+            server,
+            backends,
+            listeners,
+        }
     }
 
     /// Each Secret that a rule names has this CA, or [`USERS`].
@@ -248,11 +345,19 @@ impl Site {
 
     pub fn trust_by_name(&self, authority: impl Fn(&str) -> Option<Arc<Authority>>) {
         let (routes, users) = (self.server.routes.load(), Arc::new(Users::new(USERS)));
-        let passwords = routes.table.rules().filter_map(|rule| Some(rule.settings.basic_auth.as_ref()?.secret.clone()));
-        let of_clients = routes.table.middlewares().filter_map(|(_, it)| Some(it.client_auth.as_ref()?.secret.clone()));
+        let passwords = routes
+            .table
+            .rules()
+            .filter_map(|rule| Some(rule.settings.basic_auth.as_ref()?.secret.clone()));
+        let of_clients = routes
+            .table
+            .middlewares()
+            .filter_map(|(_, it)| Some(it.client_auth.as_ref()?.secret.clone()));
         self.server.secrets.store(Arc::new(Secrets {
             users: passwords.map(|secret| (secret, users.clone())).collect(),
-            authorities: of_clients.filter_map(|secret| Some((secret.clone(), authority(&secret.name)?))).collect(),
+            authorities: of_clients
+                .filter_map(|secret| Some((secret.clone(), authority(&secret.name)?)))
+                .collect(),
             ..Secrets::default()
         }));
     }
@@ -262,12 +367,18 @@ impl Site {
     }
 
     pub async fn connect(&self, tls: bool) -> Box<dyn dial::Stream> {
-        Box::new(TcpStream::connect(self.address(tls)).await.expect("it listens"))
+        Box::new(
+            TcpStream::connect(self.address(tls))
+                .await
+                .expect("it listens"),
+        )
     }
 
     pub async fn secure(&self) -> Box<dyn dial::Stream> {
         let name = ServerName::try_from("app.test").expect("a name");
-        dial::encrypt(self.connect(true).await, name, false).await.expect("a handshake")
+        dial::encrypt(self.connect(true).await, name, false)
+            .await
+            .expect("a handshake")
     }
 
     pub async fn send(&self, line: &str, headers: &[(&str, &str)]) -> Got {

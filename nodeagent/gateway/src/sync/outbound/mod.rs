@@ -1,10 +1,11 @@
-//! Backends that a tenant names by host: the server of an `auth-url`, and a Service of the type ExternalName.
+//! Backends that a tenant names by host: the server of an `auth-url`, and a Service of the type
+//! ExternalName.
 //!
-//! They get their endpoints here, before any request, and only those that [`reach`] allows. The watches for that run only while the
-//! table has such a backend.
+//! They get their endpoints here, before any request, and only those that [`reach`] allows. The
+//! watches for that run only while the table has such a backend.
 //!
-//! The gateway evaluates NetworkPolicies itself here, because to the kernel these connections are the gateway's, which every
-//! backend admits.
+//! The gateway evaluates NetworkPolicies itself here, because to the kernel these connections are
+//! the gateway's, which every backend admits.
 
 mod names;
 mod reach;
@@ -50,12 +51,23 @@ pub struct Wanted<'a> {
     sign_on: Option<&'a SignOnKey>,
 }
 
-/// All that the routes have, in a fixed order. The sign-on at a request's own host needs no check: anybody can ask that.
-pub fn wanted<'a>(routes: &'a Routes, services: &'a Snapshot<Service>, policies: &'a Policies) -> Vec<Wanted<'a>> {
+/// All that the routes have, in a fixed order. The sign-on at a request's own host needs no check:
+/// anybody can ask that.
+pub fn wanted<'a>(
+    routes: &'a Routes,
+    services: &'a Snapshot<Service>,
+    policies: &'a Policies,
+) -> Vec<Wanted<'a>> {
     let mut all = Vec::new();
     for (key, backend) in &routes.sign_on {
         let Some(server) = &key.server else { continue };
-        let (host, protocol) = (&*server.host, Protocol { http2: false, tls: server.tls });
+        let (host, protocol) = (
+            &*server.host,
+            Protocol {
+                http2: false,
+                tls: server.tls,
+            },
+        );
         all.push(Wanted {
             backend,
             caller: &key.service,
@@ -67,19 +79,43 @@ pub fn wanted<'a>(routes: &'a Routes, services: &'a Snapshot<Service>, policies:
         });
     }
     for (caller, backends) in &routes.backends {
-        let Some((service, host)) = services.get_key(caller).and_then(|it| Some((it, it.external_name.as_deref()?)))
+        let Some((service, host)) = services
+            .get_key(caller)
+            .and_then(|it| Some((it, it.external_name.as_deref()?)))
         else {
             continue;
         };
-        for (key, backend) in backends.iter().filter(|(key, _)| key.purpose != Purpose::Udp) {
-            let BackendKey { target: Target { port, protocol, .. }, purpose } = key;
+        for (key, backend) in backends
+            .iter()
+            .filter(|(key, _)| key.purpose != Purpose::Udp)
+        {
+            let BackendKey {
+                target: Target { port, protocol, .. },
+                purpose,
+            } = key;
             let listed = service.port(port);
-            let port =
-                listed.map(|it| it.target).or(if let Port::Number(number) = port { Some(*number) } else { None });
-            let protocol = protocol.or(listed.map(|it| it.protocol)).unwrap_or_default();
-            let validation =
-                policies.of_port(caller, listed.map_or("", |it| &it.name)).filter(|_| *purpose == Purpose::Route);
-            all.push(Wanted { backend, caller, host, port, protocol, validation, sign_on: None });
+            let port = listed
+                .map(|it| it.target)
+                .or(if let Port::Number(number) = port {
+                    Some(*number)
+                } else {
+                    None
+                });
+            let protocol = protocol
+                .or(listed.map(|it| it.protocol))
+                .unwrap_or_default();
+            let validation = policies
+                .of_port(caller, listed.map_or("", |it| &it.name))
+                .filter(|_| *purpose == Purpose::Route);
+            all.push(Wanted {
+                backend,
+                caller,
+                host,
+                port,
+                protocol,
+                validation,
+                sign_on: None,
+            });
         }
     }
     all.sort_by_key(|it| (it.caller, it.host, it.port));
@@ -95,13 +131,30 @@ pub struct Outbound {
 impl Outbound {
     pub fn start(context: &Context) -> Outbound {
         let changes = Flagged::new(&context.watcher);
-        Outbound { watches: Watches::start(&changes.watcher), names: Names::new(changes.watcher.wake.clone()), changes }
+        Outbound {
+            watches: Watches::start(&changes.watcher),
+            names: Names::new(changes.watcher.wake.clone()),
+            changes,
+        }
     }
 
     /// None until its watches have synced. All then stays as it is.
-    pub fn fill(&mut self, wanted: &[Wanted<'_>], known: Known<'_>, context: &Context) -> Option<Refused> {
-        let (snapshots, mut refused) = (self.watches.snapshots(&self.changes.watcher)?, Refused::new());
-        let Known { routes, services, slices, .. } = known;
+    pub fn fill(
+        &mut self,
+        wanted: &[Wanted<'_>],
+        known: Known<'_>,
+        context: &Context,
+    ) -> Option<Refused> {
+        let (snapshots, mut refused) = (
+            self.watches.snapshots(&self.changes.watcher)?,
+            Refused::new(),
+        );
+        let Known {
+            routes,
+            services,
+            slices,
+            ..
+        } = known;
         let cluster = &View {
             snapshots,
             services,
@@ -113,20 +166,44 @@ impl Outbound {
         };
         let (mut counts, none) = (HashMap::<_, usize>::new(), Labels::new());
         for one in wanted {
-            let count = counts.entry(&one.caller.namespace).and_modify(|count| *count += 1).or_default();
-            let labels = services.get_key(one.caller).map_or(&none, |service| &service.selector);
-            let search =
-                Search { cluster, caller: Identity { namespace: &one.caller.namespace, labels, named_ports: &[] } };
-            let port =
-                if *count < MAX_PER_NAMESPACE { one.port.ok_or(Rejection::NoService) } else { Err(Rejection::TooMany) };
+            let count = counts
+                .entry(&one.caller.namespace)
+                .and_modify(|count| *count += 1)
+                .or_default();
+            let labels = services
+                .get_key(one.caller)
+                .map_or(&none, |service| &service.selector);
+            let search = Search {
+                cluster,
+                caller: Identity {
+                    namespace: &one.caller.namespace,
+                    labels,
+                    named_ports: &[],
+                },
+            };
+            let port = if *count < MAX_PER_NAMESPACE {
+                one.port.ok_or(Rejection::NoService)
+            } else {
+                Err(Rejection::TooMany)
+            };
             match port.and_then(|port| search.reach(one.host, port)) {
                 Ok(Reached { addresses, are_own }) => {
-                    let way = if are_own { Way::Own } else { Way::Named(one.host.trim_end_matches('.').into()) };
-                    one.backend.set_by(Transport::new(one.protocol, way, one.validation.cloned()), addresses, one.host);
+                    let way = if are_own {
+                        Way::Own
+                    } else {
+                        Way::Named(one.host.trim_end_matches('.').into())
+                    };
+                    one.backend.set_by(
+                        Transport::new(one.protocol, way, one.validation.cloned()),
+                        addresses,
+                        one.host,
+                    );
                 }
                 Err(Rejection::Pending) if !one.backend.is_settled() => {}
                 // These pass by themselves.
-                Err(rejection @ (Rejection::Pending | Rejection::NoPod)) => one.backend.refuse(rejection.text()),
+                Err(rejection @ (Rejection::Pending | Rejection::NoPod)) => {
+                    one.backend.refuse(rejection.text())
+                }
                 Err(rejection) => {
                     one.backend.refuse(rejection.text());
                     report(one, rejection, known, &mut refused);
@@ -139,21 +216,57 @@ impl Outbound {
 }
 
 fn report(wanted: &Wanted<'_>, rejection: Rejection, known: Known<'_>, refused: &mut Refused) {
-    let what = if wanted.sign_on.is_some() { "auth-url" } else { "the ExternalName" };
-    let message = || format!("Requests fail, because {what} {} cannot be used: {}", wanted.host, rejection.text());
+    let what = if wanted.sign_on.is_some() {
+        "auth-url"
+    } else {
+        "the ExternalName"
+    };
+    let message = || {
+        format!(
+            "Requests fail, because {what} {} cannot be used: {}",
+            wanted.host,
+            rejection.text()
+        )
+    };
     let uses = |ingress: &&Arc<Ingress>| {
-        let sign_on = ingress.middleware.as_ref().and_then(|it| it.sign_on.as_ref());
-        let mut targets = ingress.rules.iter().flat_map(|(_, rule)| &rule.backends).flat_map(|it| &it.target);
-        wanted.sign_on.is_none_or(|key| sign_on.is_some_and(|it| it.server == key.server))
+        let sign_on = ingress
+            .middleware
+            .as_ref()
+            .and_then(|it| it.sign_on.as_ref());
+        let mut targets = ingress
+            .rules
+            .iter()
+            .flat_map(|(_, rule)| &rule.backends)
+            .flat_map(|it| &it.target);
+        wanted
+            .sign_on
+            .is_none_or(|key| sign_on.is_some_and(|it| it.server == key.server))
             && targets.any(|target| target.service == *wanted.caller)
     };
-    for ingress in known.ingresses.iter().filter(|it| it.meta.key.namespace == wanted.caller.namespace).filter(uses) {
-        refused.entry(ingress.meta.uid.clone()).or_insert_with(|| (ingress.meta.reference(Kind::Ingress), message()));
+    for ingress in known
+        .ingresses
+        .iter()
+        .filter(|it| it.meta.key.namespace == wanted.caller.namespace)
+        .filter(uses)
+    {
+        refused
+            .entry(ingress.meta.uid.clone())
+            .or_insert_with(|| (ingress.meta.reference(Kind::Ingress), message()));
     }
-    if let Some(service) = known.services.get_key(wanted.caller).filter(|_| wanted.sign_on.is_none()) {
+    if let Some(service) = known
+        .services
+        .get_key(wanted.caller)
+        .filter(|_| wanted.sign_on.is_none())
+    {
         let (api_version, kind) = (Some("v1".to_owned()), Some("Service".to_owned()));
-        let about = ObjectReference { api_version, kind, ..service.meta.reference(Kind::Ingress) };
-        refused.entry(service.meta.uid.clone()).or_insert_with(|| (about, message()));
+        let about = ObjectReference {
+            api_version,
+            kind,
+            ..service.meta.reference(Kind::Ingress)
+        };
+        refused
+            .entry(service.meta.uid.clone())
+            .or_insert_with(|| (about, message()));
     }
 }
 

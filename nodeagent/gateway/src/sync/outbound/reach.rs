@@ -1,7 +1,8 @@
 //! Where a name that a tenant has written may lead: pure.
 //!
-//! The gateway's own rights must not be lent to anybody. It is admitted by every backend's NetworkPolicy, and it is on the node. So
-//! a destination counts only if a pod of the tenant could connect to it too, and none on a node does.
+//! The gateway's own rights must not be lent to anybody. It is admitted by every backend's
+//! NetworkPolicy, and it is on the node. So a destination counts only if a pod of the tenant could
+//! connect to it too, and none on a node does.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +11,9 @@ use std::sync::LazyLock;
 use ipnet::IpNet;
 use keelson_client::ObjectKey;
 use keelson_formats::host::without_brackets;
-use keelson_objects::network_policy::{Admission, Block, Direction, Namespaces, Peer, Port, Protocol, Rules};
+use keelson_objects::network_policy::{
+    Admission, Block, Direction, Namespaces, Peer, Port, Protocol, Rules,
+};
 use keelson_routing::{published, rule};
 
 use crate::sync::services::{Service, may_serve};
@@ -22,7 +25,8 @@ const MAX_ADDRESSES: usize = 256;
 pub type Labels = BTreeMap<String, String>;
 
 /// The labels by which the node proxies let NetworkPolicies select the gateway.
-static GATEWAY: LazyLock<Labels> = LazyLock::new(|| [("k8s-app".to_owned(), "keelson-gateway".to_owned())].into());
+static GATEWAY: LazyLock<Labels> =
+    LazyLock::new(|| [("k8s-app".to_owned(), "keelson-gateway".to_owned())].into());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
@@ -44,16 +48,26 @@ impl Rejection {
     pub fn text(self) -> &'static str {
         match self {
             Rejection::Pending => "the destination's name is being looked up",
-            Rejection::Unresolved => "the destination's name does not resolve; a Service is named NAME.NAMESPACE.svc",
+            Rejection::Unresolved => {
+                "the destination's name does not resolve; a Service is named NAME.NAMESPACE.svc"
+            }
             Rejection::NoService => "the destination's Service does not exist, or lacks that port",
             Rejection::Special => "the destination is a loopback, link-local or multicast address",
             Rejection::OfNode => "the destination is a port of a node; name a Service instead",
-            Rejection::ExternalIp => "the destination is among the externalIPs of a Service; name that Service instead",
-            Rejection::Egress => "a NetworkPolicy keeps the pods of this namespace from the destination",
-            Rejection::Ingress => "a NetworkPolicy of the destination does not admit the pods of this namespace",
+            Rejection::ExternalIp => {
+                "the destination is among the externalIPs of a Service; name that Service instead"
+            }
+            Rejection::Egress => {
+                "a NetworkPolicy keeps the pods of this namespace from the destination"
+            }
+            Rejection::Ingress => {
+                "a NetworkPolicy of the destination does not admit the pods of this namespace"
+            }
             Rejection::Gateway => "a NetworkPolicy of the destination does not admit the gateway",
             Rejection::NoPod => "no pod has the destination's address",
-            Rejection::TooMany => "this namespace has more than 256 destinations of auth-url and ExternalName",
+            Rejection::TooMany => {
+                "this namespace has more than 256 destinations of auth-url and ExternalName"
+            }
         }
     }
 }
@@ -91,7 +105,8 @@ pub trait Cluster {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reached {
     pub addresses: Vec<SocketAddr>,
-    /// They are the gateway's own. It serves them within its process, so that no other listener of the node can be reached.
+    /// They are the gateway's own. It serves them within its process, so that no other listener of
+    /// the node can be reached.
     pub are_own: bool,
 }
 
@@ -101,7 +116,8 @@ pub struct Search<'a, C> {
 }
 
 impl<C: Cluster> Search<'_, C> {
-    /// The addresses of `host` to which the caller could connect. It is an error if there were some, and none is left.
+    /// The addresses of `host` to which the caller could connect. It is an error if there were
+    /// some, and none is left.
     pub fn reach(&self, host: &str, port: u16) -> Result<Reached, Rejection> {
         let mut host = host;
         for _ in 0..MAX_CHAIN_LENGTH {
@@ -120,10 +136,13 @@ impl<C: Cluster> Search<'_, C> {
         Err(Rejection::Unresolved)
     }
 
-    /// `NAME.NAMESPACE` is left to DNS, or whoever had the namespace `com` could take names of the internet.
+    /// `NAME.NAMESPACE` is left to DNS, or whoever had the namespace `com` could take names of the
+    /// internet.
     fn service_named(&self, host: &str) -> Option<ObjectKey> {
         let host = host.trim_end_matches('.');
-        let in_domain = host.strip_suffix(self.cluster.domain()).and_then(|rest| rest.strip_suffix('.'));
+        let in_domain = host
+            .strip_suffix(self.cluster.domain())
+            .and_then(|rest| rest.strip_suffix('.'));
         match Vec::from_iter(in_domain.unwrap_or(host).split('.'))[..] {
             [name, namespace, "svc"] => Some(ObjectKey::new(namespace, name)),
             _ if in_domain.is_some() => Some(ObjectKey::new("", host)),
@@ -133,35 +152,61 @@ impl<C: Cluster> Search<'_, C> {
     }
 
     fn of_service(&self, service: &Service, port: u16) -> Result<Reached, Rejection> {
-        let port = service.port(&rule::Port::Number(port)).ok_or(Rejection::NoService)?;
-        let endpoints = self.cluster.endpoints(&service.meta.key, &port.name).into_iter();
+        let port = service
+            .port(&rule::Port::Number(port))
+            .ok_or(Rejection::NoService)?;
+        let endpoints = self
+            .cluster
+            .endpoints(&service.meta.key, &port.name)
+            .into_iter();
         merge(endpoints.map(|address| self.allowed(address, false)))
     }
 
     fn at(&self, addresses: &[IpAddr], port: u16) -> Result<Reached, Rejection> {
-        merge(addresses.iter().map(|address| self.at_one(SocketAddr::new(address.to_canonical(), port))))
+        merge(
+            addresses
+                .iter()
+                .map(|address| self.at_one(SocketAddr::new(address.to_canonical(), port))),
+        )
     }
 
-    /// The node would translate the address of a Service, and then the policies of its pods would see the gateway.
+    /// The node would translate the address of a Service, and then the policies of its pods would
+    /// see the gateway.
     fn at_one(&self, socket: SocketAddr) -> Result<Reached, Rejection> {
         let (address, port, cluster) = (socket.ip(), socket.port(), self.cluster);
         if !may_serve(&address) || address.is_multicast() {
             return Err(Rejection::Special);
         }
         let services = cluster.services_at(address);
-        if let Some(service) = services.iter().find(|service| service.cluster_ips.contains(&address)) {
+        if let Some(service) = services
+            .iter()
+            .find(|service| service.cluster_ips.contains(&address))
+        {
             return self.of_service(service, port);
         }
-        let mut wanting =
-            services.iter().filter(|it| it.port(&rule::Port::Number(port)).is_some() && it.external.contains(&address));
+        let mut wanting = services.iter().filter(|it| {
+            it.port(&rule::Port::Number(port)).is_some() && it.external.contains(&address)
+        });
         let is_of_node = cluster.is_of_node(address);
-        if !is_of_node && let Some(service) = wanting.clone().find(|service| service.assigned.contains(&address)) {
+        if !is_of_node
+            && let Some(service) = wanting
+                .clone()
+                .find(|service| service.assigned.contains(&address))
+        {
             return self.of_service(service, port);
         }
         if is_of_node || cluster.is_local(address) {
-            return if cluster.is_served(socket) { self.allowed(socket, true) } else { Err(Rejection::OfNode) };
+            return if cluster.is_served(socket) {
+                self.allowed(socket, true)
+            } else {
+                Err(Rejection::OfNode)
+            };
         }
-        if wanting.next().is_some() { Err(Rejection::ExternalIp) } else { self.allowed(socket, false) }
+        if wanting.next().is_some() {
+            Err(Rejection::ExternalIp)
+        } else {
+            self.allowed(socket, false)
+        }
     }
 
     fn allowed(&self, socket: SocketAddr, are_own: bool) -> Result<Reached, Rejection> {
@@ -174,24 +219,42 @@ impl<C: Cluster> Search<'_, C> {
             if !targets.all(|pod| self.passes(Direction::Egress, self.caller, pod, socket)) {
                 return Err(Rejection::Egress);
             }
-            if !pods.iter().all(|pod| self.passes(Direction::Ingress, *pod, Some(&self.caller), socket)) {
+            if !pods
+                .iter()
+                .all(|pod| self.passes(Direction::Ingress, *pod, Some(&self.caller), socket))
+            {
                 return Err(Rejection::Ingress);
             }
             // The kernel would drop its packets, and nobody would be told why.
-            let gateway = Identity { namespace: published::NAMESPACE, labels: &GATEWAY, named_ports: &[] };
+            let gateway = Identity {
+                namespace: published::NAMESPACE,
+                labels: &GATEWAY,
+                named_ports: &[],
+            };
             let is_selectable = self.range_of(socket.ip()).is_some();
-            if is_selectable && !pods.iter().all(|pod| self.passes(Direction::Ingress, *pod, Some(&gateway), socket)) {
+            if is_selectable
+                && !pods
+                    .iter()
+                    .all(|pod| self.passes(Direction::Ingress, *pod, Some(&gateway), socket))
+            {
                 return Err(Rejection::Gateway);
             }
         }
-        Ok(Reached { addresses: vec![socket], are_own })
+        Ok(Reached {
+            addresses: vec![socket],
+            are_own,
+        })
     }
 
     fn range_of(&self, address: IpAddr) -> Option<&IpNet> {
-        self.cluster.pod_ranges().iter().find(|range| range.contains(&address))
+        self.cluster
+            .pod_ranges()
+            .iter()
+            .find(|range| range.contains(&address))
     }
 
-    /// Whether the policies of `subject` let the connection to `socket` pass. `peer` is its other end, if that is a pod.
+    /// Whether the policies of `subject` let the connection to `socket` pass. `peer` is its other
+    /// end, if that is a pod.
     fn passes(
         &self,
         direction: Direction,
@@ -211,13 +274,19 @@ impl<C: Cluster> Search<'_, C> {
             }
             Port::Named(protocol, name) => {
                 *protocol == Protocol::Tcp
-                    && named_ports.iter().any(|(own, number)| **own == **name && *number == socket.port())
+                    && named_ports
+                        .iter()
+                        .any(|(own, number)| **own == **name && *number == socket.port())
             }
         };
         let has_peer = |admitted: &Peer| match (admitted, direction) {
             (Peer::Block(block), Direction::Egress) => covers(block, &socket.ip().into()),
             // Whether the block has the gateway's address is left to the kernel.
-            (Peer::Block(_), Direction::Ingress) if peer.is_some_and(|it| std::ptr::eq(it.labels, &*GATEWAY)) => true,
+            (Peer::Block(_), Direction::Ingress)
+                if peer.is_some_and(|it| std::ptr::eq(it.labels, &*GATEWAY)) =>
+            {
+                true
+            }
             // The caller has no address of its own, so the block must have those of all pods.
             (Peer::Block(block), Direction::Ingress) => {
                 let all = IpNet::new(socket.ip(), 0).unwrap_or_default().trunc();
@@ -227,25 +296,40 @@ impl<C: Cluster> Search<'_, C> {
                 pods.matches(peer.labels)
                     && match namespaces {
                         Namespaces::One(own) => **own == *peer.namespace,
-                        Namespaces::Selected(all) => {
-                            self.cluster.namespace_labels(peer.namespace).is_some_and(|it| all.matches(it))
-                        }
+                        Namespaces::Selected(all) => self
+                            .cluster
+                            .namespace_labels(peer.namespace)
+                            .is_some_and(|it| all.matches(it)),
                     }
             }),
         };
         let admits = |rule: &Admission| {
-            rule.ports.as_ref().is_none_or(|all| all.iter().any(has_port))
-                && rule.peers.as_ref().is_none_or(|all| all.iter().any(has_peer))
+            rule.ports
+                .as_ref()
+                .is_none_or(|all| all.iter().any(has_port))
+                && rule
+                    .peers
+                    .as_ref()
+                    .is_none_or(|all| all.iter().any(has_peer))
         };
-        let policies =
-            self.cluster.policies(subject.namespace).into_iter().filter(|it| it.pods.matches(subject.labels));
-        let mut isolating = policies.filter_map(|policy| policy.admissions(direction)).peekable();
+        let policies = self
+            .cluster
+            .policies(subject.namespace)
+            .into_iter()
+            .filter(|it| it.pods.matches(subject.labels));
+        let mut isolating = policies
+            .filter_map(|policy| policy.admissions(direction))
+            .peekable();
         isolating.peek().is_none() || isolating.flatten().any(admits)
     }
 }
 
 fn covers(block: &Block, range: &IpNet) -> bool {
-    block.cidr.contains(range) && !block.except.iter().any(|except| except.contains(range) || range.contains(except))
+    block.cidr.contains(range)
+        && !block
+            .except
+            .iter()
+            .any(|except| except.contains(range) || range.contains(except))
 }
 
 fn merge(outcomes: impl Iterator<Item = Result<Reached, Rejection>>) -> Result<Reached, Rejection> {
@@ -257,7 +341,9 @@ fn merge(outcomes: impl Iterator<Item = Result<Reached, Rejection>>) -> Result<R
             Err(why) => rejection = rejection.or(Some(why)),
         }
     }
-    rejection.filter(|_| all.addresses.is_empty()).map_or(Ok(all), Err)
+    rejection
+        .filter(|_| all.addresses.is_empty())
+        .map_or(Ok(all), Err)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Events about destinations that cannot be used. Only a gateway knows, because names resolve on each node.
+//! Events about destinations that cannot be used. Only a gateway knows, because names resolve on
+//! each node.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +25,25 @@ impl Told {
             return;
         }
         let (watcher, node) = (&context.watcher, &context.options.hostname_override);
-        let events =
-            self.events.get_or_insert_with(|| EventRecorder::new(&watcher.client, "gateway", node, &watcher.shutdown));
-        for (_, (about, message)) in refused.iter().filter(|(uid, now)| self.refused.get(*uid) != Some(now)) {
+        let events = self.events.get_or_insert_with(|| {
+            EventRecorder::new(&watcher.client, "gateway", node, &watcher.shutdown)
+        });
+        for (_, (about, message)) in refused
+            .iter()
+            .filter(|(uid, now)| self.refused.get(*uid) != Some(now))
+        {
             events.warning(about, "DestinationRefused", message);
         }
-        for (_, (about, _)) in self.refused.iter().filter(|(uid, _)| !refused.contains_key(*uid)) {
-            events.normal(about, "DestinationAllowed", "No destination is refused any more");
+        for (_, (about, _)) in self
+            .refused
+            .iter()
+            .filter(|(uid, _)| !refused.contains_key(*uid))
+        {
+            events.normal(
+                about,
+                "DestinationAllowed",
+                "No destination is refused any more",
+            );
         }
         self.refused = refused;
     }

@@ -32,7 +32,10 @@ pub struct Policy {
 impl From<Document> for Policy {
     fn from(Document { metadata, spec, .. }: Document) -> Policy {
         let meta = Meta::from(&metadata);
-        Policy { rules: Rules::new(&meta.key.namespace, &spec), meta }
+        Policy {
+            rules: Rules::new(&meta.key.namespace, &spec),
+            meta,
+        }
     }
 }
 
@@ -48,20 +51,43 @@ pub struct Holder {
 }
 
 impl From<Document> for Holder {
-    fn from(Document { metadata, spec, status, .. }: Document) -> Holder {
+    fn from(
+        Document {
+            metadata,
+            spec,
+            status,
+            ..
+        }: Document,
+    ) -> Holder {
         let status = Status(status).value();
-        let has_own = spec["hostNetwork"] != true && !matches!(text(&status["phase"]), "Succeeded" | "Failed");
-        let of_pod = items(&status["podIPs"]).iter().filter(|_| has_own).map(|entry| &entry["ip"]);
-        let addresses = of_pod.chain(items(&status["addresses"]).iter().map(|entry| &entry["address"]));
-        let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
-        let ports =
-            containers.flat_map(|container| items(&container["ports"])).filter(|port| port["protocol"] == "TCP");
+        let has_own = spec["hostNetwork"] != true
+            && !matches!(text(&status["phase"]), "Succeeded" | "Failed");
+        let of_pod = items(&status["podIPs"])
+            .iter()
+            .filter(|_| has_own)
+            .map(|entry| &entry["ip"]);
+        let addresses = of_pod.chain(
+            items(&status["addresses"])
+                .iter()
+                .map(|entry| &entry["address"]),
+        );
+        let containers = items(&spec["containers"])
+            .iter()
+            .chain(items(&spec["initContainers"]));
+        let ports = containers
+            .flat_map(|container| items(&container["ports"]))
+            .filter(|port| port["protocol"] == "TCP");
         Holder {
             meta: Meta::from(&metadata),
-            addresses: addresses.filter_map(|address| text(address).parse().ok()).collect(),
+            addresses: addresses
+                .filter_map(|address| text(address).parse().ok())
+                .collect(),
             named_ports: ports
                 .filter_map(|port| {
-                    Some((port["name"].as_str()?.to_owned(), port["containerPort"].as_u64()?.try_into().ok()?))
+                    Some((
+                        port["name"].as_str()?.to_owned(),
+                        port["containerPort"].as_u64()?.try_into().ok()?,
+                    ))
                 })
                 .collect(),
             labels: metadata.labels.unwrap_or_default(),
@@ -79,12 +105,19 @@ pub struct Watches {
 fn holders(watcher: &Watcher, resource: &str) -> Watch<Holder> {
     let by_address = |holder: &Holder| holder.addresses.iter().map(ToString::to_string).collect();
     let options = InformerOptions::default().index(BY_ADDRESS, by_address);
-    watcher.watch_if(&Resource::new("", "v1", resource), options, |event: &Event<Holder>| match event {
-        Event::Applied { old: Some(old), new } => {
-            (&old.labels, &old.addresses, old.uid()) != (&new.labels, &new.addresses, new.uid())
-        }
-        _ => true,
-    })
+    watcher.watch_if(
+        &Resource::new("", "v1", resource),
+        options,
+        |event: &Event<Holder>| match event {
+            Event::Applied {
+                old: Some(old),
+                new,
+            } => {
+                (&old.labels, &old.addresses, old.uid()) != (&new.labels, &new.addresses, new.uid())
+            }
+            _ => true,
+        },
+    )
 }
 
 impl Watches {
@@ -99,15 +132,25 @@ impl Watches {
 
     /// None until all that is needed has synced.
     pub fn snapshots(&mut self, watcher: &Watcher) -> Option<Snapshots> {
-        let policies = (self.policies.has_synced() && self.nodes.has_synced()).then(|| self.policies.store())?;
+        let policies = (self.policies.has_synced() && self.nodes.has_synced())
+            .then(|| self.policies.store())?;
         if policies.is_empty() {
             self.selectable = None;
         } else {
-            let both = self.selectable.get_or_insert_with(|| ["pods", "namespaces"].map(|it| holders(watcher, it)));
+            let both = self
+                .selectable
+                .get_or_insert_with(|| ["pods", "namespaces"].map(|it| holders(watcher, it)));
             both.iter().all(|watch| watch.has_synced()).then_some(())?;
         }
-        let selectable = self.selectable.as_ref().map(|both| both.each_ref().map(|watch| watch.store()));
-        Some(Snapshots { policies, nodes: self.nodes.store(), selectable })
+        let selectable = self
+            .selectable
+            .as_ref()
+            .map(|both| both.each_ref().map(|watch| watch.store()));
+        Some(Snapshots {
+            policies,
+            nodes: self.nodes.store(),
+            selectable,
+        })
     }
 }
 
@@ -142,7 +185,10 @@ impl Cluster for View<'_> {
     }
 
     fn services_at(&self, address: IpAddr) -> Vec<&Service> {
-        self.services.by_index(BY_ADDRESS, &address.to_string()).map(Arc::as_ref).collect()
+        self.services
+            .by_index(BY_ADDRESS, &address.to_string())
+            .map(Arc::as_ref)
+            .collect()
     }
 
     fn endpoints(&self, service: &ObjectKey, port: &str) -> Vec<SocketAddr> {
@@ -164,36 +210,67 @@ impl Cluster for View<'_> {
     }
 
     fn namespace_labels(&self, namespace: &str) -> Option<&Labels> {
-        Some(&self.snapshots.selectable.as_ref()?[1].get("", namespace)?.labels)
+        Some(
+            &self.snapshots.selectable.as_ref()?[1]
+                .get("", namespace)?
+                .labels,
+        )
     }
 
     fn policies<'a>(&'a self, namespace: &'a str) -> Vec<&'a Rules> {
-        self.snapshots.policies.namespace(namespace).map(|policy| &policy.rules).collect()
+        self.snapshots
+            .policies
+            .namespace(namespace)
+            .map(|policy| &policy.rules)
+            .collect()
     }
 
     fn is_of_node(&self, address: IpAddr) -> bool {
-        self.snapshots.nodes.by_index(BY_ADDRESS, &address.to_string()).next().is_some()
+        self.snapshots
+            .nodes
+            .by_index(BY_ADDRESS, &address.to_string())
+            .next()
+            .is_some()
     }
 
     /// Treats every address as local if the machine's addresses cannot be listed.
     fn is_local(&self, address: IpAddr) -> bool {
-        let all =
-            self.local.get_or_init(|| Some(nix::ifaddrs::getifaddrs().ok()?.filter_map(|it| ip_of(&it)).collect()));
+        let all = self.local.get_or_init(|| {
+            Some(
+                nix::ifaddrs::getifaddrs()
+                    .ok()?
+                    .filter_map(|it| ip_of(&it))
+                    .collect(),
+            )
+        });
         all.as_ref().is_none_or(|all| all.contains(&address))
     }
 
     fn is_served(&self, address: SocketAddr) -> bool {
-        self.table.frontends.contains_key(&self.table.site(address.ip(), address.port()))
+        self.table
+            .frontends
+            .contains_key(&self.table.site(address.ip(), address.port()))
     }
 
     fn resolve(&self, namespace: &str, name: &str) -> Result<Vec<IpAddr>, Rejection> {
         let mut found = self.names.get(namespace, name)?;
-        found.retain(|address| self.options.families().any(|own| own.is_ipv4() == address.is_ipv4()));
-        if found.is_empty() { Err(Rejection::Unresolved) } else { Ok(found) }
+        found.retain(|address| {
+            self.options
+                .families()
+                .any(|own| own.is_ipv4() == address.is_ipv4())
+        });
+        if found.is_empty() {
+            Err(Rejection::Unresolved)
+        } else {
+            Ok(found)
+        }
     }
 }
 
 fn ip_of(entry: &nix::ifaddrs::InterfaceAddress) -> Option<IpAddr> {
     let address = entry.address.as_ref()?;
-    address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
+    address
+        .as_sockaddr_in()
+        .map(|it| it.ip().into())
+        .or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
 }

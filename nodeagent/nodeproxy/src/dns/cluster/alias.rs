@@ -9,7 +9,8 @@ use super::super::response::{MAX_PACKET, Response};
 
 /// The way from the name that was asked for to one that others know.
 pub struct Alias {
-    /// CNAMEs, each of the name that the one before leads to. A rewrite has none, because the client does not see it.
+    /// CNAMEs, each of the name that the one before leads to. A rewrite has none, because the
+    /// client does not see it.
     pub steps: Vec<Record>,
     pub target: Request,
 }
@@ -17,7 +18,11 @@ pub struct Alias {
 impl Alias {
     /// A response that only says where the name leads.
     pub fn alone(self, request: &Request) -> Response {
-        Records { answers: self.steps, ..Records::default() }.encode(request)
+        Records {
+            answers: self.steps,
+            ..Records::default()
+        }
+        .encode(request)
     }
 
     /// The whole response, from the one about the target after `age` seconds in a cache.
@@ -28,14 +33,30 @@ impl Alias {
             return Response::empty(ResponseCode::ServFail);
         };
         let (is_rewrite, target) = (self.steps.is_empty(), self.target.name());
-        for record in rest.answers.iter_mut().filter(|record| is_rewrite && record.name == target) {
+        for record in rest
+            .answers
+            .iter_mut()
+            .filter(|record| is_rewrite && record.name == target)
+        {
             record.name = request.name();
         }
-        let mut records = Records { answers: self.steps, authorities: rest.authorities, ..Records::default() };
+        let mut records = Records {
+            answers: self.steps,
+            authorities: rest.authorities,
+            ..Records::default()
+        };
         records.answers.extend(rest.answers);
         let joined = records.encode(request);
-        let turning =
-            if is_rewrite && response.turning > 0 { joined.body.len() / joined.marks.len().max(1) } else { 0 };
-        Response { code: response.code, is_truncated: rest.metadata.truncation, turning, ..joined }
+        let turning = if is_rewrite && response.turning > 0 {
+            joined.body.len() / joined.marks.len().max(1)
+        } else {
+            0
+        };
+        Response {
+            code: response.code,
+            is_truncated: rest.metadata.truncation,
+            turning,
+            ..joined
+        }
     }
 }

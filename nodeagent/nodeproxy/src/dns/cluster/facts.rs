@@ -1,4 +1,5 @@
-//! What names need to know of Services and their endpoints: little, and in a form that can be kept in a file.
+//! What names need to know of Services and their endpoints: little, and in a form that can be kept
+//! in a file.
 
 use std::net::IpAddr;
 
@@ -52,23 +53,33 @@ impl ServiceFacts {
     pub fn of(service: &Service) -> Option<ServiceFacts> {
         let spec = service.spec.as_ref()?;
         let ports = spec.ports.iter().flatten();
-        let ports = ports.map(|port| Port::new(port.name.as_deref(), port.protocol.as_deref(), Some(port.port)));
+        let ports = ports.map(|port| {
+            Port::new(
+                port.name.as_deref(),
+                port.protocol.as_deref(),
+                Some(port.port),
+            )
+        });
         let target = if spec.type_.as_deref() == Some("ExternalName") {
             Target::External(spec.external_name.clone()?)
         } else {
             let several = spec.cluster_ips.iter().flatten();
-            let addresses: Vec<&String> = if spec.cluster_ips.as_ref().is_some_and(|ips| !ips.is_empty()) {
-                several.collect()
-            } else {
-                spec.cluster_ip.iter().filter(|ip| !ip.is_empty()).collect()
-            };
+            let addresses: Vec<&String> =
+                if spec.cluster_ips.as_ref().is_some_and(|ips| !ips.is_empty()) {
+                    several.collect()
+                } else {
+                    spec.cluster_ip.iter().filter(|ip| !ip.is_empty()).collect()
+                };
             if addresses.first()?.as_str() == "None" {
                 Target::Headless
             } else {
                 Target::Addresses(addresses.iter().filter_map(|ip| ip.parse().ok()).collect())
             }
         };
-        Some(ServiceFacts { target, ports: ports.collect() })
+        Some(ServiceFacts {
+            target,
+            ports: ports.collect(),
+        })
     }
 }
 
@@ -77,22 +88,38 @@ impl SliceFacts {
         let mut endpoints = Vec::new();
         for endpoint in slice.endpoints.iter().flatten() {
             // A Service that publishes not-ready addresses has its endpoints marked as ready.
-            if endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) == Some(false) {
+            if endpoint
+                .conditions
+                .as_ref()
+                .and_then(|conditions| conditions.ready)
+                == Some(false)
+            {
                 continue;
             }
-            for address in endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok()) {
+            for address in endpoint
+                .addresses
+                .iter()
+                .filter_map(|address| address.parse::<IpAddr>().ok())
+            {
                 let label = match endpoint.hostname.as_deref() {
                     Some(hostname) if !hostname.is_empty() => hostname.to_lowercase(),
                     _ => label(address),
                 };
-                endpoints.push(Endpoint { label: label.into(), address });
+                endpoints.push(Endpoint {
+                    label: label.into(),
+                    address,
+                });
             }
         }
         endpoints.sort_by(|one, other| one.label.cmp(&other.label));
         endpoints.shrink_to_fit();
         let ports = slice.ports.iter().flatten();
-        let ports = ports.map(|port| Port::new(port.name.as_deref(), port.protocol.as_deref(), port.port));
-        SliceFacts { endpoints, ports: ports.collect() }
+        let ports =
+            ports.map(|port| Port::new(port.name.as_deref(), port.protocol.as_deref(), port.port));
+        SliceFacts {
+            endpoints,
+            ports: ports.collect(),
+        }
     }
 }
 
@@ -104,7 +131,12 @@ impl Endpoint {
 
 /// The Service that a slice is of.
 pub fn service_of(slice: &EndpointSlice) -> Option<&str> {
-    slice.metadata.labels.as_ref()?.get(SERVICE_NAME).map(String::as_str)
+    slice
+        .metadata
+        .labels
+        .as_ref()?
+        .get(SERVICE_NAME)
+        .map(String::as_str)
 }
 
 impl Port {
@@ -112,7 +144,9 @@ impl Port {
         Port {
             name: name.unwrap_or_default().to_lowercase().into(),
             protocol: protocol.unwrap_or("TCP").to_lowercase().into(),
-            port: port.and_then(|port| u16::try_from(port).ok()).unwrap_or_default(),
+            port: port
+                .and_then(|port| u16::try_from(port).ok())
+                .unwrap_or_default(),
         }
     }
 }
@@ -120,5 +154,9 @@ impl Port {
 /// The label of an endpoint without a host name: its address with dashes.
 fn label(address: IpAddr) -> String {
     let text = address.to_string().replace(['.', ':'], "-");
-    if text.ends_with('-') { text + "0" } else { text }
+    if text.ends_with('-') {
+        text + "0"
+    } else {
+        text
+    }
 }

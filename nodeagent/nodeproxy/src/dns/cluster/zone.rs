@@ -22,7 +22,8 @@ use crate::domain;
 
 const VERSION_TTL: u32 = 28800;
 const VERSION: &str = "1.1.0";
-/// Seconds after which others who copied the domain would refresh it, try again and give up. Nobody copies it.
+/// Seconds after which others who copied the domain would refresh it, try again and give up. Nobody
+/// copies it.
 const REFRESH: i32 = 7200;
 const RETRY: i32 = 1800;
 const EXPIRE: i32 = 86400;
@@ -52,16 +53,35 @@ impl Zone {
     /// `servers` are the addresses at which it is served. None if there cannot be such a domain.
     pub fn new(domain: &str, servers: Vec<IpAddr>, serial: u32) -> Option<Zone> {
         let domain = domain::parse(domain)?;
-        let below = |name| Name::from_ascii(name).and_then(|name| name.append_domain(&domain)).ok();
+        let below = |name| {
+            Name::from_ascii(name)
+                .and_then(|name| name.append_domain(&domain))
+                .ok()
+        };
         let server = below("ns.dns")?;
-        let soa = SOA::new(server.clone(), below("hostmaster")?, serial, REFRESH, RETRY, EXPIRE, TTL);
+        let soa = SOA::new(
+            server.clone(),
+            below("hostmaster")?,
+            serial,
+            REFRESH,
+            RETRY,
+            EXPIRE,
+            TTL,
+        );
         let authority = Record::from_rdata(domain.clone(), TTL, RData::SOA(soa));
-        Some(Zone { domain, server, servers, authority })
+        Some(Zone {
+            domain,
+            server,
+            servers,
+            authority,
+        })
     }
 
     pub fn respond(&self, index: &Index, request: &Request) -> Found {
         let Some(labels) = request.labels_before(&self.domain) else {
-            return self.reverse(index, request).map_or(Found::Outside, |response| Found::Response(response.into()));
+            return self
+                .reverse(index, request)
+                .map_or(Found::Outside, |response| Found::Response(response.into()));
         };
         let meaning = meaning(request, labels);
         let service = match meaning {
@@ -98,26 +118,51 @@ impl Zone {
         match meaning {
             Meaning::Domain => self.apex(request).unwrap_or_else(nothing),
             Meaning::Branch => nothing(),
-            Meaning::Version if request.kind() == RecordType::TXT => {
-                Records::answers_to(request, VERSION_TTL, TXT::try_from(VERSION.to_owned()).map(RData::TXT))
-                    .encode(request)
-            }
+            Meaning::Version if request.kind() == RecordType::TXT => Records::answers_to(
+                request,
+                VERSION_TTL,
+                TXT::try_from(VERSION.to_owned()).map(RData::TXT),
+            )
+            .encode(request),
             Meaning::Version => nothing(),
             Meaning::Server => self.addresses(request, &self.servers),
             Meaning::Namespace(name) if index.has_namespace(name) => nothing(),
-            Meaning::Pod { address: Some(address), namespace } if index.has_namespace(namespace) => {
-                self.addresses(request, &[address])
-            }
+            Meaning::Pod {
+                address: Some(address),
+                namespace,
+            } if index.has_namespace(namespace) => self.addresses(request, &[address]),
             Meaning::Service(service) => part(service, Wanted::default()),
-            Meaning::Endpoint { label, service } => part(service, Wanted { label: Some(label), port: None }),
-            Meaning::Port { name, protocol, service } => {
-                part(service, Wanted { label: None, port: Some((name, protocol)) })
+            Meaning::Endpoint { label, service } => part(
+                service,
+                Wanted {
+                    label: Some(label),
+                    port: None,
+                },
+            ),
+            Meaning::Port {
+                name,
+                protocol,
+                service,
+            } => part(
+                service,
+                Wanted {
+                    label: None,
+                    port: Some((name, protocol)),
+                },
+            ),
+            Meaning::Namespace(_) | Meaning::Pod { .. } | Meaning::Nothing => {
+                self.unknown(index, request)
             }
-            Meaning::Namespace(_) | Meaning::Pod { .. } | Meaning::Nothing => self.unknown(index, request),
         }
     }
 
-    fn of_service(&self, index: &Index, request: &Request, service: &Service, wanted: Wanted<'_>) -> Response {
+    fn of_service(
+        &self,
+        index: &Index,
+        request: &Request,
+        service: &Service,
+        wanted: Wanted<'_>,
+    ) -> Response {
         let instances = service.instances(wanted);
         if instances.is_empty() {
             return self.unknown(index, request);
@@ -125,7 +170,8 @@ impl Zone {
         if request.kind() == RecordType::SRV {
             return self.ports(request, &instances);
         }
-        let addresses: BTreeSet<IpAddr> = instances.iter().map(|instance| instance.address).collect();
+        let addresses: BTreeSet<IpAddr> =
+            instances.iter().map(|instance| instance.address).collect();
         self.addresses(request, &addresses.into_iter().collect::<Vec<_>>())
     }
 
@@ -133,13 +179,20 @@ impl Zone {
         // Name, namespace and `svc`: before them may stand an endpoint, or port and protocol.
         const SERVICE: usize = 3;
         let service = request.name().trim_to(self.domain.iter().len() + SERVICE);
-        let weight = u16::try_from(100 / instances.len()).unwrap_or_default().max(1);
+        let weight = u16::try_from(100 / instances.len())
+            .unwrap_or_default()
+            .max(1);
         let mut ports = Vec::new();
         let (mut known_ports, mut known_addresses) = (BTreeSet::new(), BTreeSet::new());
         for instance in instances.iter().take(MAX_PORTS) {
-            let Some(port) = instance.port.filter(|port| *port > 0) else { continue };
+            let Some(port) = instance.port.filter(|port| *port > 0) else {
+                continue;
+            };
             if known_ports.insert((instance.label, port)) {
-                ports.extend(name_of(instance.label, &service).map(|name| RData::SRV(SRV::new(0, weight, port, name))));
+                ports.extend(
+                    name_of(instance.label, &service)
+                        .map(|name| RData::SRV(SRV::new(0, weight, port, name))),
+                );
             }
             known_addresses.insert((instance.label, instance.address));
         }
@@ -148,9 +201,9 @@ impl Zone {
         }
         let mut records = Records::answers_to(request, TTL, ports);
         for (label, address) in known_addresses {
-            records
-                .additionals
-                .extend(name_of(label, &service).map(|name| Record::from_rdata(name, TTL, address.into())));
+            records.additionals.extend(
+                name_of(label, &service).map(|name| Record::from_rdata(name, TTL, address.into())),
+            );
         }
         records.encode(request)
     }
@@ -158,8 +211,16 @@ impl Zone {
     /// Responds with the addresses of the IP family that the query asks for.
     fn addresses(&self, request: &Request, all: &[IpAddr]) -> Response {
         let wanted: Vec<IpAddr> = match request.kind() {
-            RecordType::A => all.iter().filter(|address| address.is_ipv4()).copied().collect(),
-            RecordType::AAAA => all.iter().filter(|address| address.is_ipv6()).copied().collect(),
+            RecordType::A => all
+                .iter()
+                .filter(|address| address.is_ipv4())
+                .copied()
+                .collect(),
+            RecordType::AAAA => all
+                .iter()
+                .filter(|address| address.is_ipv6())
+                .copied()
+                .collect(),
             _ => Vec::new(),
         };
         match wanted.is_empty() {
@@ -169,7 +230,8 @@ impl Zone {
     }
 
     fn apex(&self, request: &Request) -> Option<Response> {
-        let address = |address: &IpAddr| Record::from_rdata(self.server.clone(), TTL, (*address).into());
+        let address =
+            |address: &IpAddr| Record::from_rdata(self.server.clone(), TTL, (*address).into());
         let records = match request.kind() {
             RecordType::SOA => Records::answers_to(request, TTL, [self.authority.data.clone()]),
             RecordType::NS => Records {
@@ -190,8 +252,14 @@ impl Zone {
     }
 
     fn negative(&self, request: &Request, code: ResponseCode) -> Response {
-        let records = Records { authorities: vec![self.authority.clone()], ..Records::default() };
-        Response { code, ..records.encode(request) }
+        let records = Records {
+            authorities: vec![self.authority.clone()],
+            ..Records::default()
+        };
+        Response {
+            code,
+            ..records.encode(request)
+        }
     }
 
     /// The names of an address; None if it is not the cluster's.
@@ -212,7 +280,11 @@ impl Zone {
                 .filter_map(|(label, service)| name(Some(label), service))
                 .collect(),
         };
-        let records = Records::answers_to(request, TTL, names.into_iter().map(|name| RData::PTR(PTR(name))));
+        let records = Records::answers_to(
+            request,
+            TTL,
+            names.into_iter().map(|name| RData::PTR(PTR(name))),
+        );
         (!records.answers.is_empty()).then(|| records.encode(request))
     }
 
@@ -223,16 +295,27 @@ impl Zone {
             // It looks like an address and is meant as a name, which nobody has.
             return Found::Response(self.negative(request, ResponseCode::NXDomain).into());
         }
-        let mut alias = Alias { steps: Vec::new(), target: request.clone() };
+        let mut alias = Alias {
+            steps: Vec::new(),
+            target: request.clone(),
+        };
         let mut external = external;
         while alias.steps.len() < MAX_ALIASES {
-            let Some(name) = domain::parse(external) else { return failure() };
-            alias.steps.push(Record::from_rdata(alias.target.name(), TTL, RData::CNAME(CNAME(name.clone()))));
+            let Some(name) = domain::parse(external) else {
+                return failure();
+            };
+            alias.steps.push(Record::from_rdata(
+                alias.target.name(),
+                TTL,
+                RData::CNAME(CNAME(name.clone())),
+            ));
             alias.target = request.about(name);
             if request.kind() == RecordType::CNAME {
                 return Found::Response(alias.alone(request).into());
             }
-            let Some(labels) = alias.target.labels_before(&self.domain) else { return Found::Alias(Box::new(alias)) };
+            let Some(labels) = alias.target.labels_before(&self.domain) else {
+                return Found::Alias(Box::new(alias));
+            };
             let next = match meaning(&alias.target, labels) {
                 Meaning::Service(key) => index.service(key).and_then(Service::external),
                 _ => None,
@@ -240,7 +323,9 @@ impl Zone {
             match next {
                 Some(next) => external = next,
                 None => {
-                    let Found::Response(response) = self.respond(index, &alias.target) else { return failure() };
+                    let Found::Response(response) = self.respond(index, &alias.target) else {
+                        return failure();
+                    };
                     return Found::Response(alias.join(request, &response, 0).into());
                 }
             }

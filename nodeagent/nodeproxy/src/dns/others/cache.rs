@@ -1,7 +1,8 @@
 //! The responses of other servers, for as long as they are said to hold.
 //!
-//! There are two halves. When the young one is full, the old one is dropped and the young one becomes the old: what is
-//! asked for goes back into the young half, and the rest is forgotten, without an order to be kept.
+//! There are two halves. When the young one is full, the old one is dropped and the young one
+//! becomes the old: what is asked for goes back into the young half, and the rest is forgotten,
+//! without an order to be kept.
 
 use std::collections::HashMap;
 use std::mem;
@@ -46,12 +47,22 @@ impl Cache {
     }
 
     pub fn responses(&self) -> impl Iterator<Item = &Response> {
-        self.young.values().chain(self.old.values()).map(|kept| &*kept.response)
+        self.young
+            .values()
+            .chain(self.old.values())
+            .map(|kept| &*kept.response)
     }
 
     pub fn insert(&mut self, key: &[u8], response: Arc<Response>, holds: Duration, now: Instant) {
         if !holds.is_zero() {
-            self.put(key.into(), Kept { response, since: now, holds });
+            self.put(
+                key.into(),
+                Kept {
+                    response,
+                    since: now,
+                    holds,
+                },
+            );
         }
     }
 
@@ -80,12 +91,20 @@ mod tests {
         let response = Arc::new(Response::empty(ResponseCode::NoError));
         cache.insert(b"used", response.clone(), Duration::from_secs(30), start);
         cache.insert(b"never", response.clone(), Duration::ZERO, start);
-        assert_eq!(cache.get(b"used", after(29)).map(|(_, age)| age.as_secs()), Some(29));
+        assert_eq!(
+            cache.get(b"used", after(29)).map(|(_, age)| age.as_secs()),
+            Some(29)
+        );
         assert!(cache.get(b"used", after(30)).is_none());
         assert!(cache.get(b"never", start).is_none());
         cache.insert(b"unused", response.clone(), Duration::from_secs(30), start);
         for number in 0..3 * MAX_RESPONSES {
-            cache.insert(&number.to_be_bytes(), response.clone(), Duration::from_secs(30), start);
+            cache.insert(
+                &number.to_be_bytes(),
+                response.clone(),
+                Duration::from_secs(30),
+                start,
+            );
             assert!(cache.get(b"used", start).is_some());
         }
         assert!(cache.get(b"unused", start).is_none());

@@ -1,4 +1,5 @@
-//! One query to servers that others run: by datagram, and over TCP when the response does not fit into one.
+//! One query to servers that others run: by datagram, and over TCP when the response does not fit
+//! into one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +28,8 @@ const MAX_TTL: u32 = 30;
 /// A failure is kept for a moment, so that who asks again at once costs nothing.
 const FAILURE: Duration = Duration::from_secs(1);
 
-/// Asks the servers in their order, beginning with the one that responded last. Gives the response, and for how long it holds.
+/// Asks the servers in their order, beginning with the one that responded last. Gives the response,
+/// and for how long it holds.
 pub async fn ask(request: &Request, servers: &Upstreams) -> (Response, Duration) {
     let query = query(request);
     let first = servers.good.load(Ordering::Relaxed);
@@ -36,10 +38,18 @@ pub async fn ask(request: &Request, servers: &Upstreams) -> (Response, Duration)
     for turn in 0..count * ROUNDS {
         let index = (first + turn) % count;
         let began = std::time::Instant::now();
-        let Some(reply) = ask_one(&query, servers.addresses[index], servers.is_tcp_only).await else { continue };
-        let Some((response, holds)) = read(&reply, request) else { continue };
+        let Some(reply) = ask_one(&query, servers.addresses[index], servers.is_tcp_only).await
+        else {
+            continue;
+        };
+        let Some((response, holds)) = read(&reply, request) else {
+            continue;
+        };
         super::super::metrics::forwarded(servers.addresses[index], response.code, began);
-        if matches!(response.code, ResponseCode::NoError | ResponseCode::NXDomain) {
+        if matches!(
+            response.code,
+            ResponseCode::NoError | ResponseCode::NXDomain
+        ) {
             servers.good.store(index, Ordering::Relaxed);
             return (response, holds);
         }
@@ -49,7 +59,9 @@ pub async fn ask(request: &Request, servers: &Upstreams) -> (Response, Duration)
             break;
         }
     }
-    let code = last.filter(|code| code.high() == 0).unwrap_or(ResponseCode::ServFail);
+    let code = last
+        .filter(|code| code.high() == 0)
+        .unwrap_or(ResponseCode::ServFail);
     (Response::empty(code), FAILURE)
 }
 
@@ -58,13 +70,21 @@ fn query(request: &Request) -> Message {
     query.metadata.recursion_desired = true;
     query.metadata.authentic_data = request.header.authentic_data;
     query.metadata.checking_disabled = request.header.checking_disabled;
-    query.queries.push(Query::query(request.name(), request.kind()));
+    query
+        .queries
+        .push(Query::query(request.name(), request.kind()));
     query.edns = request.own_edns();
     query
 }
 
 async fn ask_one(query: &Message, server: SocketAddr, is_tcp_only: bool) -> Option<Vec<u8>> {
-    let by_tcp = async || timeout(TIMEOUT, by_stream(query, server)).await.ok()?.ok().filter(|it| is_reply(query, it));
+    let by_tcp = async || {
+        timeout(TIMEOUT, by_stream(query, server))
+            .await
+            .ok()?
+            .ok()
+            .filter(|it| is_reply(query, it))
+    };
     if is_tcp_only {
         return by_tcp().await;
     }
@@ -83,10 +103,13 @@ async fn ask_one(query: &Message, server: SocketAddr, is_tcp_only: bool) -> Opti
     by_tcp().await.or(Some(reply))
 }
 
-/// From a port that the kernel draws for this query alone: who wants to forge a response has to guess it too.
+/// From a port that the kernel draws for this query alone: who wants to forge a response has to
+/// guess it too.
 async fn by_datagram(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     let socket = carried::connect_udp(server)?;
-    socket.send(&query.to_vec().map_err(io::Error::other)?).await?;
+    socket
+        .send(&query.to_vec().map_err(io::Error::other)?)
+        .await?;
     let mut packet = vec![0; MAX_DATAGRAM_LENGTH];
     loop {
         let length = socket.recv(&mut packet).await?;
@@ -107,10 +130,13 @@ async fn by_stream(query: &Message, server: SocketAddr) -> io::Result<Vec<u8>> {
     Ok(packet)
 }
 
-/// Whether a packet is the response to this very query. Its records are not read: a datagram may end in the middle of one.
+/// Whether a packet is the response to this very query. Its records are not read: a datagram may
+/// end in the middle of one.
 fn is_reply(query: &Message, packet: &[u8]) -> bool {
     let mut decoder = BinDecoder::new(packet);
-    let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else { return false };
+    let Ok(Header { metadata, counts }) = Header::read(&mut decoder) else {
+        return false;
+    };
     let is_about = match counts.queries {
         1 => Query::read(&mut decoder).is_ok_and(|asked| query.queries.contains(&asked)),
         // Some servers leave the question section out when they refuse it.
@@ -122,8 +148,18 @@ fn is_reply(query: &Message, packet: &[u8]) -> bool {
 
 /// What of a reply clients get, and for how long it holds. None if it cannot be read.
 fn read(packet: &[u8], request: &Request) -> Option<(Response, Duration)> {
-    let Message { metadata, mut answers, mut authorities, mut additionals, .. } = Message::from_vec(packet).ok()?;
-    for record in answers.iter_mut().chain(&mut authorities).chain(&mut additionals) {
+    let Message {
+        metadata,
+        mut answers,
+        mut authorities,
+        mut additionals,
+        ..
+    } = Message::from_vec(packet).ok()?;
+    for record in answers
+        .iter_mut()
+        .chain(&mut authorities)
+        .chain(&mut additionals)
+    {
         record.ttl = record.ttl.min(MAX_TTL);
     }
     // How long a "no" holds is the last number of the domain's SOA (RFC 2308).
@@ -131,13 +167,27 @@ fn read(packet: &[u8], request: &Request) -> Option<(Response, Duration)> {
         RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),
         _ => None,
     });
-    let holds = answers.iter().map(|record| record.ttl).min().or(denial_holds).filter(|_| !metadata.truncation);
+    let holds = answers
+        .iter()
+        .map(|record| record.ttl)
+        .min()
+        .or(denial_holds)
+        .filter(|_| !metadata.truncation);
     let response = Response {
         code: metadata.response_code,
         is_authoritative: false,
-        is_authentic: metadata.authentic_data && (request.header.authentic_data || request.is_dnssec_ok()),
+        is_authentic: metadata.authentic_data
+            && (request.header.authentic_data || request.is_dnssec_ok()),
         is_truncated: metadata.truncation,
-        ..Records { answers, authorities, additionals }.encode(request)
+        ..Records {
+            answers,
+            authorities,
+            additionals,
+        }
+        .encode(request)
     };
-    Some((response, Duration::from_secs(holds.unwrap_or_default().into())))
+    Some((
+        response,
+        Duration::from_secs(holds.unwrap_or_default().into()),
+    ))
 }

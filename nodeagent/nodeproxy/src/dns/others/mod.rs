@@ -1,6 +1,8 @@
-//! All names that are not the cluster's: asked of others, once for all who want to know, and kept for a while.
+//! All names that are not the cluster's: asked of others, once for all who want to know, and kept
+//! for a while.
 //!
-//! That also ends a forwarding loop: a query that an upstream server sends back waits for the first one, and fails with it.
+//! That also ends a forwarding loop: a query that an upstream server sends back waits for the first
+//! one, and fails with it.
 
 mod cache;
 mod exchange;
@@ -59,22 +61,37 @@ impl Others {
 
     pub fn measure_cache(&self) {
         let cache = self.cache.lock();
-        let with_records = cache.responses().filter(|response| response.has_records()).count();
+        let with_records = cache
+            .responses()
+            .filter(|response| response.has_records())
+            .count();
         super::metrics::cache_holds(with_records, cache.responses().count() - with_records);
     }
 
     /// What is known already, and its age.
-    pub fn known(&self, request: &Request, chosen: Option<&Upstreams>) -> Option<(Arc<Response>, Duration)> {
+    pub fn known(
+        &self,
+        request: &Request,
+        chosen: Option<&Upstreams>,
+    ) -> Option<(Arc<Response>, Duration)> {
         self.cache.lock().get(&key(request, chosen), Instant::now())
     }
 
     /// Asks for a client and calls `reply` with the response, on some other thread or at once.
-    pub fn ask(self: &Arc<Self>, request: &Request, chosen: Option<Arc<Upstreams>>, client: IpAddr, reply: Reply) {
+    pub fn ask(
+        self: &Arc<Self>,
+        request: &Request,
+        chosen: Option<Arc<Upstreams>>,
+        client: IpAddr,
+        reply: Reply,
+    ) {
         if let Some((response, age)) = self.known(request, chosen.as_deref()) {
             return reply(&response, age);
         }
         let refuse = |reply: Reply| reply(&Response::empty(ResponseCode::Refused), Duration::ZERO);
-        let Some(share) = self.shares.take(client) else { return refuse(reply) };
+        let Some(share) = self.shares.take(client) else {
+            return refuse(reply);
+        };
         let key: Box<[u8]> = key(request, chosen.as_deref()).into();
         let mut waiting = self.waiting.lock();
         if let Some(others) = waiting.get_mut(&key) {
@@ -88,19 +105,31 @@ impl Others {
         waiting.insert(key.clone(), vec![(reply, share)]);
         drop(waiting);
         let (this, request) = (self.clone(), request.clone());
-        keelson_process::spawn_on(&self.runtime, async move { this.find_out(request, chosen, key).await });
+        keelson_process::spawn_on(&self.runtime, async move {
+            this.find_out(request, chosen, key).await
+        });
     }
 
-    async fn find_out(self: Arc<Self>, request: Request, chosen: Option<Arc<Upstreams>>, key: Box<[u8]>) {
+    async fn find_out(
+        self: Arc<Self>,
+        request: Request,
+        chosen: Option<Arc<Upstreams>>,
+        key: Box<[u8]>,
+    ) {
         let asking = {
             let this = self.clone();
             // On a task of its own: whatever a server sends, those who wait get a response.
-            keelson_process::spawn(async move { exchange::ask(&request, &this.servers.of(&request, chosen)).await })
+            keelson_process::spawn(async move {
+                exchange::ask(&request, &this.servers.of(&request, chosen)).await
+            })
         };
-        let (response, holds) =
-            asking.await.unwrap_or_else(|_| (Response::empty(ResponseCode::ServFail), Duration::ZERO));
+        let (response, holds) = asking
+            .await
+            .unwrap_or_else(|_| (Response::empty(ResponseCode::ServFail), Duration::ZERO));
         let response = Arc::new(response);
-        self.cache.lock().insert(&key, response.clone(), holds, Instant::now());
+        self.cache
+            .lock()
+            .insert(&key, response.clone(), holds, Instant::now());
         let waiting = self.waiting.lock().remove(&key);
         for (reply, _share) in waiting.into_iter().flatten() {
             reply(&response, Duration::ZERO);
@@ -108,11 +137,20 @@ impl Others {
     }
 }
 
-/// Servers that a rule has `chosen` may know a name differently from others, so their responses are kept apart.
+/// Servers that a rule has `chosen` may know a name differently from others, so their responses are
+/// kept apart.
 fn key<'a>(request: &'a Request, chosen: Option<&Upstreams>) -> Cow<'a, [u8]> {
-    let Some(servers) = chosen else { return request.key().into() };
+    let Some(servers) = chosen else {
+        return request.key().into();
+    };
     let mut hasher = DefaultHasher::new();
     servers.addresses.hash(&mut hasher);
     // No label has this length, so the key is not that of another name.
-    [&[u8::MAX][..], &hasher.finish().to_be_bytes(), request.key()].concat().into()
+    [
+        &[u8::MAX][..],
+        &hasher.finish().to_be_bytes(),
+        request.key(),
+    ]
+    .concat()
+    .into()
 }

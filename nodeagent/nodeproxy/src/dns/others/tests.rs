@@ -18,10 +18,17 @@ use super::*;
 const LOOPBACK: &str = "127.0.53.1:0";
 
 fn asking(servers: &[SocketAddr]) -> Arc<Others> {
-    let servers = servers.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
+    let servers = servers
+        .iter()
+        .map(SocketAddr::to_string)
+        .collect::<Vec<_>>()
+        .join(",");
     let stub = format!("example={servers}").parse().expect("right");
     // There is no such file, so nobody is asked for other names.
-    Arc::new(Others::new(Servers::new(PathBuf::from("/nonexistent"), vec![], vec![stub]), Handle::current()))
+    Arc::new(Others::new(
+        Servers::new(PathBuf::from("/nonexistent"), vec![], vec![stub]),
+        Handle::current(),
+    ))
 }
 
 /// What a client gets.
@@ -43,11 +50,17 @@ async fn ask_at(others: &Arc<Others>, server: Option<SocketAddr>, client: u8, na
     let asked = request.clone();
     let reply = move |response: &Response, age: Duration| {
         let mut out = Vec::new();
-        response.write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out).expect("written");
+        response
+            .write(&asked, MAX_PACKET, age.as_secs() as u32, 0, &mut out)
+            .expect("written");
         let packet = Packet::parse(&out).expect("readable");
         let _ = sender.send(Got {
             code: packet.rcode(),
-            answers: packet.answers.iter().map(|record| (data(record), record.ttl)).collect(),
+            answers: packet
+                .answers
+                .iter()
+                .map(|record| (data(record), record.ttl))
+                .collect(),
             authorities: packet.name_servers.len(),
             is_cut: packet.has_flags(PacketFlag::TRUNCATION),
         });
@@ -68,7 +81,9 @@ fn address(name: Name<'_>, last: u8, ttl: u32) -> ResourceRecord<'_> {
 
 /// The response to a packet, as `complete` completes it.
 fn respond(packet: &[u8], complete: fn(&mut Packet<'_>)) -> Vec<u8> {
-    let mut response = Packet::parse(packet).expect("a readable query").into_reply();
+    let mut response = Packet::parse(packet)
+        .expect("a readable query")
+        .into_reply();
     complete(&mut response);
     response.build_bytes_vec_compressed().expect("a packet")
 }
@@ -84,7 +99,10 @@ async fn serve(complete: fn(&mut Packet<'_>)) -> (SocketAddr, Arc<AtomicUsize>) 
         loop {
             let (length, client) = socket.recv_from(&mut packet).await.expect("received");
             counted.fetch_add(1, Ordering::Relaxed);
-            socket.send_to(&respond(&packet[..length], complete), client).await.expect("sent");
+            socket
+                .send_to(&respond(&packet[..length], complete), client)
+                .await
+                .expect("sent");
         }
     });
     (server, count)
@@ -93,28 +111,50 @@ async fn serve(complete: fn(&mut Packet<'_>)) -> (SocketAddr, Arc<AtomicUsize>) 
 #[tokio::test]
 async fn equal_queries_get_one_response_that_is_kept() {
     let (server, count) = serve(|response| {
-        response.answers.push(address(response.questions[0].qname.clone(), 1, 3600));
+        response
+            .answers
+            .push(address(response.questions[0].qname.clone(), 1, 3600));
     })
     .await;
     let others = asking(&[server]);
-    let (one, two) = tokio::join!(ask(&others, 2, "www.example."), ask(&others, 3, "WWW.example."));
+    let (one, two) = tokio::join!(
+        ask(&others, 2, "www.example."),
+        ask(&others, 3, "WWW.example.")
+    );
     let three = ask(&others, 4, "www.example.").await;
     for response in [&one, &two, &three] {
         assert_eq!(response.answers, [("192.0.2.1".to_owned(), 30)]);
     }
     assert_eq!(count.load(Ordering::Relaxed), 1);
-    assert_eq!(ask(&others, 2, "www.elsewhere.").await.code, RCODE::ServerFailure);
+    assert_eq!(
+        ask(&others, 2, "www.elsewhere.").await.code,
+        RCODE::ServerFailure
+    );
 }
 
 #[tokio::test]
 async fn a_no_is_kept_as_long_as_its_domain_says() {
     let (server, count) = serve(|response| {
         *response.rcode_mut() = RCODE::NameError;
-        let minimum = if response.questions[0].qname.to_string() == "short.example" { 0 } else { 20 };
+        let minimum = if response.questions[0].qname.to_string() == "short.example" {
+            0
+        } else {
+            20
+        };
         let name = Name::new("example").expect("a name");
         let (mname, rname) = (name.clone(), name.clone());
-        let soa = SOA { mname, rname, serial: 1, refresh: 1, retry: 1, expire: 1, minimum };
-        response.name_servers.push(ResourceRecord::new(name, CLASS::IN, 3600, RData::SOA(soa)));
+        let soa = SOA {
+            mname,
+            rname,
+            serial: 1,
+            refresh: 1,
+            retry: 1,
+            expire: 1,
+            minimum,
+        };
+        response
+            .name_servers
+            .push(ResourceRecord::new(name, CLASS::IN, 3600, RData::SOA(soa)));
     })
     .await;
     let others = asking(&[server]);
@@ -129,17 +169,26 @@ async fn a_no_is_kept_as_long_as_its_domain_says() {
 
 #[tokio::test]
 async fn a_dead_server_is_passed_over() {
-    let dead = UdpSocket::bind(LOOPBACK).await.and_then(|socket| socket.local_addr()).expect("an address");
+    let dead = UdpSocket::bind(LOOPBACK)
+        .await
+        .and_then(|socket| socket.local_addr())
+        .expect("an address");
     let (refusing, refused) = serve(|response| *response.rcode_mut() = RCODE::Refused).await;
     let (good, _) = serve(|response| {
-        response.answers.push(address(response.questions[0].qname.clone(), 1, 0));
+        response
+            .answers
+            .push(address(response.questions[0].qname.clone(), 1, 0));
     })
     .await;
     let others = asking(&[dead, refusing, good]);
     for _ in 0..2 {
         assert_eq!(ask(&others, 2, "www.example.").await.answers.len(), 1);
     }
-    assert_eq!(refused.load(Ordering::Relaxed), 1, "the one that answered is asked first");
+    assert_eq!(
+        refused.load(Ordering::Relaxed),
+        1,
+        "the one that answered is asked first"
+    );
     let response = ask(&asking(&[refusing]), 2, "www.example.").await;
     assert_eq!(response.code, RCODE::Refused);
 }
@@ -154,7 +203,9 @@ async fn what_does_not_fit_into_a_datagram_is_asked_again_over_tcp() {
         stream.read_exact(&mut packet).await.expect("a packet");
         let packet = respond(&packet, |response| {
             let name = response.questions[0].qname.clone();
-            response.answers.extend((0..100).map(|last| address(name.clone(), last, 60)));
+            response
+                .answers
+                .extend((0..100).map(|last| address(name.clone(), last, 60)));
         });
         stream.write_u16(packet.len() as u16).await.expect("sent");
         stream.write_all(&packet).await.expect("sent");
@@ -165,11 +216,25 @@ async fn what_does_not_fit_into_a_datagram_is_asked_again_over_tcp() {
 
 #[tokio::test]
 async fn a_response_of_one_server_is_not_taken_for_that_of_another() {
-    let (first, _) = serve(|it| it.answers.push(address(it.questions[0].qname.clone(), 1, 30))).await;
-    let (second, _) = serve(|it| it.answers.push(address(it.questions[0].qname.clone(), 2, 30))).await;
+    let (first, _) = serve(|it| {
+        it.answers
+            .push(address(it.questions[0].qname.clone(), 1, 30))
+    })
+    .await;
+    let (second, _) = serve(|it| {
+        it.answers
+            .push(address(it.questions[0].qname.clone(), 2, 30))
+    })
+    .await;
     let others = asking(&[first]);
-    assert_eq!(ask_at(&others, Some(first), 1, "a.test").await.answers[0].0, "192.0.2.1");
-    assert_eq!(ask_at(&others, Some(second), 1, "a.test").await.answers[0].0, "192.0.2.2");
+    assert_eq!(
+        ask_at(&others, Some(first), 1, "a.test").await.answers[0].0,
+        "192.0.2.1"
+    );
+    assert_eq!(
+        ask_at(&others, Some(second), 1, "a.test").await.answers[0].0,
+        "192.0.2.2"
+    );
     assert_eq!(ask(&others, 1, "a.test").await.code, RCODE::ServerFailure);
 }
 
@@ -184,5 +249,9 @@ async fn a_query_that_an_upstream_server_sends_back_is_not_forwarded_again() {
     };
     let (first, second) = tokio::join!(ask_at(&others, Some(server), 1, "a.test"), send_back);
     assert_eq!([first.code, second.code], [RCODE::ServerFailure; 2]);
-    assert_eq!(std::iter::from_fn(|| socket.try_recv_from(&mut [0; 512]).ok()).count(), 1, "only the retry");
+    assert_eq!(
+        std::iter::from_fn(|| socket.try_recv_from(&mut [0; 512]).ok()).count(),
+        1,
+        "only the retry"
+    );
 }

@@ -1,5 +1,5 @@
-//! The ruleset is checked as the kernel would, on the cluster that upstream's suites probe: pods a, b and c in the
-//! namespaces x, y and z.
+//! The ruleset is checked as the kernel would, on the cluster that upstream's suites probe: pods a,
+//! b and c in the namespaces x, y and z.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,9 @@ struct Packet {
 
 fn address(pod: &str) -> IpAddr {
     let (namespace, name) = pod.split_once('/').expect("namespace/name");
-    let index = |all: [&str; 3], one: &str| all.iter().position(|known| *known == one).expect("known") as u8;
+    let index = |all: [&str; 3], one: &str| {
+        all.iter().position(|known| *known == one).expect("known") as u8
+    };
     IpAddr::from([10, 0, index(NAMESPACES, namespace), index(PODS, name) + 1])
 }
 
@@ -42,7 +44,10 @@ fn pod(name: &str, labels: Value) -> Arc<Pod> {
 }
 
 fn everybody() -> Vec<String> {
-    NAMESPACES.iter().flat_map(|namespace| PODS.iter().map(move |pod| format!("{namespace}/{pod}"))).collect()
+    NAMESPACES
+        .iter()
+        .flat_map(|namespace| PODS.iter().map(move |pod| format!("{namespace}/{pod}")))
+        .collect()
 }
 
 fn labels(labels: Value) -> LabelList {
@@ -77,12 +82,20 @@ fn contains(ruleset: &Ruleset, set: &Arc<str>, address: IpAddr, endpoint: Member
     match &ruleset.sets[set] {
         Set::Addresses(members) => members.contains_key(&Member::Address(address)),
         Set::Endpoints(members) => members.contains_key(&endpoint),
-        Set::Ranges(ranges) => ranges.iter().any(|(first, last)| (*first..=*last).contains(&address)),
+        Set::Ranges(ranges) => ranges
+            .iter()
+            .any(|(first, last)| (*first..=*last).contains(&address)),
     }
 }
 
 fn decide(ruleset: &Ruleset, chain: &str, packet: Packet) -> Option<bool> {
-    let at = |side: &Side| if *side == Side::Source { packet.source } else { packet.destination };
+    let at = |side: &Side| {
+        if *side == Side::Source {
+            packet.source
+        } else {
+            packet.destination
+        }
+    };
     let endpoint = Member::Endpoint(packet.destination, packet.protocol, packet.port);
     for rule in &ruleset.chains[chain] {
         let holds = rule.matches.iter().all(|one| match one {
@@ -108,8 +121,14 @@ fn decide(ruleset: &Ruleset, chain: &str, packet: Packet) -> Option<bool> {
 }
 
 fn passes(ruleset: &Ruleset, packet: Packet) -> bool {
-    [(Direction::Egress, packet.source), (Direction::Ingress, packet.destination)].iter().all(|one| {
-        !ruleset.isolated.contains(one) || decide(ruleset, &chain_of(one.0, one.1), packet).expect("a verdict")
+    [
+        (Direction::Egress, packet.source),
+        (Direction::Ingress, packet.destination),
+    ]
+    .iter()
+    .all(|one| {
+        !ruleset.isolated.contains(one)
+            || decide(ruleset, &chain_of(one.0, one.1), packet).expect("a verdict")
     })
 }
 
@@ -117,7 +136,12 @@ fn passes(ruleset: &Ruleset, packet: Packet) -> bool {
 fn reachability(ruleset: &Ruleset, protocol: Protocol, port: u16) -> Vec<String> {
     let row = |from: &String| {
         let probe = |to: &String| {
-            let packet = Packet { source: address(from), destination: address(to), protocol, port };
+            let packet = Packet {
+                source: address(from),
+                destination: address(to),
+                protocol,
+                port,
+            };
             if passes(ruleset, packet) { '.' } else { 'X' }
         };
         everybody().iter().map(probe).collect()
@@ -127,7 +151,13 @@ fn reachability(ruleset: &Ruleset, protocol: Protocol, port: u16) -> Vec<String>
 
 fn expected(allowed: impl Fn(&str, &str) -> bool) -> Vec<String> {
     let row = |from: &String| {
-        let probe = |to: &String| if from == to || allowed(from, to) { '.' } else { 'X' };
+        let probe = |to: &String| {
+            if from == to || allowed(from, to) {
+                '.'
+            } else {
+                'X'
+            }
+        };
         everybody().iter().map(probe).collect()
     };
     everybody().iter().map(row).collect()
@@ -142,14 +172,30 @@ fn who_reaches_whom() {
     let not_x = json!({"matchExpressions": [{"key": "ns", "operator": "NotIn", "values": ["x"]}]});
     let cases: Vec<Case> = vec![
         ("nothing", vec![], 80, |_, _| true),
-        ("deny ingress", vec![json!({"podSelector": {}})], 80, |_, to| !to.starts_with('x')),
-        ("deny all", vec![json!({"policyTypes": ["Ingress", "Egress"]})], 80, |from, to| {
-            !to.starts_with('x') && !from.starts_with('x')
-        }),
-        ("deny egress of one", vec![json!({"podSelector": pod_a, "policyTypes": ["Egress"]})], 80, |from, _| {
-            from != "x/a"
-        }),
-        ("allow all", vec![json!({"ingress": [{}]}), json!({})], 80, |_, _| true),
+        (
+            "deny ingress",
+            vec![json!({"podSelector": {}})],
+            80,
+            |_, to| !to.starts_with('x'),
+        ),
+        (
+            "deny all",
+            vec![json!({"policyTypes": ["Ingress", "Egress"]})],
+            80,
+            |from, to| !to.starts_with('x') && !from.starts_with('x'),
+        ),
+        (
+            "deny egress of one",
+            vec![json!({"podSelector": pod_a, "policyTypes": ["Egress"]})],
+            80,
+            |from, _| from != "x/a",
+        ),
+        (
+            "allow all",
+            vec![json!({"ingress": [{}]}), json!({})],
+            80,
+            |_, _| true,
+        ),
         (
             "a pod of the same namespace",
             vec![
@@ -160,13 +206,17 @@ fn who_reaches_whom() {
         ),
         (
             "another namespace at one port",
-            vec![json!({"podSelector": pod_a, "ingress": [{"from": [from_y], "ports": [{"port": 81}]}]})],
+            vec![
+                json!({"podSelector": pod_a, "ingress": [{"from": [from_y], "ports": [{"port": 81}]}]}),
+            ],
             81,
             |from, to| to != "x/a" || from.starts_with('y'),
         ),
         (
             "another namespace at another port",
-            vec![json!({"podSelector": pod_a, "ingress": [{"from": [from_y], "ports": [{"port": 81}]}]})],
+            vec![
+                json!({"podSelector": pod_a, "ingress": [{"from": [from_y], "ports": [{"port": 81}]}]}),
+            ],
             80,
             |_, to| to != "x/a",
         ),
@@ -187,32 +237,49 @@ fn who_reaches_whom() {
             93,
             |from, to| to != "x/a" || !from.starts_with('x') || from == "x/b",
         ),
-        ("a named port", vec![json!({"ingress": [{"ports": [{"port": "serve-81-tcp"}]}]})], 81, |_, _| true),
-        ("not that name", vec![json!({"ingress": [{"ports": [{"port": "serve-81-tcp"}]}]})], 80, |_, to| {
-            !to.starts_with('x')
-        }),
+        (
+            "a named port",
+            vec![json!({"ingress": [{"ports": [{"port": "serve-81-tcp"}]}]})],
+            81,
+            |_, _| true,
+        ),
+        (
+            "not that name",
+            vec![json!({"ingress": [{"ports": [{"port": "serve-81-tcp"}]}]})],
+            80,
+            |_, to| !to.starts_with('x'),
+        ),
         (
             "a named port outside",
-            vec![json!({"egress": [{"ports": [{"port": "serve-80-tcp"}]}], "policyTypes": ["Egress"]})],
+            vec![
+                json!({"egress": [{"ports": [{"port": "serve-80-tcp"}]}], "policyTypes": ["Egress"]}),
+            ],
             81,
             |from, _| !from.starts_with('x'),
         ),
-        ("another protocol", vec![json!({"ingress": [{"ports": [{"port": 80, "protocol": "SCTP"}]}]})], 80, |_, to| {
-            !to.starts_with('x')
-        }),
+        (
+            "another protocol",
+            vec![json!({"ingress": [{"ports": [{"port": 80, "protocol": "SCTP"}]}]})],
+            80,
+            |_, to| !to.starts_with('x'),
+        ),
         (
             "a block without an address",
-            vec![json!({"podSelector": pod_a, "policyTypes": ["Egress"], "egress": [{"to": [
-                {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.0.0.2/32"]}},
-            ]}]})],
+            vec![
+                json!({"podSelector": pod_a, "policyTypes": ["Egress"], "egress": [{"to": [
+                    {"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.0.0.2/32"]}},
+                ]}]}),
+            ],
             80,
             |from, to| from != "x/a" || to != "x/b",
         ),
         (
             "a block within an exception of another",
-            vec![json!({"podSelector": pod_a, "policyTypes": ["Egress"], "egress": [{"to": [
-                {"ipBlock": {"cidr": "10.0.0.0/24", "except": ["10.0.0.2/31"]}}, {"ipBlock": {"cidr": "10.0.0.2/32"}},
-            ]}]})],
+            vec![
+                json!({"podSelector": pod_a, "policyTypes": ["Egress"], "egress": [{"to": [
+                    {"ipBlock": {"cidr": "10.0.0.0/24", "except": ["10.0.0.2/31"]}}, {"ipBlock": {"cidr": "10.0.0.2/32"}},
+                ]}]}),
+            ],
             80,
             |from, to| from != "x/a" || to == "x/b",
         ),
@@ -231,7 +298,11 @@ fn who_reaches_whom() {
         for (index, spec) in specs.iter().enumerate() {
             planner.put_policy(policy(&index.to_string(), spec));
         }
-        assert_eq!(reachability(&planner.ruleset(), Protocol::Tcp, port), expected(allowed), "{name}");
+        assert_eq!(
+            reachability(&planner.ruleset(), Protocol::Tcp, port),
+            expected(allowed),
+            "{name}"
+        );
     }
 }
 
@@ -246,13 +317,31 @@ fn rules_read_like_those_of_nft() {
         ]}),
     ));
     let ruleset = planner.ruleset();
-    let text = |chain: &str| ruleset.chains[chain].iter().map(Rule::to_string).collect::<Vec<_>>();
-    assert_eq!(text("ingress-10.0.0.1"), ["saddr 10.0.0.1 accept", "jump ingress/x/web", "drop"]);
+    let text = |chain: &str| {
+        ruleset.chains[chain]
+            .iter()
+            .map(Rule::to_string)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        text("ingress-10.0.0.1"),
+        ["saddr 10.0.0.1 accept", "jump ingress/x/web", "drop"]
+    );
     assert_eq!(
         text("ingress/x/web"),
-        ["saddr @pods-1 jump ingress/x/web/0", "saddr @block-2 jump ingress/x/web/0", "tcp dport 1000-2000 accept"]
+        [
+            "saddr @pods-1 jump ingress/x/web/0",
+            "saddr @block-2 jump ingress/x/web/0",
+            "tcp dport 1000-2000 accept"
+        ]
     );
-    assert_eq!(text("ingress/x/web/0"), ["tcp dport 80 accept", "daddr . meta l4proto . th dport @ports-3 accept"]);
+    assert_eq!(
+        text("ingress/x/web/0"),
+        [
+            "tcp dport 80 accept",
+            "daddr . meta l4proto . th dport @ports-3 accept"
+        ]
+    );
     assert_eq!(ruleset.chains.len(), 3);
 }
 
@@ -262,19 +351,36 @@ fn each_family_has_its_own_addresses_and_blocks() {
     let block = json!({"ipBlock": {"cidr": "fd01::/64", "except": ["fd01::8/125"]}});
     let admits = json!({"ingress": [{"from": [{"podSelector": {"matchLabels": {"pod": "b"}}}, block, {"ipBlock": {"cidr": "0.0.0.0/0"}}]}]});
     planner.put_policy(policy("p", &admits));
-    assert_eq!(planner.rulesets()[1], Ruleset::default(), "no pod has an IPv6 address");
+    assert_eq!(
+        planner.rulesets()[1],
+        Ruleset::default(),
+        "no pod has an IPv6 address"
+    );
     let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
     for (name, second) in [("a", "fd00::1"), ("b", "fd00::2"), ("c", "fd00::3")] {
         let uid = format!("x/{name}");
-        assert!(planner.announce(&ObjectKey::new("x", name), &uid, &[address(&uid), ip(second)]));
+        assert!(planner.announce(
+            &ObjectKey::new("x", name),
+            &uid,
+            &[address(&uid), ip(second)]
+        ));
     }
     let [ipv4, ipv6] = planner.rulesets();
     assert_eq!((ipv4.isolated.len(), ipv6.isolated.len()), (3, 3));
     assert!(ipv6.chains.contains_key("ingress-fd00__1"));
-    for (source, allowed) in
-        [("fd00::2", true), ("fd00::3", false), ("fd01::7", true), ("fd01::8", false), ("fd02::1", false)]
-    {
-        let packet = Packet { source: ip(source), destination: ip("fd00::1"), protocol: Protocol::Tcp, port: 80 };
+    for (source, allowed) in [
+        ("fd00::2", true),
+        ("fd00::3", false),
+        ("fd01::7", true),
+        ("fd01::8", false),
+        ("fd02::1", false),
+    ] {
+        let packet = Packet {
+            source: ip(source),
+            destination: ip("fd00::1"),
+            protocol: Protocol::Tcp,
+            port: 80,
+        };
         assert_eq!(passes(&ipv6, packet), allowed, "{source}");
     }
 }
@@ -285,8 +391,14 @@ fn names_are_asked_where_a_policy_admits_the_clusters_dns() {
     let table = [
         (json!([]), false),
         (json!([{"to": dns}]), true),
-        (json!([{"to": dns, "ports": [{"port": 53, "protocol": "UDP"}]}]), true),
-        (json!([{"to": dns, "ports": [{"port": "dns", "protocol": "UDP"}]}]), true),
+        (
+            json!([{"to": dns, "ports": [{"port": 53, "protocol": "UDP"}]}]),
+            true,
+        ),
+        (
+            json!([{"to": dns, "ports": [{"port": "dns", "protocol": "UDP"}]}]),
+            true,
+        ),
         (json!([{"ports": [{"port": 53, "protocol": "UDP"}]}]), true),
         (json!([{"ports": [{"port": 53}]}]), false),
         (json!([{"to": [{"namespaceSelector": {}}]}]), true),
@@ -294,9 +406,17 @@ fn names_are_asked_where_a_policy_admits_the_clusters_dns() {
     ];
     for (egress, allowed) in table {
         let mut planner = cluster();
-        planner.put_policy(policy("p", &json!({"policyTypes": ["Egress"], "egress": egress})));
+        planner.put_policy(policy(
+            "p",
+            &json!({"policyTypes": ["Egress"], "egress": egress}),
+        ));
         let server = IpAddr::from([10, 96, 0, 10]);
-        let packet = Packet { source: address("x/a"), destination: server, protocol: Protocol::Udp, port: 53 };
+        let packet = Packet {
+            source: address("x/a"),
+            destination: server,
+            protocol: Protocol::Udp,
+            port: 53,
+        };
         assert_eq!(passes(&planner.ruleset(), packet), allowed, "{egress}");
     }
 }
@@ -310,7 +430,10 @@ fn sets_follow_labels_and_pods() {
     planner.put_policy(policy("p", &admits));
     let reach = |planner: &mut Planner| {
         let table = reachability(&planner.ruleset(), Protocol::Tcp, 80);
-        table.iter().map(|row| row.chars().next().expect("a column")).collect::<String>()
+        table
+            .iter()
+            .map(|row| row.chars().next().expect("a column"))
+            .collect::<String>()
     };
     assert_eq!(reach(&mut planner), ".XXXXXXXX");
     let chains = planner.ruleset().chains;
@@ -323,7 +446,11 @@ fn sets_follow_labels_and_pods() {
     planner.put_namespace("z", None);
     planner.put_pod(pod("x/b", json!({})));
     assert_eq!(reach(&mut planner), ".XXXXXXXX");
-    assert_eq!(planner.ruleset().chains, chains, "members change, rules do not");
+    assert_eq!(
+        planner.ruleset().chains,
+        chains,
+        "members change, rules do not"
+    );
     planner.remove_policy(&ObjectKey::new("x", "p"));
     assert_eq!(planner.ruleset(), Ruleset::default());
 }
@@ -334,7 +461,10 @@ fn an_announced_address_counts_until_the_api_server_shows_it() {
     planner.put_policy(policy("p", &json!({})));
     let key = ObjectKey::new("x", "a");
     let isolated = |planner: &mut Planner, last: u8| {
-        planner.ruleset().isolated.contains(&(Direction::Ingress, IpAddr::from([10, 0, 0, last])))
+        planner
+            .ruleset()
+            .isolated
+            .contains(&(Direction::Ingress, IpAddr::from([10, 0, 0, last])))
     };
     assert!(!planner.announce(&key, "another", &[IpAddr::from([10, 0, 0, 9])]));
     assert!(planner.announce(&key, "x/a", &[IpAddr::from([10, 0, 0, 9])]));
@@ -352,14 +482,20 @@ fn an_announced_address_counts_until_the_api_server_shows_it() {
 /// What the API's description says of a packet between two pods, without any sets or chains.
 fn by_definition(policies: &[Policy], packet: Packet) -> bool {
     let names = everybody();
-    let find = |ip: IpAddr| names.iter().find(|name| address(name) == ip).expect("a pod");
+    let find = |ip: IpAddr| {
+        names
+            .iter()
+            .find(|name| address(name) == ip)
+            .expect("a pod")
+    };
     let (from, to) = (find(packet.source), find(packet.destination));
     let labels_of = |name: &str| labels(json!({"pod": name.split('/').next_back()}));
     let admits = |one: &Admission, peer: &str, peer_ip: IpAddr| {
         let by_peer = one.peers.as_ref().is_none_or(|peers| {
             peers.iter().any(|known| match known {
                 Peer::Block(block) => {
-                    block.cidr.contains(&peer_ip) && !block.except.iter().any(|except| except.contains(&peer_ip))
+                    block.cidr.contains(&peer_ip)
+                        && !block.except.iter().any(|except| except.contains(&peer_ip))
                 }
                 Peer::Pods { namespaces, pods } => {
                     let namespace = &peer[..1];
@@ -387,9 +523,14 @@ fn by_definition(policies: &[Policy], packet: Packet) -> bool {
         by_peer && by_port
     };
     let direction = |direction: Direction, own: &str, peer: &str, peer_ip: IpAddr| {
-        let selecting = policies.iter().filter(|policy| own.starts_with('x') && policy.pods.matches(&labels_of(own)));
-        let mut isolating = selecting.filter_map(|policy| policy.admissions(direction)).peekable();
-        isolating.peek().is_none() || isolating.any(|all| all.iter().any(|one| admits(one, peer, peer_ip)))
+        let selecting = policies
+            .iter()
+            .filter(|policy| own.starts_with('x') && policy.pods.matches(&labels_of(own)));
+        let mut isolating = selecting
+            .filter_map(|policy| policy.admissions(direction))
+            .peekable();
+        isolating.peek().is_none()
+            || isolating.any(|all| all.iter().any(|one| admits(one, peer, peer_ip)))
     };
     from == to
         || direction(Direction::Egress, from, to, packet.destination)
@@ -423,7 +564,10 @@ fn some_rules(peers: &'static str) -> impl Strategy<Value = Value> {
         Just(json!({"port": "serve-81-tcp"})),
         Just(json!({"port": 80, "endPort": 82})),
     ];
-    let rule = (prop::collection::vec(peer, 0..3), prop::collection::vec(port, 0..3))
+    let rule = (
+        prop::collection::vec(peer, 0..3),
+        prop::collection::vec(port, 0..3),
+    )
         .prop_map(move |(list, ports)| json!({peers: list, "ports": ports}));
     prop::collection::vec(rule, 0..3).prop_map(Value::from)
 }
@@ -440,7 +584,8 @@ fn some_policy() -> impl Strategy<Value = Value> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Policies come one after the other, so that the sets of the first ones are there when the last ones come.
+    /// Policies come one after the other, so that the sets of the first ones are there when the
+    /// last ones come.
     #[test]
     fn the_ruleset_says_what_the_definition_says(specs in prop::collection::vec(some_policy(), 0..4)) {
         let mut planner = cluster();

@@ -29,25 +29,43 @@ struct Cluster {
 
 fn wanted(service: &Value) -> Wanted {
     let service: Service = serde_json::from_value(service.clone()).expect("a Service");
-    let node = planner::Node { addresses: vec![NODE.parse().expect("an address")], ..Default::default() };
+    let node = planner::Node {
+        addresses: vec![NODE.parse().expect("an address")],
+        ..Default::default()
+    };
     let plan = planner::plan(&service, &[], &node);
-    Wanted::of(&service, plan, &Pools::default(), &node.addresses.into_iter().collect())
+    Wanted::of(
+        &service,
+        plan,
+        &Pools::default(),
+        &node.addresses.into_iter().collect(),
+    )
 }
 
 fn served(claims: &Claims) -> BTreeMap<Frontend, ObjectKey> {
     let routes = claims.routes().filter(|(_, route)| !route.cluster_ip);
-    routes.map(|(frontend, _)| (*frontend, claims.owner(frontend).expect("an owner").clone())).collect()
+    routes
+        .map(|(frontend, _)| (*frontend, claims.owner(frontend).expect("an owner").clone()))
+        .collect()
 }
 
 impl Cluster {
     /// Returns the frontends that the proxy writes anew.
     fn write(&mut self, key: &ObjectKey, edit: Option<Edit>) -> Vec<Frontend> {
         self.seconds += 1;
-        let (old, now) =
-            (self.services.remove(key), k8s_openapi::jiff::Timestamp::from_second(self.seconds).expect("a time"));
-        let Some(edit) = edit else { return self.claims.set(key, Wanted::default()) };
-        let created = old.as_ref().map_or(json!(now.to_string()), |old| old["metadata"]["creationTimestamp"].clone());
-        let labels = edit.is_foreign.then(|| json!({ "service.kubernetes.io/service-proxy-name": "other" }));
+        let (old, now) = (
+            self.services.remove(key),
+            k8s_openapi::jiff::Timestamp::from_second(self.seconds).expect("a time"),
+        );
+        let Some(edit) = edit else {
+            return self.claims.set(key, Wanted::default());
+        };
+        let created = old.as_ref().map_or(json!(now.to_string()), |old| {
+            old["metadata"]["creationTimestamp"].clone()
+        });
+        let labels = edit
+            .is_foreign
+            .then(|| json!({ "service.kubernetes.io/service-proxy-name": "other" }));
         let assigned: Vec<Value> = edit.assigned.iter().map(|ip| json!({ "ip": ip })).collect();
         let mut service = json!({ "apiVersion": "v1", "kind": "Service",
             "metadata": { "creationTimestamp": created, "labels": labels },
@@ -63,19 +81,55 @@ impl Cluster {
 
 #[test]
 fn what_was_allocated_wins_and_then_the_earlier_claim() {
-    let (mut cluster, [old, young]) = (Cluster::default(), ["a", "b"].map(|it| ObjectKey::new(it, "web")));
-    let frontend = Frontend { address: NODE.parse().expect("an address"), protocol: Protocol::Tcp, port: 30080 };
-    let balancer = Edit { is_balancer: true, port: 30080, ..Edit::default() };
-    cluster.write(&old, Some(Edit { port: 1, ..Edit::default() }));
-    cluster.write(&young, Some(Edit { assigned: vec![NODE], ..balancer.clone() }));
-    cluster.write(&old, Some(Edit { port: 30080, external: vec![NODE], ..Edit::default() }));
+    let (mut cluster, [old, young]) = (
+        Cluster::default(),
+        ["a", "b"].map(|it| ObjectKey::new(it, "web")),
+    );
+    let frontend = Frontend {
+        address: NODE.parse().expect("an address"),
+        protocol: Protocol::Tcp,
+        port: 30080,
+    };
+    let balancer = Edit {
+        is_balancer: true,
+        port: 30080,
+        ..Edit::default()
+    };
+    cluster.write(
+        &old,
+        Some(Edit {
+            port: 1,
+            ..Edit::default()
+        }),
+    );
+    cluster.write(
+        &young,
+        Some(Edit {
+            assigned: vec![NODE],
+            ..balancer.clone()
+        }),
+    );
+    cluster.write(
+        &old,
+        Some(Edit {
+            port: 30080,
+            external: vec![NODE],
+            ..Edit::default()
+        }),
+    );
     assert_eq!(served(&cluster.claims), [(frontend, young.clone())].into());
     assert!(cluster.claims.lost(&old).any(|lost| *lost == frontend));
 
     // The node is not ready for a while.
     assert_eq!(cluster.write(&young, Some(balancer.clone())), [frontend]);
     assert_eq!(served(&cluster.claims), [].into());
-    cluster.write(&young, Some(Edit { assigned: vec![NODE], ..balancer }));
+    cluster.write(
+        &young,
+        Some(Edit {
+            assigned: vec![NODE],
+            ..balancer
+        }),
+    );
     assert_eq!(served(&cluster.claims), [(frontend, young.clone())].into());
     assert!(cluster.write(&young, None).contains(&frontend));
     assert_eq!(served(&cluster.claims), [(frontend, old)].into());
@@ -88,16 +142,24 @@ fn what_was_allocated_wins_and_then_the_earlier_claim() {
 
 fn edits() -> impl Strategy<Value = Vec<(&'static str, &'static str, Option<Edit>)>> {
     let addresses = || prop::sample::subsequence(vec![NODE, OUTSIDE], 0..=2);
-    let edit = (any::<bool>(), 80..82_u16, addresses(), addresses(), prop::bool::weighted(0.2)).prop_map(
-        |(is_balancer, port, external, assigned, is_foreign)| Edit {
+    let edit = (
+        any::<bool>(),
+        80..82_u16,
+        addresses(),
+        addresses(),
+        prop::bool::weighted(0.2),
+    )
+        .prop_map(|(is_balancer, port, external, assigned, is_foreign)| Edit {
             is_balancer,
             port,
             external,
             assigned,
             is_foreign,
-        },
+        });
+    let (namespace, name) = (
+        prop::sample::select(&["a", "b", "c"][..]),
+        prop::sample::select(&["x", "y"][..]),
     );
-    let (namespace, name) = (prop::sample::select(&["a", "b", "c"][..]), prop::sample::select(&["x", "y"][..]));
     prop::collection::vec((namespace, name, prop::option::weighted(0.9, edit)), 1..30)
 }
 

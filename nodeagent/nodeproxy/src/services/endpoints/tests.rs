@@ -3,13 +3,19 @@ use serde_json::{Value, json};
 use super::*;
 
 fn slice(endpoints: Value) -> EndpointSlice {
-    let ports = json!([{"name": "http", "port": 8080}, {"name": "dns", "port": 53, "protocol": "UDP"}]);
-    serde_json::from_value(json!({"addressType": "IPv4", "metadata": {}, "endpoints": endpoints, "ports": ports}))
-        .expect("an EndpointSlice")
+    let ports =
+        json!([{"name": "http", "port": 8080}, {"name": "dns", "port": 53, "protocol": "UDP"}]);
+    serde_json::from_value(
+        json!({"addressType": "IPv4", "metadata": {}, "endpoints": endpoints, "ports": ports}),
+    )
+    .expect("an EndpointSlice")
 }
 
 fn locality() -> Locality {
-    Locality { node: "here".to_owned(), zone: "a".to_owned() }
+    Locality {
+        node: "here".to_owned(),
+        zone: "a".to_owned(),
+    }
 }
 
 fn collected(slices: &[EndpointSlice]) -> Endpoints {
@@ -43,8 +49,19 @@ fn numbers(target: &Target) -> String {
         Target::Refuse => "refuse".to_owned(),
         Target::Drop => "drop".to_owned(),
         Target::Endpoints(endpoints) => {
-            let last = |endpoint: &SocketAddr| endpoint.ip().to_string().rsplit('.').next().map(str::to_owned);
-            endpoints.iter().filter_map(last).collect::<Vec<_>>().join(" ")
+            let last = |endpoint: &SocketAddr| {
+                endpoint
+                    .ip()
+                    .to_string()
+                    .rsplit('.')
+                    .next()
+                    .map(str::to_owned)
+            };
+            endpoints
+                .iter()
+                .filter_map(last)
+                .collect::<Vec<_>>()
+                .join(" ")
         }
     }
 }
@@ -66,7 +83,11 @@ fn policies_choose_as_kube_proxy_does() {
         (&["zone=b local", "zone=b"], "1 2", "1"),
         (&["zone=a", ""], "1 2", "drop"),
         (&["zone=a", "zone=a node=here", "zone=b"], "1 2", "drop"),
-        (&["zone=a node=there", "zone=b node=here", "unready"], "2", "drop"),
+        (
+            &["zone=a node=there", "zone=b node=here", "unready"],
+            "2",
+            "drop",
+        ),
     ];
     for (facts, expected_cluster, expected_local) in table {
         let endpoints = endpoints(facts);
@@ -77,9 +98,20 @@ fn policies_choose_as_kube_proxy_does() {
 
 #[test]
 fn addresses_that_only_the_node_may_reach_are_ignored() {
-    let addresses =
-        ["127.0.0.1", "169.254.169.254", "0.0.0.0", "224.0.0.1", "255.255.255.255", "fd00::1", "x", "10.0.0.1"];
-    let endpoints = addresses.iter().map(|address| json!({"addresses": [address]})).collect();
+    let addresses = [
+        "127.0.0.1",
+        "169.254.169.254",
+        "0.0.0.0",
+        "224.0.0.1",
+        "255.255.255.255",
+        "fd00::1",
+        "x",
+        "10.0.0.1",
+    ];
+    let endpoints = addresses
+        .iter()
+        .map(|address| json!({"addresses": [address]}))
+        .collect();
     assert_eq!(collected(&[slice(endpoints)]).len(), 1);
     for bad in ["::1", "fe80::1", "::ffff:127.0.0.1", "::", "ff02::1"] {
         assert!(!may_serve(&bad.parse().expect("an address")), "{bad}");
@@ -88,7 +120,8 @@ fn addresses_that_only_the_node_may_reach_are_ignored() {
 
 #[test]
 fn an_endpoint_in_two_slices_is_one() {
-    let state = |ready: bool| slice(json!([{"addresses": ["10.0.0.1"], "conditions": {"ready": ready}}]));
+    let state =
+        |ready: bool| slice(json!([{"addresses": ["10.0.0.1"], "conditions": {"ready": ready}}]));
     for slices in [[state(true), state(false)], [state(false), state(true)]] {
         let endpoints = collected(&slices);
         assert_eq!(endpoints.len(), 1);
@@ -100,7 +133,14 @@ fn an_endpoint_in_two_slices_is_one() {
 fn ports_are_found_by_name_and_protocol() {
     let slices = [slice(json!([{"addresses": ["10.0.0.1"]}]))];
     let count = |name, protocol, ipv6: bool| {
-        collect(&slices, name, protocol, IpVersion::BOTH[usize::from(ipv6)], &locality()).len()
+        collect(
+            &slices,
+            name,
+            protocol,
+            IpVersion::BOTH[usize::from(ipv6)],
+            &locality(),
+        )
+        .len()
     };
     assert_eq!(count("http", Protocol::Tcp, false), 1);
     assert_eq!(count("dns", Protocol::Udp, false), 1);

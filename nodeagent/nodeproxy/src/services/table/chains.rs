@@ -29,7 +29,11 @@ impl fmt::Display for Choice {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Choice::Refuse => formatter.write_str("refuse"),
-            Choice::Pick { outside, sticky, count } => {
+            Choice::Pick {
+                outside,
+                sticky,
+                count,
+            } => {
                 let index = usize::from(outside) * 2 + usize::from(sticky);
                 write!(formatter, "{}-{count}", PICKS[index].0)
             }
@@ -50,8 +54,15 @@ impl FromStr for Choice {
         if name == "remember" {
             return Ok(Choice::Remember(number));
         }
-        let (_, outside, sticky) = PICKS.into_iter().find(|(known, ..)| *known == name).ok_or(())?;
-        Ok(Choice::Pick { outside, sticky, count: number })
+        let (_, outside, sticky) = PICKS
+            .into_iter()
+            .find(|(known, ..)| *known == name)
+            .ok_or(())?;
+        Ok(Choice::Pick {
+            outside,
+            sticky,
+            count: number,
+        })
     }
 }
 
@@ -61,7 +72,11 @@ mod tests {
 
     #[test]
     fn names_say_all() {
-        let pick = |outside, sticky| Choice::Pick { outside, sticky, count: 3 };
+        let pick = |outside, sticky| Choice::Pick {
+            outside,
+            sticky,
+            count: 3,
+        };
         let table = [
             (Choice::Refuse, "refuse"),
             (pick(false, false), "pick-3"),
@@ -74,7 +89,14 @@ mod tests {
             assert_eq!(choice.to_string(), name);
             assert_eq!(name.parse(), Ok(choice));
         }
-        for other in ["services", "pick-", "pick-x", "remember", "prerouting", "pick-3-4"] {
+        for other in [
+            "services",
+            "pick-",
+            "pick-x",
+            "remember",
+            "prerouting",
+            "pick-3-4",
+        ] {
             assert_eq!(other.parse::<Choice>(), Err(()), "{other}");
         }
     }

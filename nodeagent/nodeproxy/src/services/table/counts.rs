@@ -6,13 +6,17 @@ use std::hash::Hash;
 #[derive(Debug)]
 pub struct Counts<K> {
     users: HashMap<K, u32>,
-    /// How many there were when [`settle`](Self::settle) was last called, of those that changed since.
+    /// How many there were when [`settle`](Self::settle) was last called, of those that changed
+    /// since.
     before: HashMap<K, u32>,
 }
 
 impl<K> Default for Counts<K> {
     fn default() -> Counts<K> {
-        Counts { users: HashMap::new(), before: HashMap::new() }
+        Counts {
+            users: HashMap::new(),
+            before: HashMap::new(),
+        }
     }
 }
 
@@ -24,7 +28,9 @@ impl<K: Clone + Eq + Hash + Ord> Counts<K> {
     }
 
     pub fn remove(&mut self, key: &K) {
-        let Some(users) = self.users.get_mut(key) else { return };
+        let Some(users) = self.users.get_mut(key) else {
+            return;
+        };
         self.before.entry(key.clone()).or_insert(*users);
         *users -= 1;
         if *users == 0 {

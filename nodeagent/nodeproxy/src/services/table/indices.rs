@@ -1,7 +1,8 @@
 //! Which number each endpoint of a frontend has in the kernel.
 //!
-//! A connection goes to the endpoint with a random number below their count, so the numbers have no gaps. Who was there keeps
-//! its number if it can: one endpoint more or less is one or two elements to write, whatever their count.
+//! A connection goes to the endpoint with a random number below their count, so the numbers have no
+//! gaps. Who was there keeps its number if it can: one endpoint more or less is one or two elements
+//! to write, whatever their count.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -12,13 +13,22 @@ use crate::services::frontend::{Route, Target};
 pub fn keep(known: &Route, mut wanted: Route) -> Route {
     arrange(known.target.endpoints(), &mut wanted.target);
     if let Some(target) = &mut wanted.outside {
-        arrange(known.outside.as_ref().map(Target::endpoints).unwrap_or_default(), target);
+        arrange(
+            known
+                .outside
+                .as_ref()
+                .map(Target::endpoints)
+                .unwrap_or_default(),
+            target,
+        );
     }
     wanted
 }
 
 pub fn arrange(known: &[SocketAddr], target: &mut Target) {
-    let Target::Endpoints(wanted) = target else { return };
+    let Target::Endpoints(wanted) = target else {
+        return;
+    };
     if known == wanted.as_slice() {
         return;
     }
@@ -29,8 +39,14 @@ pub fn arrange(known: &[SocketAddr], target: &mut Target) {
     for (slot, endpoint) in numbered.iter_mut().zip(known) {
         *slot = new.take(endpoint);
     }
-    let mut others = wanted.iter().filter(|endpoint| new.contains(endpoint)).copied();
-    *wanted = numbered.into_iter().filter_map(|slot| slot.or_else(|| others.next())).collect();
+    let mut others = wanted
+        .iter()
+        .filter(|endpoint| new.contains(endpoint))
+        .copied();
+    *wanted = numbered
+        .into_iter()
+        .filter_map(|slot| slot.or_else(|| others.next()))
+        .collect();
 }
 
 #[cfg(test)]
@@ -40,7 +56,10 @@ mod tests {
     use super::*;
 
     fn endpoints(numbers: &[u16]) -> Vec<SocketAddr> {
-        numbers.iter().map(|number| SocketAddr::from(([10, 0, 0, 1], *number))).collect()
+        numbers
+            .iter()
+            .map(|number| SocketAddr::from(([10, 0, 0, 1], *number)))
+            .collect()
     }
 
     #[test]
@@ -56,7 +75,11 @@ mod tests {
         for (known, wanted, expected) in table {
             let mut target = Target::Endpoints(endpoints(wanted));
             arrange(&endpoints(known), &mut target);
-            assert_eq!(target.endpoints(), endpoints(expected), "{known:?} {wanted:?}");
+            assert_eq!(
+                target.endpoints(),
+                endpoints(expected),
+                "{known:?} {wanted:?}"
+            );
         }
     }
 

@@ -1,4 +1,5 @@
-//! What the kernel holds for Services, and what has to change so that it holds something else. Pure.
+//! What the kernel holds for Services, and what has to change so that it holds something else.
+//! Pure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -23,7 +24,10 @@ pub struct Changes {
 
 impl Changes {
     pub fn is_empty(&self) -> bool {
-        self.new_chains.is_empty() && self.removed.is_empty() && self.added.is_empty() && self.old_chains.is_empty()
+        self.new_chains.is_empty()
+            && self.removed.is_empty()
+            && self.added.is_empty()
+            && self.old_chains.is_empty()
     }
 }
 
@@ -39,17 +43,30 @@ impl Found {
     fn numbered(&self, ipv6: bool) -> HashMap<(Map, Frontend), Vec<SocketAddr>> {
         let mut found: HashMap<_, BTreeMap<u32, SocketAddr>> = HashMap::new();
         for ((map, key), content) in &self.entries {
-            let Value::Data(data) = &content.value else { continue };
-            if let (Some((frontend, number)), Some(endpoint)) =
-                (entries::read_index(key, ipv6), entries::read_endpoint(data, ipv6))
-            {
-                found.entry((*map, frontend)).or_default().insert(number, endpoint);
+            let Value::Data(data) = &content.value else {
+                continue;
+            };
+            if let (Some((frontend, number)), Some(endpoint)) = (
+                entries::read_index(key, ipv6),
+                entries::read_endpoint(data, ipv6),
+            ) {
+                found
+                    .entry((*map, frontend))
+                    .or_default()
+                    .insert(number, endpoint);
             }
         }
         let without_gaps = |numbers: BTreeMap<u32, SocketAddr>| {
-            (0..).zip(numbers).take_while(|(expected, (number, _))| expected == number).map(|(_, (_, to))| to).collect()
+            (0..)
+                .zip(numbers)
+                .take_while(|(expected, (number, _))| expected == number)
+                .map(|(_, (_, to))| to)
+                .collect()
         };
-        found.into_iter().map(|(key, numbers)| (key, without_gaps(numbers))).collect()
+        found
+            .into_iter()
+            .map(|(key, numbers)| (key, without_gaps(numbers)))
+            .collect()
     }
 }
 
@@ -61,15 +78,20 @@ pub struct Installed {
 }
 
 impl Installed {
-    /// Everything anew, with as little to write as possible to a kernel that holds what was `found`. All chains that are
-    /// needed count as new, since nobody knows what is in them.
+    /// Everything anew, with as little to write as possible to a kernel that holds what was
+    /// `found`. All chains that are needed count as new, since nobody knows what is in them.
     pub fn from_found(
         ipv6: bool,
         mut found: Found,
         routes: impl IntoIterator<Item = (Frontend, Route)>,
     ) -> (Installed, Changes) {
         let numbered = found.numbered(ipv6);
-        let known = |map, frontend| numbered.get(&(map, frontend)).map(Vec::as_slice).unwrap_or_default();
+        let known = |map, frontend| {
+            numbered
+                .get(&(map, frontend))
+                .map(Vec::as_slice)
+                .unwrap_or_default()
+        };
         let mut installed = Installed::default();
         let mut changes = Changes::default();
         for (frontend, mut route) in routes {
@@ -80,16 +102,27 @@ impl Installed {
             installed.change(frontend, Some(route), &mut changes);
         }
         installed.settle(&mut changes);
-        changes.added.retain(|(map, key, content)| match found.entries.remove(&(*map, key.clone())) {
-            Some(present) if present == *content => false,
-            Some(other) => {
-                changes.removed.push((*map, key.clone(), other));
-                true
+        changes.added.retain(|(map, key, content)| {
+            match found.entries.remove(&(*map, key.clone())) {
+                Some(present) if present == *content => false,
+                Some(other) => {
+                    changes.removed.push((*map, key.clone(), other));
+                    true
+                }
+                None => true,
             }
-            None => true,
         });
-        changes.removed.extend(found.entries.into_iter().map(|((map, key), content)| (map, key, content)));
-        changes.old_chains = found.chains.into_iter().filter(|chain| !installed.chains.contains(chain)).collect();
+        changes.removed.extend(
+            found
+                .entries
+                .into_iter()
+                .map(|((map, key), content)| (map, key, content)),
+        );
+        changes.old_chains = found
+            .chains
+            .into_iter()
+            .filter(|chain| !installed.chains.contains(chain))
+            .collect();
         (installed, changes)
     }
 
@@ -97,9 +130,15 @@ impl Installed {
         self.routes.get(frontend)
     }
 
-    /// Notes what is to change for one frontend; `None` takes it away. Says whether clients may have to go elsewhere: those of
-    /// endpoints that are gone, and those who came before there was a route.
-    pub fn change(&mut self, frontend: Frontend, wanted: Option<Route>, changes: &mut Changes) -> bool {
+    /// Notes what is to change for one frontend; `None` takes it away. Says whether clients may
+    /// have to go elsewhere: those of endpoints that are gone, and those who came before there was
+    /// a route.
+    pub fn change(
+        &mut self,
+        frontend: Frontend,
+        wanted: Option<Route>,
+        changes: &mut Changes,
+    ) -> bool {
         let known = self.routes.remove(&frontend);
         let wanted = match (&known, wanted) {
             (Some(known), Some(wanted)) => Some(indices::keep(known, wanted)),
@@ -152,7 +191,16 @@ impl Installed {
     /// Adds what several frontends share, when all changes of a batch are noted.
     pub fn settle(&mut self, changes: &mut Changes) {
         let (new, old) = self.shared.settle();
-        let nothing = |(map, key)| (map, key, Content { end: None, value: Value::Nothing });
+        let nothing = |(map, key)| {
+            (
+                map,
+                key,
+                Content {
+                    end: None,
+                    value: Value::Nothing,
+                },
+            )
+        };
         changes.added.extend(new.into_iter().map(nothing));
         changes.removed.extend(old.into_iter().map(nothing));
         let (new, old) = self.chains.settle();

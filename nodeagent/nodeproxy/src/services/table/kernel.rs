@@ -25,7 +25,10 @@ pub struct Kernel {
 
 impl Kernel {
     pub fn new(layout: Layout) -> Kernel {
-        Kernel { layout, installed: None }
+        Kernel {
+            layout,
+            installed: None,
+        }
     }
 
     pub fn version(&self) -> IpVersion {
@@ -37,9 +40,14 @@ impl Kernel {
         self.installed.is_some()
     }
 
-    /// Where Services have their addresses. What is new takes effect with the next [`synchronize`](Self::synchronize).
+    /// Where Services have their addresses. What is new takes effect with the next
+    /// [`synchronize`](Self::synchronize).
     pub fn set_ranges(&mut self, ranges: &BTreeSet<IpNet>) {
-        let ours = ranges.iter().filter(|range| self.version().has(range.addr())).copied().collect();
+        let ours = ranges
+            .iter()
+            .filter(|range| self.version().has(range.addr()))
+            .copied()
+            .collect();
         if self.layout.ranges != ours {
             self.layout.ranges = ours;
             self.installed = None;
@@ -81,7 +89,8 @@ impl Kernel {
         let written = if dump::describes_differently(&layout.table, &layout.sets)? {
             tracing::info!("replacing the table of a saved ruleset or of another version");
             let mut clients = dump::elements(&layout.table, &layout.affinity)?;
-            // Some versions of `nft` load the rules without their timeouts, and those clients would never be forgotten.
+            // Some versions of `nft` load the rules without their timeouts, and those clients would
+            // never be forgotten.
             clients.retain(|client| client.timeout.is_some_and(|timeout| !timeout.is_zero()));
             write(None, clients)
         } else {
@@ -103,22 +112,30 @@ impl Kernel {
         let table = &self.layout.table;
         let mut entries = HashMap::new();
         for map in Map::ALL {
-            for Element { key, end, value, .. } in dump::elements(table, self.layout.set(map))? {
+            for Element {
+                key, end, value, ..
+            } in dump::elements(table, self.layout.set(map))?
+            {
                 entries.insert((map, key), Content { end, value });
             }
         }
-        let chains = dump::chains(table)?.iter().filter_map(|name| name.parse::<Choice>().ok()).collect();
+        let chains = dump::chains(table)?
+            .iter()
+            .filter_map(|name| name.parse::<Choice>().ok())
+            .collect();
         Ok(Found { entries, chains })
     }
 
-    /// Serves these frontends as their routes say, or no longer; all others as before. Returns those whose clients
-    /// may have to go elsewhere.
+    /// Serves these frontends as their routes say, or no longer; all others as before. Returns
+    /// those whose clients may have to go elsewhere.
     pub fn change(
         &mut self,
         connection: &mut Connection,
         routes: impl IntoIterator<Item = (Frontend, Option<Route>)>,
     ) -> Result<Vec<Frontend>, Error> {
-        let Some(mut installed) = self.installed.take() else { return Ok(Vec::new()) };
+        let Some(mut installed) = self.installed.take() else {
+            return Ok(Vec::new());
+        };
         let mut changes = Changes::default();
         let mut changed = Vec::new();
         for (frontend, route) in routes {
@@ -139,9 +156,15 @@ impl Kernel {
 
     /// Commits `batch` with the new chains, and then the elements that lead to them.
     ///
-    /// A packet keeps the generation of rules with which it entered `nft_do_chain`, but looks elements up in the current one.
-    /// With a single transaction it could follow a new element into a chain that is still empty for it, and stay untranslated.
-    fn write(&self, connection: &mut Connection, changes: &Changes, mut batch: Batch) -> Result<(), Error> {
+    /// A packet keeps the generation of rules with which it entered `nft_do_chain`, but looks
+    /// elements up in the current one. With a single transaction it could follow a new element into
+    /// a chain that is still empty for it, and stay untranslated.
+    fn write(
+        &self,
+        connection: &mut Connection,
+        changes: &Changes,
+        mut batch: Batch,
+    ) -> Result<(), Error> {
         self.add_chains(&mut batch, changes);
         connection.commit(&batch)?;
         let mut batch = Batch::default();
@@ -160,7 +183,9 @@ impl Kernel {
         let layout = &self.layout;
         let of = |list: &[(Map, _, Content)], map| {
             let matching = list.iter().filter(move |(other, ..)| *other == map);
-            matching.map(|(_, key, content)| element(key, content)).collect::<Vec<_>>()
+            matching
+                .map(|(_, key, content)| element(key, content))
+                .collect::<Vec<_>>()
         };
         for map in Map::ALL {
             batch.delete_elements(&layout.table, layout.set(map), of(&changes.removed, map));
@@ -175,12 +200,17 @@ impl Kernel {
 
     /// Takes from clients the endpoints that are gone.
     fn forget_clients(&self, connection: &mut Connection) -> Result<(), Error> {
-        let Some(installed) = &self.installed else { return Ok(()) };
+        let Some(installed) = &self.installed else {
+            return Ok(());
+        };
         let is_gone = |client: &Element| {
-            let Some((frontend, endpoint)) = read_affinity(client, self.version() == IpVersion::V6) else {
+            let Some((frontend, endpoint)) = read_affinity(client, self.version() == IpVersion::V6)
+            else {
                 return true;
             };
-            let route = installed.route(&frontend).filter(|route| route.affinity.is_some());
+            let route = installed
+                .route(&frontend)
+                .filter(|route| route.affinity.is_some());
             route.is_none_or(|route| route.endpoints().all(|other| *other != endpoint))
         };
         for _ in 0..ATTEMPTS {
@@ -198,7 +228,10 @@ impl Kernel {
 
     /// Whether a client of this frontend waits for a server that it does not get any more.
     pub fn is_lost(&self, frontend: &Frontend, server: &SocketAddr) -> bool {
-        let route = self.installed.as_ref().and_then(|installed| installed.route(frontend));
+        let route = self
+            .installed
+            .as_ref()
+            .and_then(|installed| installed.route(frontend));
         route.is_none_or(|route| !route.keeps(frontend.protocol, server))
     }
 }

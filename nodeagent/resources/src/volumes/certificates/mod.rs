@@ -1,7 +1,7 @@
 //! The keys and certificates of a pod's `podCertificate` sources (KEP-4317).
 //!
-//! Keys exist only in memory and in the volume's tmpfs. After a restart the agent requests new certificates, and the pod keeps its files
-//! until they are issued.
+//! Keys exist only in memory and in the volume's tmpfs. After a restart the agent requests new
+//! certificates, and the pod keeps its files until they are issued.
 
 mod keys;
 mod requester;
@@ -42,14 +42,20 @@ pub fn sources(pod: &Pod) -> Vec<(SourceId, &PodCertificateProjection)> {
     let mut found = Vec::new();
     for volume in spec::spec(pod).volumes.iter().flatten() {
         for (index, source) in spec::projections(volume).iter().enumerate() {
-            found.extend(source.pod_certificate.as_ref().map(|source| ((volume.name.clone(), index), source)));
+            found.extend(
+                source
+                    .pod_certificate
+                    .as_ref()
+                    .map(|source| ((volume.name.clone(), index), source)),
+            );
         }
     }
     found
 }
 
 impl Certificates {
-    /// Begins to request the certificates. `changed` is called when the pod's volumes have to be updated.
+    /// Begins to request the certificates. `changed` is called when the pod's volumes have to be
+    /// updated.
     pub fn start<Sent: Future<Output = ()> + Send>(
         requester: Requester,
         changed: impl Fn() -> Sent + Send + Sync + 'static,
@@ -58,7 +64,10 @@ impl Certificates {
         let (count, mut changes) = (sources(&requester.pod).len(), outcomes.clone());
         let task = keelson_process::spawn(async move {
             let mut renewals = Vec::new();
-            for (id, source) in sources(&requester.pod).into_iter().filter(|_| count <= MAX_SOURCES) {
+            for (id, source) in sources(&requester.pod)
+                .into_iter()
+                .filter(|_| count <= MAX_SOURCES)
+            {
                 renewals.push(renew(&requester, id, source, &sender));
             }
             let forward = async {
@@ -68,10 +77,16 @@ impl Certificates {
             };
             join(join_all(renewals), forward).await;
         });
-        Certificates { outcomes, count, started: Instant::now(), _task: AbortOnDropHandle::new(task) }
+        Certificates {
+            outcomes,
+            count,
+            started: Instant::now(),
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
-    /// Waits briefly for the first certificates, so that an ordinary start has no FailedMount event.
+    /// Waits briefly for the first certificates, so that an ordinary start has no FailedMount
+    /// event.
     pub async fn first_responses(&self) {
         let mut outcomes = self.outcomes.clone();
         let all = outcomes.wait_for(|outcomes| outcomes.len() == self.count);
@@ -85,18 +100,32 @@ impl Certificates {
         source: &PodCertificateProjection,
     ) -> Result<Vec<(String, String)>, ConfigError> {
         if self.count > MAX_SOURCES {
-            return Err(ConfigError(format!("the pod has more than {MAX_SOURCES} podCertificate sources")));
+            return Err(ConfigError(format!(
+                "the pod has more than {MAX_SOURCES} podCertificate sources"
+            )));
         }
-        let pending =
-            || Err(format!("credential bundle is not issued yet: waiting for the signer {}", source.signer_name));
-        let Credential { key, chain, .. } =
-            self.outcomes.borrow().get(id).cloned().unwrap_or_else(pending).map_err(ConfigError)?;
+        let pending = || {
+            Err(format!(
+                "credential bundle is not issued yet: waiting for the signer {}",
+                source.signer_name
+            ))
+        };
+        let Credential { key, chain, .. } = self
+            .outcomes
+            .borrow()
+            .get(id)
+            .cloned()
+            .unwrap_or_else(pending)
+            .map_err(ConfigError)?;
         let files = [
             (&source.credential_bundle_path, format!("{key}{chain}")),
             (&source.key_path, key),
             (&source.certificate_chain_path, chain),
         ];
-        Ok(files.into_iter().filter_map(|(path, text)| Some((path.clone()?, text))).collect())
+        Ok(files
+            .into_iter()
+            .filter_map(|(path, text)| Some((path.clone()?, text)))
+            .collect())
     }
 }
 
@@ -108,16 +137,26 @@ async fn renew(
     outcomes: &watch::Sender<Outcomes>,
 ) {
     let report = |outcome: Result<Credential, String>| {
-        let expires = outcomes.borrow().get(&id).and_then(|present| Some(present.as_ref().ok()?.expires));
+        let expires = outcomes
+            .borrow()
+            .get(&id)
+            .and_then(|present| Some(present.as_ref().ok()?.expires));
         match (outcome, expires) {
             (Err(why), Some(expires)) => {
-                let reason =
-                    if expires < Timestamp::now() { "CertificateExpired" } else { "CertificateOverdueForRefresh" };
-                let message =
-                    format!("The certificate in volume {:?}, valid until {expires}, is not renewed: {why}", id.0);
+                let reason = if expires < Timestamp::now() {
+                    "CertificateExpired"
+                } else {
+                    "CertificateOverdueForRefresh"
+                };
+                let message = format!(
+                    "The certificate in volume {:?}, valid until {expires}, is not renewed: {why}",
+                    id.0
+                );
                 requester.events.pod_warning(reason, &message);
             }
-            (outcome, _) => outcomes.send_modify(|outcomes| drop(outcomes.insert(id.clone(), outcome))),
+            (outcome, _) => {
+                outcomes.send_modify(|outcomes| drop(outcomes.insert(id.clone(), outcome)))
+            }
         }
     };
     keelson_process::supervised!("pod-certificate", requester.run(source, &report)).await;

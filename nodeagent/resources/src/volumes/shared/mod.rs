@@ -1,7 +1,9 @@
-//! What a node has of [shared volumes](keelson_volumes::sharing): the servers of its own, and the mounts for its pods.
+//! What a node has of [shared volumes](keelson_volumes::sharing): the servers of its own, and the
+//! mounts for its pods.
 //!
-//! Both are the kernel's, and are recorded in the runtime directory. So they outlive the agent, and their records end with them at a
-//! reboot. Pods on a volume's own node mount it too, because a `flock` on the directory itself would not exclude one through NFS.
+//! Both are the kernel's, and are recorded in the runtime directory. So they outlive the agent, and
+//! their records end with them at a reboot. Pods on a volume's own node mount it too, because a
+//! `flock` on the directory itself would not exclude one through NFS.
 
 mod filter;
 mod mounts;
@@ -16,9 +18,14 @@ pub use servers::{Record, Servers};
 /// The subdirectory of the runtime directory. `keelson down` knows it too.
 const DIRECTORY: &str = "nfs";
 
-/// Returns the address under which a node with these pod subnets talks to a server of this family. It is the gateway of the node's pods.
+/// Returns the address under which a node with these pod subnets talks to a server of this family.
+/// It is the gateway of the node's pods.
 pub fn client_address(subnets: &[IpNet], is_ipv6: bool) -> Option<IpAddr> {
-    subnets.iter().find(|subnet| subnet.addr().is_ipv6() == is_ipv6)?.hosts().nth(usize::from(is_ipv6))
+    subnets
+        .iter()
+        .find(|subnet| subnet.addr().is_ipv6() == is_ipv6)?
+        .hosts()
+        .nth(usize::from(is_ipv6))
 }
 
 #[test]

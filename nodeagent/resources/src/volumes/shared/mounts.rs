@@ -1,6 +1,8 @@
-//! The node's mounts of shared volumes. It has one for each start of a server, to which its pods link.
+//! The node's mounts of shared volumes. It has one for each start of a server, to which its pods
+//! link.
 //!
-//! They are hard mounts, so that an outage delays I/O and fails none. Nothing here looks into one, since that may hang.
+//! They are hard mounts, so that an outage delays I/O and fails none. Nothing here looks into one,
+//! since that may hang.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +16,9 @@ use nix::fcntl::{OFlag, open};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::Mode;
 use nodeagent_host::network::address_table;
-use nodeagent_host::untrusted::{self, FILE_SYSTEM_TIMEOUT, await_response, blocking_within, if_found};
+use nodeagent_host::untrusted::{
+    self, FILE_SYSTEM_TIMEOUT, await_response, blocking_within, if_found,
+};
 
 use super::filter;
 use crate::volumes::directories::Directories;
@@ -23,8 +27,9 @@ use crate::volumes::nfs;
 /// A server that takes longer for a statfs(2) is suspected to be gone.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MOUNT_TIMEOUT_SECONDS: u32 = 25;
-/// With `CONFIG_NFS_LOCALIO`, a client writes to the files of a server on the same machine directly, so a pause that drops packets
-/// would not stop it. The kernel reads this parameter at each request (fs/nfs/localio.c), and has it once its NFS client is loaded.
+/// With `CONFIG_NFS_LOCALIO`, a client writes to the files of a server on the same machine
+/// directly, so a pause that drops packets would not stop it. The kernel reads this parameter at
+/// each request (fs/nfs/localio.c), and has it once its NFS client is loaded.
 const LOCALIO_ENABLED: &str = "/sys/module/nfs/parameters/localio_enabled";
 
 /// The directory of all mounts.
@@ -44,7 +49,11 @@ impl Mounts {
     }
 
     pub fn of(&self, volume: &str, server: SocketAddr) -> Mount {
-        Mount { directory: self.0.join(format!("{volume}@{server}")), volume: volume.to_owned(), server }
+        Mount {
+            directory: self.0.join(format!("{volume}@{server}")),
+            volume: volume.to_owned(),
+            server,
+        }
     }
 
     /// Returns the mount whose [`Mount::path`] this is, if it is one.
@@ -55,10 +64,14 @@ impl Mounts {
 
     pub fn all(&self) -> io::Result<Vec<Mount>> {
         let entries = if_found(std::fs::read_dir(&self.0))?.into_iter().flatten();
-        Ok(entries.flatten().filter_map(|entry| self.at(&entry.path().join("root"))).collect())
+        Ok(entries
+            .flatten()
+            .filter_map(|entry| self.at(&entry.path().join("root")))
+            .collect())
     }
 
-    /// Makes the [filter] cover the servers of all mounts. `subnets` are those of the node's pods. Blocks.
+    /// Makes the [filter] cover the servers of all mounts. `subnets` are those of the node's pods.
+    /// Blocks.
     pub fn protect(&self, subnets: &[ipnet::IpNet]) -> io::Result<()> {
         type Installed = (BTreeSet<IpAddr>, Vec<ipnet::IpNet>);
         static INSTALLED: parking_lot::Mutex<Option<Installed>> = parking_lot::Mutex::new(None);
@@ -66,18 +79,28 @@ impl Mounts {
             return Err(io::Error::other("the node's pod CIDR is not known yet"));
         }
         let mut installed = INSTALLED.lock();
-        let wanted = (self.all()?.iter().map(|mount| mount.server.ip()).collect(), subnets.to_vec());
+        let wanted = (
+            self.all()?.iter().map(|mount| mount.server.ip()).collect(),
+            subnets.to_vec(),
+        );
         let has_changed = installed.take().as_ref() != Some(&wanted);
-        address_table::install(filter::NAMES, &wanted.0, has_changed, |batch, table, version, servers| {
-            filter::add_chains(subnets, batch, table, version, servers)
-        })
-        .map_err(|error| io::Error::other(format!("cannot keep pods from the NFS servers: {error}")))?;
+        address_table::install(
+            filter::NAMES,
+            &wanted.0,
+            has_changed,
+            |batch, table, version, servers| {
+                filter::add_chains(subnets, batch, table, version, servers)
+            },
+        )
+        .map_err(|error| {
+            io::Error::other(format!("cannot keep pods from the NFS servers: {error}"))
+        })?;
         *installed = Some(wanted);
         Ok(())
     }
 
-    /// Mounts the volume unless it is mounted. `flags` are those of mount(2). `announce` is called as soon as [`Mounts::all`] lists a
-    /// new mount, also if the caller has stopped waiting.
+    /// Mounts the volume unless it is mounted. `flags` are those of mount(2). `announce` is called
+    /// as soon as [`Mounts::all`] lists a new mount, also if the caller has stopped waiting.
     pub async fn ensure(
         &self,
         wanted: &Mount,
@@ -96,8 +119,9 @@ impl Mounts {
             }
             wanted.require_usable()?;
             if std::fs::read_to_string(LOCALIO_ENABLED).is_ok_and(|value| value.trim() == "Y") {
-                keelson_files::overwrite(Path::new(LOCALIO_ENABLED), "N")
-                    .map_err(|error| io::Error::other(format!("cannot write N to {LOCALIO_ENABLED}: {error}")))?;
+                keelson_files::overwrite(Path::new(LOCALIO_ENABLED), "N").map_err(|error| {
+                    io::Error::other(format!("cannot write N to {LOCALIO_ENABLED}: {error}"))
+                })?;
             }
             let flags = MsFlags::from_bits_retain(flags.into()) | MsFlags::MS_NODEV;
             Ok(mount(
@@ -120,24 +144,44 @@ impl Mount {
     fn mount(&self) -> io::Result<()> {
         let (address, port) = (self.server.ip(), self.server.port());
         let protocol = if address.is_ipv6() { "tcp6" } else { "tcp" };
-        let options = [format!("vers=4.2,hard,sec=sys,proto={protocol},addr={address},port={port}")];
-        // With these options the kernel needs no help from mount.nfs(8), which the machine may lack.
+        let options = [format!(
+            "vers=4.2,hard,sec=sys,proto={protocol},addr={address},port={port}"
+        )];
+        // With these options the kernel needs no help from mount.nfs(8), which the machine may
+        // lack.
         let mut arguments = vec!["-i".to_owned()];
-        arguments.extend(nfs::arguments(&self.path(), &address.to_string(), "/", false, &options));
+        arguments.extend(nfs::arguments(
+            &self.path(),
+            &address.to_string(),
+            "/",
+            false,
+            &options,
+        ));
         nfs::run_mount(&arguments, MOUNT_TIMEOUT_SECONDS).map_err(io::Error::other)
     }
 
     /// Runs `work` when no other change of this mount is under way.
-    async fn exclusively(&self, work: impl FnOnce(&Mount) -> io::Result<()> + Send + 'static) -> io::Result<()> {
-        let (own, key) = (self.clone(), format!("the NFS server of {} at {}", self.volume, self.server));
+    async fn exclusively(
+        &self,
+        work: impl FnOnce(&Mount) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (own, key) = (
+            self.clone(),
+            format!("the NFS server of {} at {}", self.volume, self.server),
+        );
         blocking_within(&key, FILE_SYSTEM_TIMEOUT, move || work(&own)).await?
     }
 
     /// Returns its device as `MAJOR:MINOR`, or `None` if it is not mounted. Blocks.
     fn device(&self) -> io::Result<Option<String>> {
-        let Some(directory) = if_found(self.directory.canonicalize())? else { return Ok(None) };
+        let Some(directory) = if_found(self.directory.canonicalize())? else {
+            return Ok(None);
+        };
         let point = directory.join("root");
-        Ok(keelson_files::mounts::read()?.into_iter().find(|mount| mount.point == point).map(|mount| mount.device))
+        Ok(keelson_files::mounts::read()?
+            .into_iter()
+            .find(|mount| mount.point == point)
+            .map(|mount| mount.device))
     }
 
     pub fn is_aborted(&self) -> bool {
@@ -147,15 +191,24 @@ impl Mount {
     /// Fails unless it is mounted, and has not been aborted. Blocks.
     pub fn require_usable(&self) -> io::Result<()> {
         let is_usable = self.device()?.is_some() && !self.is_aborted();
-        if is_usable { Ok(()) } else { Err(io::Error::other("an earlier mount is still being removed")) }
+        if is_usable {
+            Ok(())
+        } else {
+            Err(io::Error::other("an earlier mount is still being removed"))
+        }
     }
 
     /// Makes `link` a symlink to the mount, which then stays.
     pub async fn link(&self, link: PathBuf) -> io::Result<()> {
-        self.exclusively(move |own| own.require_usable().and_then(|()| replace_link(&link, &own.path()))).await
+        self.exclusively(move |own| {
+            own.require_usable()
+                .and_then(|()| replace_link(&link, &own.path()))
+        })
+        .await
     }
 
-    /// Makes `link` lead nowhere. It is not removed, because a container would then get an empty directory in its place.
+    /// Makes `link` lead nowhere. It is not removed, because a container would then get an empty
+    /// directory in its place.
     pub fn unlink(&self, link: &Path) -> io::Result<()> {
         replace_link(link, &self.directory.with_file_name("none"))
     }
@@ -171,10 +224,15 @@ impl Mount {
 
     /// Returns a descriptor that keeps the mount busy. Opening it sends no request.
     fn pin(&self) -> io::Result<OwnedFd> {
-        Ok(open(&self.path(), OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?)
+        Ok(open(
+            &self.path(),
+            OFlag::O_PATH | OFlag::O_CLOEXEC,
+            Mode::empty(),
+        )?)
     }
 
-    /// Makes the requests that are under way fail with EIO, for all pods of the node. Later ones are sent as usual.
+    /// Makes the requests that are under way fail with EIO, for all pods of the node. Later ones
+    /// are sent as usual.
     pub async fn fail_requests(&self) -> io::Result<()> {
         self.exclusively(|own| {
             let _busy = own.pin()?;
@@ -185,15 +243,22 @@ impl Mount {
         .await
     }
 
-    /// Gives the mount up for good. Before Linux 6.5 it only notes that, so the caller has to go on with [`Mount::fail_requests`].
+    /// Gives the mount up for good. Before Linux 6.5 it only notes that, so the caller has to go on
+    /// with [`Mount::fail_requests`].
     pub async fn abort(&self) -> io::Result<()> {
         self.exclusively(Mount::shut_down).await
     }
 
     fn shut_down(&self) -> io::Result<()> {
-        let Some(device) = self.device()? else { return Ok(()) };
+        let Some(device) = self.device()? else {
+            return Ok(());
+        };
         Volatile.write(&self.directory.join("aborted"), b"", 0o600)?;
-        if_found(keelson_files::overwrite(format!("/sys/fs/nfs/{device}/shutdown"), "1")).map(drop)
+        if_found(keelson_files::overwrite(
+            format!("/sys/fs/nfs/{device}/shutdown"),
+            "1",
+        ))
+        .map(drop)
     }
 
     /// Removes it if no pod links to it, or if it is not mounted.
@@ -243,26 +308,44 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_mount_stays_while_a_pod_links_to_it_and_an_aborted_one_gets_no_pod() -> io::Result<()> {
+    async fn a_mount_stays_while_a_pod_links_to_it_and_an_aborted_one_gets_no_pod() -> io::Result<()>
+    {
         let root = tempfile::tempdir()?;
         let (mounts, directories) = (Mounts::new(root.path()), Directories::new(root.path(), "a"));
         let own = mounts.of("pvc-1", "[fd00::7]:2049".parse().expect("an address"));
-        let [link, late] = ["1", "2"].map(|uid| root.path().join(format!("pods/{uid}/volumes/keelson.dev~claim/data")));
+        let [link, late] = ["1", "2"].map(|uid| {
+            root.path()
+                .join(format!("pods/{uid}/volumes/keelson.dev~claim/data"))
+        });
         std::fs::create_dir_all(own.path())?;
-        own.link(link.clone()).await.expect_err("it is an empty directory");
+        own.link(link.clone())
+            .await
+            .expect_err("it is an empty directory");
 
-        mount(Some("test"), &own.path(), Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
+        mount(
+            Some("test"),
+            &own.path(),
+            Some("tmpfs"),
+            MsFlags::empty(),
+            None::<&str>,
+        )?;
         own.link(link.clone()).await?;
         own.abort().await?;
         own.fail_requests().await?;
         own.link(late).await.expect_err("it is aborted");
         own.release_if_unused(&directories).await?;
-        assert_eq!((own.users(&directories)?, mounts.all()?), (vec!["1".to_owned()], vec![own.clone()]));
+        assert_eq!(
+            (own.users(&directories)?, mounts.all()?),
+            (vec!["1".to_owned()], vec![own.clone()])
+        );
         assert_eq!(mounts.at(&std::fs::read_link(&link)?).as_ref(), Some(&own));
 
         own.unlink(&link)?;
         own.release_if_unused(&directories).await?;
-        assert_eq!((mounts.all()?, link.is_symlink(), link.exists()), (vec![], true, false));
+        assert_eq!(
+            (mounts.all()?, link.is_symlink(), link.exists()),
+            (vec![], true, false)
+        );
         Ok(())
     }
 }

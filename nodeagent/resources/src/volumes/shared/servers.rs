@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 const RECORD: &str = "record.json";
 
-/// Each server has a directory with its volume's name, from before its start until after its end. That counts as a use of the volume.
+/// Each server has a directory with its volume's name, from before its start until after its end.
+/// That counts as a use of the volume.
 #[derive(Clone)]
 pub struct Servers(PathBuf);
 
@@ -36,7 +37,9 @@ impl Servers {
 
     pub fn names(&self) -> io::Result<Vec<String>> {
         let entries = if_found(std::fs::read_dir(&self.0))?.into_iter().flatten();
-        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        entries
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
     }
 
     pub fn record(&self, volume: &str) -> Option<Record> {
@@ -44,10 +47,15 @@ impl Servers {
     }
 
     pub fn save(&self, volume: &str, record: &Record) -> io::Result<()> {
-        Volatile.write(&self.directory(volume).join(RECORD), &serde_json::to_vec(record)?, 0o600)
+        Volatile.write(
+            &self.directory(volume).join(RECORD),
+            &serde_json::to_vec(record)?,
+            0o600,
+        )
     }
 
-    /// Returns the volume's server as `node` knows it. An autonomous node may be unable to report its own.
+    /// Returns the volume's server as `node` knows it. An autonomous node may be unable to report
+    /// its own.
     pub fn of(&self, volume: &Volume, node: &str) -> Option<Server> {
         match volume.node == node {
             true => self.record(&volume.name).map(|record| record.server),

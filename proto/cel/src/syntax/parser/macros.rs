@@ -1,9 +1,11 @@
-//! Macros: calls that stand for loops and tests, expanded while the tree is built. What they make is what cel-go makes,
-//! node by node, because costs are counted on it.
+//! Macros: calls that stand for loops and tests, expanded while the tree is built. What they make
+//! is what cel-go makes, node by node, because costs are counted on it.
 
 use super::Parser;
 use super::maker::Maker;
-use crate::syntax::tree::{ACCUMULATOR, Comprehension, Expression, Kind, Literal, Name, Select, operator};
+use crate::syntax::tree::{
+    ACCUMULATOR, Comprehension, Expression, Kind, Literal, Name, Select, operator,
+};
 
 /// `__result__` was the accumulator's name once, and is refused as a variable still.
 const FORMER_ACCUMULATOR: &str = "__result__";
@@ -20,8 +22,17 @@ pub(crate) fn expand(
     arguments: Vec<Expression>,
 ) -> Result<Expression, Unchanged> {
     let count = arguments.len();
-    let depth = 1 + target.iter().chain(&arguments).map(|part| part.depth).max().unwrap_or_default();
-    let mut make = Maker { parser, offset, depth };
+    let depth = 1 + target
+        .iter()
+        .chain(&arguments)
+        .map(|part| part.depth)
+        .max()
+        .unwrap_or_default();
+    let mut make = Maker {
+        parser,
+        offset,
+        depth,
+    };
     let Some(target) = target else {
         if (function, count) != ("has", 1) {
             return Err((None, arguments));
@@ -33,45 +44,72 @@ pub(crate) fn expand(
     Ok(match (function, count) {
         ("all" | "exists" | "exists_one" | "existsOne", 2) => {
             let (variable, predicate) = (next(), next());
-            make.over(Verb::Quantify, target, [Some(variable), None], |make| make.quantifier(function, predicate))
+            make.over(Verb::Quantify, target, [Some(variable), None], |make| {
+                make.quantifier(function, predicate)
+            })
         }
         ("all" | "exists" | "exists_one" | "existsOne", 3) => {
             let (first, second, predicate) = (next(), next(), next());
-            make.over(Verb::Quantify, target, [Some(first), Some(second)], |make| make.quantifier(function, predicate))
+            make.over(
+                Verb::Quantify,
+                target,
+                [Some(first), Some(second)],
+                |make| make.quantifier(function, predicate),
+            )
         }
         ("filter", 2) => {
             let (variable, predicate) = (next(), next());
             let element = variable.clone();
-            make.over(Verb::Gather, target, [Some(variable), None], |make| make.gather(Some(predicate), element))
+            make.over(Verb::Gather, target, [Some(variable), None], |make| {
+                make.gather(Some(predicate), element)
+            })
         }
         ("map", 2 | 3) => {
             let variable = next();
             let filter = (count == 3).then(&mut next);
             let transform = next();
-            make.over(Verb::Gather, target, [Some(variable), None], |make| make.gather(filter, transform))
+            make.over(Verb::Gather, target, [Some(variable), None], |make| {
+                make.gather(filter, transform)
+            })
         }
         ("transformList", 3 | 4) => {
             let (first, second) = (next(), next());
             let filter = (count == 4).then(&mut next);
             let transform = next();
-            make.over(Verb::Quantify, target, [Some(first), Some(second)], |make| make.gather(filter, transform))
+            make.over(
+                Verb::Quantify,
+                target,
+                [Some(first), Some(second)],
+                |make| make.gather(filter, transform),
+            )
         }
         ("transformMap" | "transformMapEntry", 3 | 4) => {
             let (first, second) = (next(), next());
             let filter = (count == 4).then(&mut next);
             let transform = next();
             let key = (function == "transformMap").then(|| first.clone());
-            make.over(Verb::Quantify, target, [Some(first), Some(second)], |make| make.insert(filter, key, transform))
+            make.over(
+                Verb::Quantify,
+                target,
+                [Some(first), Some(second)],
+                |make| make.insert(filter, key, transform),
+            )
         }
         ("optMap" | "optFlatMap", 2) => {
             let (variable, transform) = (next(), next());
             make.optional(function, target, &variable, transform)
         }
-        ("bind", 3) if make.parser.has_bind && matches!(&target.kind, Kind::Ident(name) if &**name == "cel") => {
+        ("bind", 3)
+            if make.parser.has_bind
+                && matches!(&target.kind, Kind::Ident(name) if &**name == "cel") =>
+        {
             let (variable, value, result) = (next(), next(), next());
             match variable.kind {
                 Kind::Ident(name) => make.bind(name, value, result),
-                _ => make.broken(variable.id, "cel.bind() variable names must be simple identifiers"),
+                _ => make.broken(
+                    variable.id,
+                    "cel.bind() variable names must be simple identifiers",
+                ),
             }
         }
         ("sortBy", 2) => {
@@ -89,7 +127,8 @@ enum Verb {
     Gather,
 }
 
-/// What a loop does: where its accumulator starts, while what it goes on, what a step makes, and what comes out.
+/// What a loop does: where its accumulator starts, while what it goes on, what a step makes, and
+/// what comes out.
 struct Loop {
     start: Expression,
     condition: Expression,
@@ -101,7 +140,10 @@ impl Maker<'_, '_> {
     fn has(&mut self, mut arguments: Vec<Expression>) -> Expression {
         let argument = arguments.remove(0);
         match argument.kind {
-            Kind::Select(select) => self.node(Kind::Select(Box::new(Select { test: true, ..*select }))),
+            Kind::Select(select) => self.node(Kind::Select(Box::new(Select {
+                test: true,
+                ..*select
+            }))),
             _ => self.broken(argument.id, "invalid argument to has() macro"),
         }
     }
@@ -127,11 +169,19 @@ impl Maker<'_, '_> {
                 return self.broken(variable.id, &format!("duplicate variable name: {name}"));
             }
             if &*name == FORMER_ACCUMULATOR {
-                return self.broken(variable.id, "iteration variable overwrites accumulator variable");
+                return self.broken(
+                    variable.id,
+                    "iteration variable overwrites accumulator variable",
+                );
             }
             names.push(name);
         }
-        let Loop { start, condition, step, result } = body(self);
+        let Loop {
+            start,
+            condition,
+            step,
+            result,
+        } = body(self);
         let mut names = names.into_iter();
         self.node(Kind::Comprehension(Box::new(Comprehension {
             variable: names.next().expect("a loop has a variable"),
@@ -199,7 +249,12 @@ impl Maker<'_, '_> {
         self.collecting(start, filter, step)
     }
 
-    fn insert(&mut self, filter: Option<Expression>, key: Option<Expression>, value: Expression) -> Loop {
+    fn insert(
+        &mut self,
+        filter: Option<Expression>,
+        key: Option<Expression>,
+        value: Expression,
+    ) -> Loop {
         let start = self.node(Kind::Map(Vec::new()));
         let mut arguments = vec![self.accumulator()];
         arguments.extend(key);
@@ -208,7 +263,12 @@ impl Maker<'_, '_> {
         self.collecting(start, filter, step)
     }
 
-    fn collecting(&mut self, start: Expression, filter: Option<Expression>, step: Expression) -> Loop {
+    fn collecting(
+        &mut self,
+        start: Expression,
+        filter: Option<Expression>,
+        step: Expression,
+    ) -> Loop {
         Loop {
             start,
             condition: self.literal(Literal::Bool(true)),
@@ -241,7 +301,10 @@ impl Maker<'_, '_> {
         transform: Expression,
     ) -> Expression {
         let Kind::Ident(name) = &variable.kind else {
-            return self.broken(variable.id, &format!("{function}() variable name must be a simple identifier"));
+            return self.broken(
+                variable.id,
+                &format!("{function}() variable name must be a simple identifier"),
+            );
         };
         let copied = self.copy(&target);
         let value = self.member("value", copied, Vec::new());
@@ -249,18 +312,26 @@ impl Maker<'_, '_> {
         if function == "optMap" {
             mapped = self.call("optional.of", vec![mapped]);
         }
-        let (some, none) = (self.member("hasValue", target, Vec::new()), self.call("optional.none", Vec::new()));
+        let (some, none) = (
+            self.member("hasValue", target, Vec::new()),
+            self.call("optional.none", Vec::new()),
+        );
         self.call(operator::CONDITIONAL, vec![some, mapped, none])
     }
 
     fn sort_by(&mut self, target: Expression, variable: Expression, key: Expression) -> Expression {
         const INPUT: &str = "@__sortBy_input__";
-        if matches!(target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Struct(..) | Kind::Broken) {
+        if matches!(
+            target.kind,
+            Kind::Literal(_) | Kind::Map(_) | Kind::Struct(..) | Kind::Broken
+        ) {
             let message = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
             return self.broken(target.id, message);
         }
         let range = self.ident(INPUT);
-        let keys = self.over(Verb::Gather, range, [Some(variable), None], |make| make.gather(None, key));
+        let keys = self.over(Verb::Gather, range, [Some(variable), None], |make| {
+            make.gather(None, key)
+        });
         let input = self.ident(INPUT);
         let sorted = self.member("@sortByAssociatedKeys", input, vec![keys]);
         self.bind(INPUT.into(), target, sorted)

@@ -1,7 +1,9 @@
 //! Makes the nodes that macros put into a tree. They stand where the macro was called.
 
 use super::Parser;
-use crate::syntax::tree::{ACCUMULATOR, Call, Comprehension, Element, Expression, Kind, Literal, Select};
+use crate::syntax::tree::{
+    ACCUMULATOR, Call, Comprehension, Element, Expression, Kind, Literal, Select,
+};
 
 pub(crate) struct Maker<'p, 't> {
     pub parser: &'p mut Parser<'t>,
@@ -12,7 +14,11 @@ pub(crate) struct Maker<'p, 't> {
 
 impl Maker<'_, '_> {
     pub fn node(&mut self, kind: Kind) -> Expression {
-        Expression { id: self.parser.id(self.offset), depth: self.depth, kind }
+        Expression {
+            id: self.parser.id(self.offset),
+            depth: self.depth,
+            kind,
+        }
     }
 
     pub fn literal(&mut self, literal: Literal) -> Expression {
@@ -28,15 +34,31 @@ impl Maker<'_, '_> {
     }
 
     pub fn call(&mut self, function: &str, arguments: Vec<Expression>) -> Expression {
-        self.node(Kind::Call(Box::new(Call { function: function.into(), target: None, arguments })))
+        self.node(Kind::Call(Box::new(Call {
+            function: function.into(),
+            target: None,
+            arguments,
+        })))
     }
 
-    pub fn member(&mut self, function: &str, target: Expression, arguments: Vec<Expression>) -> Expression {
-        self.node(Kind::Call(Box::new(Call { function: function.into(), target: Some(target), arguments })))
+    pub fn member(
+        &mut self,
+        function: &str,
+        target: Expression,
+        arguments: Vec<Expression>,
+    ) -> Expression {
+        self.node(Kind::Call(Box::new(Call {
+            function: function.into(),
+            target: Some(target),
+            arguments,
+        })))
     }
 
     pub fn list(&mut self, elements: Vec<Expression>) -> Expression {
-        let elements = elements.into_iter().map(|value| Element { value, optional: false });
+        let elements = elements.into_iter().map(|value| Element {
+            value,
+            optional: false,
+        });
         let elements = elements.collect();
         self.node(Kind::List(elements))
     }
@@ -62,10 +84,19 @@ impl Maker<'_, '_> {
             Kind::Call(it) => Kind::Call(Box::new(Call {
                 function: it.function.clone(),
                 target: it.target.as_ref().map(|target| self.copy(target)),
-                arguments: it.arguments.iter().map(|argument| self.copy(argument)).collect(),
+                arguments: it
+                    .arguments
+                    .iter()
+                    .map(|argument| self.copy(argument))
+                    .collect(),
             })),
             Kind::List(it) => Kind::List(
-                it.iter().map(|one| Element { value: self.copy(&one.value), optional: one.optional }).collect(),
+                it.iter()
+                    .map(|one| Element {
+                        value: self.copy(&one.value),
+                        optional: one.optional,
+                    })
+                    .collect(),
             ),
             Kind::Map(it) => {
                 let mut entries = it.clone();
@@ -94,6 +125,10 @@ impl Maker<'_, '_> {
             })),
             other => other.clone(),
         };
-        Expression { id, depth: of.depth, kind }
+        Expression {
+            id,
+            depth: of.depth,
+            kind,
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Tokens into a tree, by CEL's grammar: each rule is one function. Here stand the limits and what is said of errors.
+//! Tokens into a tree, by CEL's grammar: each rule is one function. Here stand the limits and what
+//! is said of errors.
 
 mod macros;
 mod maker;
@@ -35,7 +36,11 @@ pub(crate) struct Parsing {
 /// What is wrong with its text, in upstream's words.
 pub(crate) fn parse(text: &str, has_bind: bool) -> Result<Parsing, Issues> {
     let mut issues = Issues::new(text);
-    let length = if text.len() > MAX_EXPRESSION_CHARS { text.chars().count() } else { 0 };
+    let length = if text.len() > MAX_EXPRESSION_CHARS {
+        text.chars().count()
+    } else {
+        0
+    };
     if length > MAX_EXPRESSION_CHARS {
         issues.add(
             None,
@@ -44,12 +49,22 @@ pub(crate) fn parse(text: &str, has_bind: bool) -> Result<Parsing, Issues> {
         return Err(issues);
     }
     let tokens = tokens(text, &mut issues);
-    let mut parser = Parser { text, tokens, at: 0, issues, offsets: vec![0], within: [0; 4], has_bind };
+    let mut parser = Parser {
+        text,
+        tokens,
+        at: 0,
+        issues,
+        offsets: vec![0],
+        within: [0; 4],
+        has_bind,
+    };
     let root = parser.expression().and_then(|root| {
         parser.end()?;
         Ok(root)
     });
-    let Parser { issues, offsets, .. } = parser;
+    let Parser {
+        issues, offsets, ..
+    } = parser;
     issues.into_result()?;
     match root {
         Ok(root) => Ok(Parsing { root, offsets }),
@@ -81,7 +96,10 @@ impl Parser<'_> {
     fn enter(&mut self, rule: Rule) -> Parsed<()> {
         self.within[rule as usize] += 1;
         if self.within[rule as usize] > MAX_RECURSION {
-            self.issues.add(None, format!("expression recursion limit exceeded: {MAX_RECURSION}"));
+            self.issues.add(
+                None,
+                format!("expression recursion limit exceeded: {MAX_RECURSION}"),
+            );
             return Err(Stop);
         }
         Ok(())
@@ -92,7 +110,9 @@ impl Parser<'_> {
     }
 
     fn next(&self, ahead: usize) -> Token {
-        self.tokens.get(self.at + ahead).map_or(Token::End, |spot| spot.token)
+        self.tokens
+            .get(self.at + ahead)
+            .map_or(Token::End, |spot| spot.token)
     }
 
     fn spot(&self) -> Spot {
@@ -114,12 +134,17 @@ impl Parser<'_> {
     }
 
     fn shown(&self, spot: Spot) -> &str {
-        if spot.token == Token::End { "<EOF>" } else { &self.text[spot.start as usize..spot.end as usize] }
+        if spot.token == Token::End {
+            "<EOF>"
+        } else {
+            &self.text[spot.start as usize..spot.end as usize]
+        }
     }
 
     fn wrong<T>(&mut self, message: String) -> Parsed<T> {
         let start = self.spot().start;
-        self.issues.add(Some(start), format!("Syntax error: {message}"));
+        self.issues
+            .add(Some(start), format!("Syntax error: {message}"));
         Err(Stop)
     }
 
@@ -175,10 +200,20 @@ impl Parser<'_> {
             self.issues.add(None, "max recursion depth exceeded");
             return Err(Stop);
         }
-        Ok(Expression { depth, ..expression })
+        Ok(Expression {
+            depth,
+            ..expression
+        })
     }
 
     fn call(&mut self, offset: u32, function: &str, arguments: Vec<Expression>) -> Parsed {
-        self.make(offset, Kind::Call(Box::new(Call { function: function.into(), target: None, arguments })))
+        self.make(
+            offset,
+            Kind::Call(Box::new(Call {
+                function: function.into(),
+                target: None,
+                arguments,
+            })),
+        )
     }
 }

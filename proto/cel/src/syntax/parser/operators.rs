@@ -40,7 +40,12 @@ impl Parser<'_> {
     }
 
     /// Terms joined by a logical operator, as a balanced tree: a long row of them is no deep one.
-    fn logical(&mut self, sign: &str, function: &'static str, term: fn(&mut Self) -> Parsed) -> Parsed {
+    fn logical(
+        &mut self,
+        sign: &str,
+        function: &'static str,
+        term: fn(&mut Self) -> Parsed,
+    ) -> Parsed {
         let first = term(self)?;
         if !self.is(sign) {
             return Ok(first);
@@ -53,7 +58,12 @@ impl Parser<'_> {
         self.balance(function, &mut terms, &offsets)
     }
 
-    fn balance(&mut self, function: &str, terms: &mut [Option<Expression>], offsets: &[u32]) -> Parsed {
+    fn balance(
+        &mut self,
+        function: &str,
+        terms: &mut [Option<Expression>],
+        offsets: &[u32],
+    ) -> Parsed {
         let middle = offsets.len() / 2;
         let Some(offset) = offsets.get(middle) else {
             return Ok(terms[0].take().expect("each term is taken once"));
@@ -79,7 +89,12 @@ impl Parser<'_> {
     }
 
     /// Operands joined by operators of one rank, from left to right.
-    fn chain(&mut self, rule: Rule, signs: &[(&str, &str)], operand: fn(&mut Self) -> Parsed) -> Parsed {
+    fn chain(
+        &mut self,
+        rule: Rule,
+        signs: &[(&str, &str)],
+        operand: fn(&mut Self) -> Parsed,
+    ) -> Parsed {
         let before = self.within[rule as usize];
         let mut result = operand(self)?;
         while let Some((_, function)) = signs.iter().find(|(sign, _)| self.is(sign)) {
@@ -94,7 +109,8 @@ impl Parser<'_> {
 
     fn unary(&mut self) -> Parsed {
         for (sign, function) in [("!", operator::NOT), ("-", operator::NEGATE)] {
-            if !self.is(sign) || (sign == "-" && matches!(self.next(1), Token::Int | Token::Float)) {
+            if !self.is(sign) || (sign == "-" && matches!(self.next(1), Token::Int | Token::Float))
+            {
                 continue;
             }
             let offset = self.spot().start;
@@ -103,7 +119,11 @@ impl Parser<'_> {
                 times += 1;
             }
             let operand = self.member()?;
-            return if times % 2 == 0 { Ok(operand) } else { self.call(offset, function, vec![operand]) };
+            return if times % 2 == 0 {
+                Ok(operand)
+            } else {
+                self.call(offset, function, vec![operand])
+            };
         }
         self.member()
     }
@@ -121,7 +141,11 @@ impl Parser<'_> {
                 let optional = self.accept("?").is_some();
                 let index = self.expression()?;
                 self.expect("]")?;
-                let function = if optional { operator::OPTIONAL_INDEX } else { operator::INDEX };
+                let function = if optional {
+                    operator::OPTIONAL_INDEX
+                } else {
+                    operator::INDEX
+                };
                 result = self.call(offset, function, vec![result, index])?;
             } else {
                 self.within[Rule::Member as usize] = before;
@@ -135,7 +159,11 @@ impl Parser<'_> {
         let optional = self.accept("?").is_some();
         let name = self.spot();
         let Some(field) = self.field_name() else {
-            let found = if name.token == Token::End { "." } else { &format!(".{}", self.shown(name)) };
+            let found = if name.token == Token::End {
+                "."
+            } else {
+                &format!(".{}", self.shown(name))
+            };
             return self.wrong(format!("no viable alternative at input '{found}'"));
         };
         if !optional && name.token == Token::Identifier && self.is("(") {
@@ -147,7 +175,14 @@ impl Parser<'_> {
             let field = self.make(name.start, Kind::Literal(Literal::String(field)))?;
             return self.call(offset, operator::OPTIONAL_SELECT, vec![operand, field]);
         }
-        self.make(offset, Kind::Select(Box::new(Select { operand, field, test: false })))
+        self.make(
+            offset,
+            Kind::Select(Box::new(Select {
+                operand,
+                field,
+                test: false,
+            })),
+        )
     }
 
     pub(super) fn field_name(&mut self) -> Option<Name> {
@@ -188,12 +223,20 @@ impl Parser<'_> {
             Ok(expanded) => return self.checked(expanded),
             Err(unchanged) => unchanged,
         };
-        self.make(open, Kind::Call(Box::new(Call { function, target, arguments })))
+        self.make(
+            open,
+            Kind::Call(Box::new(Call {
+                function,
+                target,
+                arguments,
+            })),
+        )
     }
 
     fn checked(&mut self, expanded: Expression) -> Parsed {
         if self.is_full() {
-            self.issues.add(None, "expression is too large once its macros are expanded");
+            self.issues
+                .add(None, "expression is too large once its macros are expanded");
             return Err(Stop);
         }
         if expanded.depth > MAX_RECURSION {

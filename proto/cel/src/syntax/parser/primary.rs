@@ -1,4 +1,5 @@
-//! What an operand can be: a constant, a name, a call, a list, a map, a message, or anything in parentheses.
+//! What an operand can be: a constant, a name, a call, a list, a map, a message, or anything in
+//! parentheses.
 
 use super::super::literal;
 use super::super::token::Token;
@@ -6,10 +7,9 @@ use super::super::tree::{Element, Entry, Field, Kind, Literal, Name};
 use super::{Parsed, Parser};
 use crate::schema::RESERVED;
 
-/// What an operand can begin with, in the words and the order of upstream's messages; then the same where a list, a map or
-/// the arguments of a call may end instead.
-const OPERAND: &str =
-    "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
+/// What an operand can begin with, in the words and the order of upstream's messages; then the same
+/// where a list, a map or the arguments of a call may end instead.
+const OPERAND: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 const ELEMENT: &str = "{'[', ']', '{', '(', '.', ',', '-', '!', '?', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 const ENTRY: &str = "{'[', '{', '}', '(', '.', ',', '-', '!', '?', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 pub(super) const ARGUMENT: &str = "{'[', '{', '(', ')', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
@@ -50,9 +50,17 @@ impl Parser<'_> {
         let negative = self.accept("-").is_some();
         let value = self.spot();
         let text = self.shown(value).to_owned();
-        let signed = |digits: &str| if negative { format!("-{digits}") } else { digits.to_owned() };
+        let signed = |digits: &str| {
+            if negative {
+                format!("-{digits}")
+            } else {
+                digits.to_owned()
+            }
+        };
         let literal = match value.token {
-            Token::Int => integer(&signed, &text).map(Literal::Int).ok_or("invalid int literal"),
+            Token::Int => integer(&signed, &text)
+                .map(Literal::Int)
+                .ok_or("invalid int literal"),
             Token::Float => signed(&text)
                 .parse()
                 .ok()
@@ -135,7 +143,12 @@ impl Parser<'_> {
             };
             let colon = self.expect(":")?;
             let id = self.id(colon);
-            fields.push(Field { id, name, value: self.expression()?, optional });
+            fields.push(Field {
+                id,
+                name,
+                value: self.expression()?,
+                optional,
+            });
             if self.accept(",").is_none() {
                 break;
             }
@@ -153,7 +166,10 @@ impl Parser<'_> {
                 break;
             }
             let optional = self.accept("?").is_some();
-            elements.push(Element { value: self.expression()?, optional });
+            elements.push(Element {
+                value: self.expression()?,
+                optional,
+            });
             if self.accept(",").is_none() {
                 break;
             }
@@ -173,7 +189,11 @@ impl Parser<'_> {
             let optional = self.accept("?").is_some();
             let key = self.expression()?;
             self.expect(":")?;
-            entries.push(Entry { key, value: self.expression()?, optional });
+            entries.push(Entry {
+                key,
+                value: self.expression()?,
+                optional,
+            });
             if self.accept(",").is_none() {
                 break;
             }
@@ -185,7 +205,9 @@ impl Parser<'_> {
 
 fn starts_operand(token: Token) -> bool {
     match token {
-        Token::Sign(sign) => ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&sign),
+        Token::Sign(sign) => {
+            ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&sign)
+        }
         Token::Escaped | Token::End => false,
         _ => true,
     }

@@ -1,6 +1,7 @@
 //! The string form of label selectors: a small lexer and a descent over its tokens.
 //!
-//! `in` and `notin` are words of the grammar only where an operator stands: `x in (in)` is a selector.
+//! `in` and `notin` are words of the grammar only where an operator stands: `x in (in)` is a
+//! selector.
 
 use std::collections::BTreeSet;
 
@@ -118,10 +119,15 @@ impl Parser {
             match token {
                 Token::Word | Token::Not => {}
                 Token::End => return Ok(Selector::new(requirements)),
-                _ => return Err(Error(format!("found '{text}', expected: !, identifier, or 'end of string'"))),
+                _ => {
+                    return Err(Error(format!(
+                        "found '{text}', expected: !, identifier, or 'end of string'"
+                    )));
+                }
             }
-            let requirement =
-                self.requirement().map_err(|error| Error(format!("unable to parse requirement: {error}")))?;
+            let requirement = self
+                .requirement()
+                .map_err(|error| Error(format!("unable to parse requirement: {error}")))?;
             requirements.push(requirement);
             let (token, text) = self.take();
             match token {
@@ -129,10 +135,16 @@ impl Parser {
                 Token::Comma => {
                     let (token, text) = self.peek();
                     if token != Token::Word && token != Token::Not {
-                        return Err(Error(format!("found '{text}', expected: identifier after ','")));
+                        return Err(Error(format!(
+                            "found '{text}', expected: identifier after ','"
+                        )));
                     }
                 }
-                _ => return Err(Error(format!("found '{text}', expected: ',' or 'end of string'"))),
+                _ => {
+                    return Err(Error(format!(
+                        "found '{text}', expected: ',' or 'end of string'"
+                    )));
+                }
             }
         }
     }
@@ -175,7 +187,11 @@ impl Parser {
             Token::NotEquals => Operator::NotEquals,
             Token::Greater => Operator::GreaterThan,
             Token::Less => Operator::LessThan,
-            _ => return Err(Error(format!("found '{text}', expected: in, notin, =, ==, !=, gt, lt"))),
+            _ => {
+                return Err(Error(format!(
+                    "found '{text}', expected: in, notin, =, ==, !=, gt, lt"
+                )));
+            }
         };
         self.position += 1;
         Ok(operator)
@@ -200,7 +216,9 @@ impl Parser {
                 self.position += 1;
                 Ok(BTreeSet::from([String::new()]))
             }
-            _ => Err(Error(format!("found '{text}', expected: ',', ')' or identifier"))),
+            _ => Err(Error(format!(
+                "found '{text}', expected: ',', ')' or identifier"
+            ))),
         }
     }
 
@@ -234,7 +252,11 @@ impl Parser {
                         _ => {}
                     }
                 }
-                _ => return Err(Error(format!("found '{text}', expected: ',', or identifier"))),
+                _ => {
+                    return Err(Error(format!(
+                        "found '{text}', expected: ',', or identifier"
+                    )));
+                }
             }
         }
     }
@@ -253,7 +275,11 @@ impl Parser {
 
 /// Parses the string form; the empty text selects everything.
 pub fn parse(text: &str) -> Result<Selector, Error> {
-    Parser { tokens: scan(text), position: 0 }.selector()
+    Parser {
+        tokens: scan(text),
+        position: 0,
+    }
+    .selector()
 }
 
 #[cfg(test)]
@@ -264,7 +290,10 @@ mod tests {
     fn selectors_print_in_canonical_form() {
         let table = [
             ("x in (b, a)", "x in (a,b)"),
-            ("x in (foo,,baz),y,z notin ()", "x in (,baz,foo),y,z notin ()"),
+            (
+                "x in (foo,,baz),y,z notin ()",
+                "x in (,baz,foo),y,z notin ()",
+            ),
             ("b=1,a=2", "a=2,b=1"),
             ("x in (in, notin)", "x in (in,notin)"),
             ("a=", "a="),
@@ -278,13 +307,28 @@ mod tests {
     #[test]
     fn what_does_not_parse_is_said_as_upstream_says_it() {
         let table = [
-            ("x=a||y=b", "unable to parse requirement: values[0][x]: Invalid value: \"a||y\""),
+            (
+                "x=a||y=b",
+                "unable to parse requirement: values[0][x]: Invalid value: \"a||y\"",
+            ),
             ("x==a==b", "found '==', expected: ',' or 'end of string'"),
             ("x,,", "found ',', expected: identifier after ','"),
-            ("x in a", "unable to parse requirement: found 'a' expected: '('"),
-            (")", "found ')', expected: !, identifier, or 'end of string'"),
-            ("x y", "unable to parse requirement: found 'y', expected: in, notin, =, ==, !=, gt, lt"),
-            ("x in (a", "unable to parse requirement: found '', expected: ',' or ')'"),
+            (
+                "x in a",
+                "unable to parse requirement: found 'a' expected: '('",
+            ),
+            (
+                ")",
+                "found ')', expected: !, identifier, or 'end of string'",
+            ),
+            (
+                "x y",
+                "unable to parse requirement: found 'y', expected: in, notin, =, ==, !=, gt, lt",
+            ),
+            (
+                "x in (a",
+                "unable to parse requirement: found '', expected: ',' or ')'",
+            ),
         ];
         for (text, message) in table {
             let error = parse(text).unwrap_err().to_string();

@@ -37,10 +37,15 @@ fn serve(ports: &[&str]) -> Result<()> {
     let mut end = SigSet::empty();
     end.add(Signal::SIGTERM);
     end.thread_block()?;
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned();
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")?
+        .trim()
+        .to_owned();
     for port in ports {
         let addresses = anywhere(port.parse()?);
-        let (listener, socket) = (TcpListener::bind(&addresses[..])?, UdpSocket::bind(&addresses[..])?);
+        let (listener, socket) = (
+            TcpListener::bind(&addresses[..])?,
+            UdpSocket::bind(&addresses[..])?,
+        );
         let (over_tcp, over_udp) = (name.clone(), name.clone());
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -50,7 +55,10 @@ fn serve(ports: &[&str]) -> Result<()> {
         });
         thread::spawn(move || {
             while let Ok((_, client)) = socket.recv_from(&mut [0; MAX_RESPONSE_BYTES]) {
-                let _ = socket.send_to(format!("{over_udp} {}\n", client.ip().to_canonical()).as_bytes(), client);
+                let _ = socket.send_to(
+                    format!("{over_udp} {}\n", client.ip().to_canonical()).as_bytes(),
+                    client,
+                );
             }
         });
     }
@@ -64,19 +72,28 @@ fn anywhere(port: u16) -> [SocketAddr; 2] {
 }
 
 fn respond(mut stream: TcpStream, name: &str) -> Result<()> {
-    for line in BufReader::new(&stream).take(MAX_RESPONSE_BYTES as u64).lines() {
+    for line in BufReader::new(&stream)
+        .take(MAX_RESPONSE_BYTES as u64)
+        .lines()
+    {
         if line?.is_empty() {
             break;
         }
     }
     let body = format!("{name} {}\n", stream.peer_addr()?.ip().to_canonical());
-    let head = format!("HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n", body.len());
+    let head = format!(
+        "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    );
     Ok(stream.write_all((head + &body).as_bytes())?)
 }
 
 fn ask(protocol: &str, target: &str, times: usize) -> Result<()> {
     for _ in 0..times {
-        let address = target.to_socket_addrs()?.next().ok_or("the name has no address")?;
+        let address = target
+            .to_socket_addrs()?
+            .next()
+            .ok_or("the name has no address")?;
         match protocol {
             "tcp" => print!("{}", over_tcp(address)?),
             "udp" => print!("{}", over_udp(address)?),
@@ -92,7 +109,11 @@ fn over_tcp(address: SocketAddr) -> Result<String> {
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
-    Ok(response.split_once("\r\n\r\n").ok_or("a response has a head")?.1.to_owned())
+    Ok(response
+        .split_once("\r\n\r\n")
+        .ok_or("a response has a head")?
+        .1
+        .to_owned())
 }
 
 fn over_udp(address: SocketAddr) -> Result<String> {
@@ -106,7 +127,10 @@ fn over_udp(address: SocketAddr) -> Result<String> {
 }
 
 fn find(name: &str) -> Result<()> {
-    let addresses: BTreeSet<IpAddr> = (name, 0).to_socket_addrs()?.map(|address| address.ip()).collect();
+    let addresses: BTreeSet<IpAddr> = (name, 0)
+        .to_socket_addrs()?
+        .map(|address| address.ip())
+        .collect();
     addresses.iter().for_each(|address| println!("{address}"));
     Ok(())
 }

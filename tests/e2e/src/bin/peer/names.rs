@@ -1,4 +1,5 @@
-//! A name server over UDP: one address for each name that it was told of, and of all others that they do not exist.
+//! A name server over UDP: one address for each name that it was told of, and of all others that
+//! they do not exist.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -9,7 +10,8 @@ const HEADER: usize = 12;
 const MAX_QUERY_BYTES: usize = 512;
 /// The type of addresses (RFC 1035).
 const A: [u8; 2] = [0, 1];
-/// A response that was found for the client, and the same with the code for a name that does not exist.
+/// A response that was found for the client, and the same with the code for a name that does not
+/// exist.
 const FOUND: [u8; 2] = [0x81, 0x80];
 const NO_SUCH_NAME: [u8; 2] = [0x81, 0x83];
 
@@ -37,7 +39,11 @@ fn reply(query: &[u8], known: &BTreeMap<String, Ipv4Addr>) -> Option<Vec<u8>> {
     let response = address.filter(|_| query[end..end + 2] == A);
 
     let mut reply = query[..2].to_vec();
-    reply.extend(if address.is_some() { FOUND } else { NO_SUCH_NAME });
+    reply.extend(if address.is_some() {
+        FOUND
+    } else {
+        NO_SUCH_NAME
+    });
     reply.extend([0, 1, 0, u8::from(response.is_some()), 0, 0, 0, 0]);
     reply.extend(question);
     if let Some(address) = response {

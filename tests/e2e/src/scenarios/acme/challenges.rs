@@ -6,7 +6,8 @@ use super::knot;
 use super::site::{Site, certificate, ingress, told};
 
 pub fn story(site: &Site<'_>, lab: &Kubectl) -> Result<()> {
-    // Both have their addresses from wildcard records, and each update of the zone would change its serial.
+    // Both have their addresses from wildcard records, and each update of the zone would change its
+    // serial.
     let zone = knot::query("corp.test", "SOA")?;
     ingress(lab, "open", "shop.open.corp.test")?;
     ingress(lab, "closed", "shop.closed.corp.test")?;

@@ -1,4 +1,5 @@
-//! A mock of the four calls of Cloudflare's API that ACME needs, after its documentation. Knot serves what it is given.
+//! A mock of the four calls of Cloudflare's API that ACME needs, after its documentation. Knot
+//! serves what it is given.
 
 use keelson_harness::Result;
 use serde_json::{Value, json};
@@ -18,12 +19,18 @@ pub struct Cloudflare {
 }
 
 fn success(result: Value) -> Response {
-    Response::json(200, &json!({ "success": true, "errors": [], "messages": [], "result": result }))
+    Response::json(
+        200,
+        &json!({ "success": true, "errors": [], "messages": [], "result": result }),
+    )
 }
 
 fn error(status: u16, code: u32, message: &str) -> Response {
     let errors = json!([{ "code": code, "message": message }]);
-    Response::json(status, &json!({ "success": false, "errors": errors, "messages": [], "result": null }))
+    Response::json(
+        status,
+        &json!({ "success": false, "errors": errors, "messages": [], "result": null }),
+    )
 }
 
 fn text<'a>(record: &'a Value, field: &str) -> &'a str {
@@ -35,24 +42,42 @@ impl Cloudflare {
         let authorization = request.header("authorization").unwrap_or_default();
         if authorization != format!("Bearer {TOKEN}") {
             // The real one does not quote it. A proxy on the way might.
-            return Ok(error(403, 9109, &format!("Invalid access token in {authorization}")));
+            return Ok(error(
+                403,
+                9109,
+                &format!("Invalid access token in {authorization}"),
+            ));
         }
         let target = &request.target[PREFIX.len()..];
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut filters = query.split('&').filter_map(|pair| pair.split_once('='));
-        match (&*request.method, &Vec::from_iter(path.split('/').skip(1))[..]) {
+        match (
+            &*request.method,
+            &Vec::from_iter(path.split('/').skip(1))[..],
+        ) {
             ("GET", ["zones"]) => {
                 let zone = json!({ "id": ZONE_ID, "name": ZONE, "status": "active", "name_servers": ["localhost"] });
-                Ok(success(filters.all(|filter| filter == ("name", ZONE)).then_some(zone).into_iter().collect()))
+                Ok(success(
+                    filters
+                        .all(|filter| filter == ("name", ZONE))
+                        .then_some(zone)
+                        .into_iter()
+                        .collect(),
+                ))
             }
             ("GET", ["zones", ZONE_ID, "dns_records"]) => {
                 let passes = |record: &Value, (filter, value): (&str, &str)| match filter {
                     "type" => record["type"] == value,
                     "name.exact" => text(record, "name").eq_ignore_ascii_case(value),
-                    "content.contains" => text(record, "content").to_lowercase().contains(&value.to_lowercase()),
+                    "content.contains" => text(record, "content")
+                        .to_lowercase()
+                        .contains(&value.to_lowercase()),
                     _ => false,
                 };
-                let found = self.records.iter().filter(|record| filters.clone().all(|filter| passes(record, filter)));
+                let found = self
+                    .records
+                    .iter()
+                    .filter(|record| filters.clone().all(|filter| passes(record, filter)));
                 Ok(success(found.cloned().collect()))
             }
             ("POST", ["zones", ZONE_ID, "dns_records"])
@@ -79,7 +104,11 @@ impl Cloudflare {
         if record["type"] != "TXT" || !name.ends_with(ZONE) || !has_ttl || !is_quoted {
             return Ok(error(400, 1004, "DNS Validation Error"));
         }
-        if self.records.iter().any(|other| other["name"] == name && other["content"] == content) {
+        if self
+            .records
+            .iter()
+            .any(|other| other["name"] == name && other["content"] == content)
+        {
             return Ok(error(400, 81058, "An identical record already exists."));
         }
         knot::update("add", name, content)?;

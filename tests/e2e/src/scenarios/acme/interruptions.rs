@@ -1,4 +1,5 @@
-//! The leader is killed after each request of an order has been carried out, and before it has the response.
+//! The leader is killed after each request of an order has been carried out, and before it has the
+//! response.
 
 use keelson_harness::{Kubectl, Result};
 
@@ -34,12 +35,19 @@ pub fn story(site: &Site<'_>) -> Result<()> {
         until("the TXT record is removed", || has_no_txt(&host))?;
         // An order whose URL never arrived cannot be continued, and costs no certificate.
         let orders = if step == "POST /order-plz" { 2 } else { 1 };
-        assert_eq!((site.front.orders(&host).len(), site.issued()), (orders, number + 1), "after {step}");
+        assert_eq!(
+            (site.front.orders(&host).len(), site.issued()),
+            (orders, number + 1),
+            "after {step}"
+        );
     }
 
     // The next leader has neither an Ingress nor a directory, and cleans up all the same.
     shop.run("delete ingress --all")?;
-    for (step, host) in [("POST /chalZ", "gone.corp.test"), ("POST /client/v4", "gone.lan.cloud.test")] {
+    for (step, host) in [
+        ("POST /chalZ", "gone.corp.test"),
+        ("POST /client/v4", "gone.lan.cloud.test"),
+    ] {
         reach(site, &shop, step, "gone", host)?;
         assert!(!has_no_txt(host)?);
         site.kill_controllers()?;
@@ -53,10 +61,18 @@ pub fn story(site: &Site<'_>) -> Result<()> {
     Ok(())
 }
 
-fn reach(site: &Site<'_>, kubectl: &Kubectl, step: &'static str, name: &str, host: &str) -> Result<()> {
+fn reach(
+    site: &Site<'_>,
+    kubectl: &Kubectl,
+    step: &'static str,
+    name: &str,
+    host: &str,
+) -> Result<()> {
     site.front.state().trap = Some(step);
     ingress(kubectl, name, host)?;
-    until(&format!("the order comes to {step}"), || Ok(site.front.state().is_holding))
+    until(&format!("the order comes to {step}"), || {
+        Ok(site.front.state().is_holding)
+    })
 }
 
 fn has_no_txt(host: &str) -> Result<bool> {

@@ -1,4 +1,5 @@
-//! Debian's Knot DNS on loopback: authoritative for the test's zones, which it lets be updated with a TSIG key.
+//! Debian's Knot DNS on loopback: authoritative for the test's zones, which it lets be updated with
+//! a TSIG key.
 
 use std::path::Path;
 
@@ -27,10 +28,13 @@ pub fn start(directory: &Path) -> Result<Background> {
     for zone in ZONES {
         let hosts = match zone {
             "web.test" => format!("* A {MACHINE}\n"),
-            "corp.test" => format!("*.open A {MACHINE}\n*.closed A {UNREACHABLE}\nprivate A {UNREACHABLE}\n"),
+            "corp.test" => {
+                format!("*.open A {MACHINE}\n*.closed A {UNREACHABLE}\nprivate A {UNREACHABLE}\n")
+            }
             _ => String::new(),
         };
-        let records = format!("$TTL 60\n@ SOA localhost. admin 1 60 60 60 60\n@ NS localhost.\n{hosts}");
+        let records =
+            format!("$TTL 60\n@ SOA localhost. admin 1 60 60 60 60\n@ NS localhost.\n{hosts}");
         std::fs::write(directory.join(format!("{zone}.zone")), records)?;
         configuration += &format!("  - domain: {zone}\n");
     }
@@ -39,21 +43,37 @@ pub fn start(directory: &Path) -> Result<Background> {
     let knot = Background::start("knotd", &["--config", &file])?;
     eventually("Knot has its zones", || {
         let serves = |zone: &&str| query(zone, "NS").is_ok_and(|found| found == "localhost.");
-        if ZONES.iter().all(serves) { Ok(()) } else { Err(knot.printed().into()) }
+        if ZONES.iter().all(serves) {
+            Ok(())
+        } else {
+            Err(knot.printed().into())
+        }
     })?;
     Ok(knot)
 }
 
 pub fn query(name: &str, kind: &str) -> Result<String> {
     let output = run("dig", &["@127.0.0.1", "+short", "+tcp", name, kind], None)?;
-    if output.succeeded() { Ok(output.stdout.trim().to_owned()) } else { Err(output.stdout.into()) }
+    if output.succeeded() {
+        Ok(output.stdout.trim().to_owned())
+    } else {
+        Err(output.stdout.into())
+    }
 }
 
 /// `verb` is `add` or `delete`, and `content` has its quotes.
 pub fn update(verb: &str, name: &str, content: &str) -> Result<()> {
     let key = format!("hmac-sha256:{TSIG_NAME}:{TSIG_SECRET}");
-    let zone = ZONES.iter().find(|zone| name.ends_with(*zone)).ok_or("no zone has the name")?;
-    let script = format!("server 127.0.0.1\nzone {zone}\nupdate {verb} {name} 60 TXT {content}\nsend\n");
+    let zone = ZONES
+        .iter()
+        .find(|zone| name.ends_with(*zone))
+        .ok_or("no zone has the name")?;
+    let script =
+        format!("server 127.0.0.1\nzone {zone}\nupdate {verb} {name} 60 TXT {content}\nsend\n");
     let output = run("nsupdate", &["-y", &key], Some(&script))?;
-    if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+    if output.succeeded() {
+        Ok(())
+    } else {
+        Err(output.stderr.into())
+    }
 }

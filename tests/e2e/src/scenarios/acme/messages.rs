@@ -25,6 +25,10 @@ pub struct Response {
 
 impl Response {
     pub fn json(status: u16, body: &Value) -> Response {
-        Response { status, headers: "content-type: application/json\r\n".into(), body: body.to_string().into_bytes() }
+        Response {
+            status,
+            headers: "content-type: application/json\r\n".into(),
+            body: body.to_string().into_bytes(),
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Whatever keeps a certificate from its Secret costs no second one, and one namespace's orders leave the others theirs.
+//! Whatever keeps a certificate from its Secret costs no second one, and one namespace's orders
+//! leave the others theirs.
 
 use keelson_harness::{Kubectl, Result};
 use serde_json::json;
@@ -17,11 +18,14 @@ pub fn story(site: &Site<'_>) -> Result<()> {
     shares(site, &shop)
 }
 
-/// Nothing is ordered that could not be remembered. A Secret that goes soon after it came is put back.
+/// Nothing is ordered that could not be remembered. A Secret that goes soon after it came is put
+/// back.
 fn unrecorded(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     site.set_tsig_secret(knot::TSIG_SECRET)?;
     site.system.run("create quota none --hard=secrets=0")?;
-    until("the quota counts", || Ok(site.system.get("resourcequota none")?["status"]["used"].is_object()))?;
+    until("the quota counts", || {
+        Ok(site.system.get("resourcequota none")?["status"]["used"].is_object())
+    })?;
     ingress(shop, "first", "first.corp.test")?;
     told(shop, "first", "cannot be recorded")?;
     assert!(site.front.state().orders.is_empty());
@@ -32,18 +36,28 @@ fn unrecorded(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-/// A policy rejects the Secret by its name, and quotes its key. The certificate goes to the Secret that is named next.
+/// A policy rejects the Secret by its name, and quotes its key. The certificate goes to the Secret
+/// that is named next.
 fn denied(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     let object = |kind: &str, spec| json!({ "apiVersion": "admissionregistration.k8s.io/v1", "kind": kind, "metadata": { "name": "names" }, "spec": spec });
     let rule = json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["secrets"] });
     let validation = json!({ "expression": "object.metadata.name != 'denied-tls'",
         "messageExpression": "'it has the key ' + string(object.data['tls.key'])" });
-    let policy = json!({ "matchConstraints": { "resourceRules": [rule] }, "validations": [validation] });
-    shop.feed("apply --filename=-", &object("ValidatingAdmissionPolicy", policy).to_string())?;
+    let policy =
+        json!({ "matchConstraints": { "resourceRules": [rule] }, "validations": [validation] });
+    shop.feed(
+        "apply --filename=-",
+        &object("ValidatingAdmissionPolicy", policy).to_string(),
+    )?;
     let binding = json!({ "policyName": "names", "validationActions": ["Deny"] });
-    shop.feed("apply --filename=-", &object("ValidatingAdmissionPolicyBinding", binding).to_string())?;
+    shop.feed(
+        "apply --filename=-",
+        &object("ValidatingAdmissionPolicyBinding", binding).to_string(),
+    )?;
     until("the policy holds", || {
-        Ok(!shop.attempt("create secret generic denied-tls --dry-run=server", None)?.succeeded())
+        Ok(!shop
+            .attempt("create secret generic denied-tls --dry-run=server", None)?
+            .succeeded())
     })?;
 
     ingress(shop, "denied", "denied.web.test")?;
@@ -59,7 +73,9 @@ fn denied(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
 fn taken(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     site.front.state().trap = Some("POST /finalize-order");
     ingress(shop, "taken", "taken.web.test")?;
-    until("the certificate is asked for", || Ok(site.front.state().is_holding))?;
+    until("the certificate is asked for", || {
+        Ok(site.front.state().is_holding)
+    })?;
     shop.run("create secret generic taken-tls --from-literal=own=data")?;
     shop.run(r#"patch secret taken-tls --patch={"immutable":true}"#)?;
     site.front.release();
@@ -91,7 +107,10 @@ fn wrong_credentials(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     site.set_cloudflare_token(cloudflare::TOKEN)?;
     site.serves("a.signed.corp.test")?;
     site.serves("a.lan.cloud.test")?;
-    assert_eq!(["*.signed.corp.test", "*.lan.cloud.test"].map(|host| site.front.orders(host).len()), [1, 1]);
+    assert_eq!(
+        ["*.signed.corp.test", "*.lan.cloud.test"].map(|host| site.front.orders(host).len()),
+        [1, 1]
+    );
     Ok(())
 }
 
@@ -102,7 +121,8 @@ fn left_behind(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
             "tsig-name": "long-key", "tsig-algorithm": "HMAC-SHA512", "tsig-secret": secret });
         site.set_secret("keelson-acme-dns-far", data)
     };
-    let has_txt = || knot::query("_acme-challenge.far.corp.test", "TXT").map(|found| !found.is_empty());
+    let has_txt =
+        || knot::query("_acme-challenge.far.corp.test", "TXT").map(|found| !found.is_empty());
     set_key(knot::TSIG_SECRET)?;
     ingress(shop, "far", "far.corp.test")?;
     until("the TXT record is made", has_txt)?;
@@ -116,12 +136,20 @@ fn left_behind(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
 /// Neither deleting Ingresses nor a restart gives a namespace more than its share.
 fn shares(site: &Site<'_>, shop: &Kubectl) -> Result<()> {
     let greedy = site.namespace("greedy")?;
-    site.system.run(r#"patch configmap keelson-acme --patch={"data":{"certificates-per-namespace":"4"}}"#)?;
+    site.system.run(
+        r#"patch configmap keelson-acme --patch={"data":{"certificates-per-namespace":"4"}}"#,
+    )?;
     let before = site.issued();
     for number in 0..12 {
-        ingress(&greedy, &format!("web{number}"), &format!("greedy{number}.web.test"))?;
+        ingress(
+            &greedy,
+            &format!("web{number}"),
+            &format!("greedy{number}.web.test"),
+        )?;
     }
-    until("it has its share", || Ok(greedy.get("secrets")?["items"].as_array().map(Vec::len) == Some(4)))?;
+    until("it has its share", || {
+        Ok(greedy.get("secrets")?["items"].as_array().map(Vec::len) == Some(4))
+    })?;
     greedy.run("delete ingress --all")?;
     site.kill_controllers()?;
     ingress(&greedy, "more", "more.web.test")?;

@@ -1,4 +1,5 @@
-//! Pods without limits stay out of the memory that is reserved, and a new reservation kills none that runs.
+//! Pods without limits stay out of the memory that is reserved, and a new reservation kills none
+//! that runs.
 
 use keelson_harness::{Fleet, Result};
 
@@ -7,7 +8,9 @@ use crate::scenarios::operations::{IMAGE, call, load_image};
 
 /// A script that holds so many MiB: `dd` fills its buffer, and then waits for a reader.
 fn holding(mebibytes: u32) -> String {
-    format!("dd if=/dev/zero bs={mebibytes}M count=1 | (head -c 1 >/dev/null; echo holding; sleep 1d)")
+    format!(
+        "dd if=/dev/zero bs={mebibytes}M count=1 | (head -c 1 >/dev/null; echo holding; sleep 1d)"
+    )
 }
 
 pub fn of_all_pods_together() -> Result<()> {
@@ -17,16 +20,29 @@ pub fn of_all_pods_together() -> Result<()> {
     load_image(&machine)?;
     let node = call(&machine, "GET", "/api/v1/nodes/node-1", None)?["status"].take();
     let mebibytes = |field: &str| -> Result<u64> {
-        Ok(node[field]["memory"].as_str().unwrap_or_default().trim_end_matches("Ki").parse::<u64>()? / 1024)
+        Ok(node[field]["memory"]
+            .as_str()
+            .unwrap_or_default()
+            .trim_end_matches("Ki")
+            .parse::<u64>()?
+            / 1024)
     };
     let capacity = mebibytes("capacity")?;
-    assert!(capacity - mebibytes("allocatable")? > 100, "a new node reserves nothing: {node}");
+    assert!(
+        capacity - mebibytes("allocatable")? > 100,
+        "a new node reserves nothing: {node}"
+    );
     run(&machine, "steady", IMAGE, "sleep 1d")?;
     run(&machine, "earlier", IMAGE, &holding(250))?;
     shows("holding", || machine.kubectl("logs earlier"))?;
 
-    machine.start(&format!("up --flag=nodeagent=--system-reserved=memory={}Mi", capacity - 200))?;
-    shows("FailedNodeAllocatableEnforcement", || machine.kubectl("get events"))?;
+    machine.start(&format!(
+        "up --flag=nodeagent=--system-reserved=memory={}Mi",
+        capacity - 200
+    ))?;
+    shows("FailedNodeAllocatableEnforcement", || {
+        machine.kubectl("get events")
+    })?;
     machine.kubectl("exec earlier -- pidof dd")?;
     machine.kubectl("delete pod earlier")?;
     shows("NodeAllocatableEnforced", || machine.kubectl("get events"))?;

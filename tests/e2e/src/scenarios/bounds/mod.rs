@@ -24,7 +24,10 @@ fn run(machine: &Machine, name: &str, image: &str, script: &str) -> Result<()> {
     let container = json!({ "name": "main", "image": image, "command": ["sh", "-ec", script] });
     let spec = json!({ "restartPolicy": "Never", "terminationGracePeriodSeconds": 0, "containers": [container] });
     let pod = json!({ "metadata": { "name": name }, "spec": spec });
-    eventually("the pod is taken", || call(machine, "POST", PODS, Some(pod.clone()))).map(drop)
+    eventually("the pod is taken", || {
+        call(machine, "POST", PODS, Some(pod.clone()))
+    })
+    .map(drop)
 }
 
 fn status(machine: &Machine, pod: &str) -> Result<Value> {
@@ -35,10 +38,20 @@ fn status(machine: &Machine, pod: &str) -> Result<Value> {
 fn shows<Seen: ToString>(text: &str, read: impl Fn() -> Result<Seen>) -> Result<()> {
     eventually(text, || {
         let seen = read()?.to_string();
-        if seen.contains(text) { Ok(()) } else { Err(seen.into()) }
+        if seen.contains(text) {
+            Ok(())
+        } else {
+            Err(seen.into())
+        }
     })
 }
 
 fn until(what: &str, holds: impl Fn() -> Result<bool>) -> Result<()> {
-    eventually(what, || if holds()? { Ok(()) } else { Err("not yet".into()) })
+    eventually(what, || {
+        if holds()? {
+            Ok(())
+        } else {
+            Err("not yet".into())
+        }
+    })
 }

@@ -1,7 +1,9 @@
-//! The specs that became part of Kubernetes' conformance suite after 1.28, enacted anew: the same requests, and the same facts
-//! demanded of the responses. Each is named by a part of its name in the suite, and has a namespace of its own.
+//! The specs that became part of Kubernetes' conformance suite after 1.28, enacted anew: the same
+//! requests, and the same facts demanded of the responses. Each is named by a part of its name in
+//! the suite, and has a namespace of its own.
 //!
-//! Where the suite polls, these watch. So they check the first state that the suite could meet, not one that came by chance.
+//! Where the suite polls, these watch. So they check the first state that the suite could meet, not
+//! one that came by chance.
 
 mod certificates;
 mod collection;
@@ -28,20 +30,46 @@ use stage::{Spec, Stage};
 use super::World;
 
 pub const SCENARIOS: [Scenario<World>; 13] = [
-    Scenario::beside("conformance-of-resizing", |world| enact(world, "resizing", resize::SPECS)),
-    Scenario::beside("conformance-of-jobs", |world| enact(world, "jobs", jobs::SPECS)),
-    Scenario::beside("conformance-of-pods", |world| enact(world, "pods", pods::SPECS)),
-    Scenario::beside("conformance-of-services", |world| enact(world, "services", network::SPECS)),
-    Scenario::beside("conformance-of-kinds", |world| enact(world, "kinds", kinds::SPECS)),
-    Scenario::beside("conformance-of-discovery", |world| enact(world, "discovery", discovery::SPECS)),
-    Scenario::beside("conformance-of-machinery", |world| enact(world, "machinery", machinery::SPECS)),
-    Scenario::beside("conformance-of-selecting", |world| enact(world, "selecting", selectable_fields::SPECS)),
-    Scenario::beside("conformance-of-admission", |world| enact(world, "admission", policies::SPECS)),
-    Scenario::beside("conformance-of-older-specs", |world| enact(world, "older-specs", tightened::SPECS)),
-    Scenario::beside("conformance-of-certificates", |world| enact(world, "certificates", certificates::SPECS)),
-    Scenario::beside("conformance-of-migration", |world| enact(world, "migration", migration::SPECS)),
+    Scenario::beside("conformance-of-resizing", |world| {
+        enact(world, "resizing", resize::SPECS)
+    }),
+    Scenario::beside("conformance-of-jobs", |world| {
+        enact(world, "jobs", jobs::SPECS)
+    }),
+    Scenario::beside("conformance-of-pods", |world| {
+        enact(world, "pods", pods::SPECS)
+    }),
+    Scenario::beside("conformance-of-services", |world| {
+        enact(world, "services", network::SPECS)
+    }),
+    Scenario::beside("conformance-of-kinds", |world| {
+        enact(world, "kinds", kinds::SPECS)
+    }),
+    Scenario::beside("conformance-of-discovery", |world| {
+        enact(world, "discovery", discovery::SPECS)
+    }),
+    Scenario::beside("conformance-of-machinery", |world| {
+        enact(world, "machinery", machinery::SPECS)
+    }),
+    Scenario::beside("conformance-of-selecting", |world| {
+        enact(world, "selecting", selectable_fields::SPECS)
+    }),
+    Scenario::beside("conformance-of-admission", |world| {
+        enact(world, "admission", policies::SPECS)
+    }),
+    Scenario::beside("conformance-of-older-specs", |world| {
+        enact(world, "older-specs", tightened::SPECS)
+    }),
+    Scenario::beside("conformance-of-certificates", |world| {
+        enact(world, "certificates", certificates::SPECS)
+    }),
+    Scenario::beside("conformance-of-migration", |world| {
+        enact(world, "migration", migration::SPECS)
+    }),
     // Others count the nodes.
-    Scenario::alone("conformance-of-nodes", |world| enact(world, "nodes", kinds::OF_NODES)),
+    Scenario::alone("conformance-of-nodes", |world| {
+        enact(world, "nodes", kinds::OF_NODES)
+    }),
 ];
 
 /// Runs the specs of an area side by side, and fails with all that do not hold.
@@ -49,15 +77,27 @@ fn enact(world: &World, area: &str, specs: &[Spec]) -> Result<()> {
     let mut failures: Vec<String> = thread::scope(|scope| {
         let start = |(number, &(name, run)): (usize, &Spec)| {
             scope.spawn(move || {
-                let outcome = catching(|| run(&Stage::new(world, format!("conformance-{area}-{number}"))?));
+                let outcome =
+                    catching(|| run(&Stage::new(world, format!("conformance-{area}-{number}"))?));
                 outcome.err().map(|error| format!("{name}: {error}"))
             })
         };
         let running: Vec<_> = specs.iter().enumerate().map(start).collect();
-        running.into_iter().filter_map(|spec| spec.join().expect("its panic was caught")).collect()
+        running
+            .into_iter()
+            .filter_map(|spec| spec.join().expect("its panic was caught"))
+            .collect()
     });
-    println!("conformance of {area}: {} of {} specs hold", specs.len() - failures.len(), specs.len());
+    println!(
+        "conformance of {area}: {} of {} specs hold",
+        specs.len() - failures.len(),
+        specs.len()
+    );
     // The first decides whether there is a second try.
     failures.sort_by_key(|failure| is_timeout(failure));
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("\n").into())
+    }
 }

@@ -1,4 +1,5 @@
-//! Custom objects are selected by fields that each version has by itself, with a webhook between the versions.
+//! Custom objects are selected by fields that each version has by itself, with a webhook between
+//! the versions.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -8,7 +9,10 @@ use serde_json::{Value, json};
 use super::collection::{Collection, merged, name_of};
 use super::stage::{Spec, Stage};
 
-pub const SPECS: &[Spec] = &[("MUST list and watch custom resources matching the field selector", they_are_selected)];
+pub const SPECS: &[Spec] = &[(
+    "MUST list and watch custom resources matching the field selector",
+    they_are_selected,
+)];
 
 const GROUP: &str = "selecting.example.com";
 /// A version, a selector, and the objects that it selects.
@@ -21,14 +25,32 @@ const SELECTIONS: [(&str, &str, &[&str]); 4] = [
 
 fn they_are_selected(stage: &Stage) -> Result<()> {
     let definition = format!("moorings.{GROUP}");
-    stage.put("CustomResourceDefinition", &definition, define(serve_conversions(stage)?))?;
-    let of = |version| Collection::new(&stage.kubectl.api, &format!("{GROUP}/{version}"), "Mooring", Some(&stage.name));
-    let moor = |name: &str, fields: Value| of("v2").create(&merged(fields, json!({ "metadata": { "name": name } })));
-    eventually("the webhook converts", || moor("dinghy", json!({ "pier": "south" })))?;
+    stage.put(
+        "CustomResourceDefinition",
+        &definition,
+        define(serve_conversions(stage)?),
+    )?;
+    let of = |version| {
+        Collection::new(
+            &stage.kubectl.api,
+            &format!("{GROUP}/{version}"),
+            "Mooring",
+            Some(&stage.name),
+        )
+    };
+    let moor = |name: &str, fields: Value| {
+        of("v2").create(&merged(fields, json!({ "metadata": { "name": name } })))
+    };
+    eventually("the webhook converts", || {
+        moor("dinghy", json!({ "pier": "south" }))
+    })?;
 
     let mut watches = Vec::new();
     for (version, query, selected) in SELECTIONS {
-        watches.extend([(of(version).watch(query)?, selected), (of(version).inform(query)?, selected)]);
+        watches.extend([
+            (of(version).watch(query)?, selected),
+            (of(version).inform(query)?, selected),
+        ]);
     }
     moor("barge", json!({ "pier": "north", "berth": "1" }))?;
     moor("clipper", json!({ "pier": "north", "berth": "2" }))?;
@@ -43,8 +65,9 @@ fn they_are_selected(stage: &Stage) -> Result<()> {
         assert_eq!(of(version).names(query)?, [""; 0], "{query}");
     }
     for (mut watch, selected) in watches {
-        for wanted in
-            ["ADDED", "DELETED"].into_iter().flat_map(|change| selected.iter().map(move |&name| (change, name)))
+        for wanted in ["ADDED", "DELETED"]
+            .into_iter()
+            .flat_map(|change| selected.iter().map(move |&name| (change, name)))
         {
             watch.until(|change, object| {
                 assert_eq!((change, name_of(object)), wanted);
@@ -61,8 +84,14 @@ fn they_are_selected(stage: &Stage) -> Result<()> {
 
 fn define(webhook: Value) -> Value {
     let version = |name: &str, fields: &[&str]| {
-        let properties: Value = fields.iter().map(|&field| (field, json!({ "type": "string" }))).collect();
-        let selectable: Value = fields.iter().map(|field| json!({ "jsonPath": format!(".{field}") })).collect();
+        let properties: Value = fields
+            .iter()
+            .map(|&field| (field, json!({ "type": "string" })))
+            .collect();
+        let selectable: Value = fields
+            .iter()
+            .map(|field| json!({ "jsonPath": format!(".{field}") }))
+            .collect();
         let schema = json!({ "openAPIV3Schema": { "type": "object", "properties": properties } });
         let is_stored = name == "v1";
         json!({ "name": name, "served": true, "storage": is_stored, "schema": schema, "selectableFields": selectable })
@@ -89,17 +118,24 @@ fn serve_conversions(stage: &Stage) -> Result<Value> {
 
     let mut volumes = vec![json!({ "name": "own", "secret": { "secretName": "own" } })];
     volumes.extend(
-        ["usr", "lib", "lib64"].map(|name| json!({ "name": name, "hostPath": { "path": format!("/{name}") } })),
+        ["usr", "lib", "lib64"]
+            .map(|name| json!({ "name": name, "hostPath": { "path": format!("/{name}") } })),
     );
     let mount = |name| json!({ "name": name, "mountPath": format!("/{name}"), "readOnly": true });
     let labels = json!({ "app": "converter" });
     let mut pod = stage.pod("exec /usr/bin/python3 /own/convert.py")?;
     pod["spec"]["containers"][0]["volumeMounts"] = ["own", "usr", "lib", "lib64"].map(mount).into();
-    stage
-        .start("converter", merged(pod, json!({ "metadata": { "labels": labels }, "spec": { "volumes": volumes } })))?;
+    stage.start(
+        "converter",
+        merged(
+            pod,
+            json!({ "metadata": { "labels": labels }, "spec": { "volumes": volumes } }),
+        ),
+    )?;
     let spec = json!({ "selector": labels, "ports": [{ "port": 9443, "targetPort": 9444 }] });
     stage.put("Service", "converter", json!({ "spec": spec }))?;
 
-    let service = json!({ "namespace": stage.name, "name": "converter", "path": "/convert", "port": 9443 });
+    let service =
+        json!({ "namespace": stage.name, "name": "converter", "path": "/convert", "port": 9443 });
     Ok(json!({ "caBundle": BASE64_STANDARD.encode(identity.cert.pem()), "service": service }))
 }

@@ -26,13 +26,29 @@ const APIS: [(&str, &str, &str); 13] = [
     ("apiextensions.k8s.io/v1", "", "CustomResourceDefinition"),
     ("apps/v1", "Deployment ReplicaSet", ""),
     ("batch/v1", "Job", ""),
-    ("certificates.k8s.io/v1", "PodCertificateRequest", "ClusterTrustBundle"),
+    (
+        "certificates.k8s.io/v1",
+        "PodCertificateRequest",
+        "ClusterTrustBundle",
+    ),
     ("discovery.k8s.io/v1", "EndpointSlice", ""),
-    ("flowcontrol.apiserver.k8s.io/v1", "", "FlowSchema PriorityLevelConfiguration"),
+    (
+        "flowcontrol.apiserver.k8s.io/v1",
+        "",
+        "FlowSchema PriorityLevelConfiguration",
+    ),
     ("networking.k8s.io/v1", "", "IPAddress ServiceCIDR"),
-    ("resource.k8s.io/v1", "ResourceClaim ResourceClaimTemplate", "DeviceClass DeviceTaintRule ResourceSlice"),
+    (
+        "resource.k8s.io/v1",
+        "ResourceClaim ResourceClaimTemplate",
+        "DeviceClass DeviceTaintRule ResourceSlice",
+    ),
     ("scheduling.k8s.io/v1", "", "PriorityClass"),
-    ("storage.k8s.io/v1", "", "CSINode StorageClass VolumeAttachment VolumeAttributesClass"),
+    (
+        "storage.k8s.io/v1",
+        "",
+        "CSINode StorageClass VolumeAttachment VolumeAttributesClass",
+    ),
     ("storagemigration.k8s.io/v1", "", "StorageVersionMigration"),
 ];
 
@@ -48,15 +64,27 @@ pub struct Stage<'w> {
 impl<'w> Stage<'w> {
     pub fn new(world: &'w World, name: String) -> Result<Self> {
         let to_delete = RefCell::new(vec![format!("/api/v1/namespaces/{name}")]);
-        Ok(Self { world, kubectl: world.namespace(&name)?, name, to_delete })
+        Ok(Self {
+            world,
+            kubectl: world.namespace(&name)?,
+            name,
+            to_delete,
+        })
     }
 
     /// The objects of a built-in kind: those of the namespace, if it has such.
     pub fn all(&self, kind: &str) -> Collection {
         let is_among = |kinds: &str| kinds.split(' ').any(|known| known == kind);
-        let (version, inside, _) =
-            APIS.iter().find(|api| is_among(api.1) || is_among(api.2)).expect("the kind is among the APIS");
-        Collection::new(&self.kubectl.api, version, kind, is_among(inside).then_some(self.name.as_str()))
+        let (version, inside, _) = APIS
+            .iter()
+            .find(|api| is_among(api.1) || is_among(api.2))
+            .expect("the kind is among the APIS");
+        Collection::new(
+            &self.kubectl.api,
+            version,
+            kind,
+            is_among(inside).then_some(self.name.as_str()),
+        )
     }
 
     /// Creates an object that lasts no longer than the stage.
@@ -71,8 +99,7 @@ impl<'w> Stage<'w> {
 
     /// A pod whose one container, `main`, runs a script in busybox.
     pub fn pod(&self, script: &str) -> Result<Value> {
-        let container =
-            json!({ "name": "main", "image": self.world.image("busybox:1")?, "command": ["sh", "-c", script] });
+        let container = json!({ "name": "main", "image": self.world.image("busybox:1")?, "command": ["sh", "-c", script] });
         Ok(json!({ "spec": { "terminationGracePeriodSeconds": 0, "containers": [container] } }))
     }
 
@@ -87,16 +114,26 @@ impl<'w> Stage<'w> {
         const OUTPUT: u8 = 1;
         const OUTCOME: u8 = 3;
         let escaped: String = script.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        let query = format!("container={container}&stdout=true&stderr=true&command=sh&command=-ec&command={escaped}");
+        let query = format!(
+            "container={container}&stdout=true&stderr=true&command=sh&command=-ec&command={escaped}"
+        );
         let path = self.all("Pod").path(&format!("{pod}/exec?{query}"));
         let frames: Vec<_> = websocket(&self.kubectl.api, &path, "v5.channel.k8s.io", &[])?
             .into_iter()
             .map(Message::into_data)
             .collect();
         let said = |channel: u8| -> String {
-            frames.iter().filter_map(|frame| frame.strip_prefix(&[channel])).map(String::from_utf8_lossy).collect()
+            frames
+                .iter()
+                .filter_map(|frame| frame.strip_prefix(&[channel]))
+                .map(String::from_utf8_lossy)
+                .collect()
         };
-        if said(OUTCOME).contains("Success") { Ok(said(OUTPUT)) } else { Err(format!("{script}: {frames:?}").into()) }
+        if said(OUTCOME).contains("Success") {
+            Ok(said(OUTPUT))
+        } else {
+            Err(format!("{script}: {frames:?}").into())
+        }
     }
 }
 

@@ -20,13 +20,33 @@ pub struct Watch {
 impl Watch {
     /// `path` has a query.
     pub fn open(api: &Api, path: &str, in_protobuf: bool) -> Result<Self> {
-        let accepted = [("Accept", if in_protobuf { PROTOBUF } else { "application/json" })];
-        let (response, body) =
-            api.begin("GET", &format!("{path}&watch=true&timeoutSeconds={LIMIT}"), &accepted, &[])?;
+        let accepted = [(
+            "Accept",
+            if in_protobuf {
+                PROTOBUF
+            } else {
+                "application/json"
+            },
+        )];
+        let (response, body) = api.begin(
+            "GET",
+            &format!("{path}&watch=true&timeoutSeconds={LIMIT}"),
+            &accepted,
+            &[],
+        )?;
         if response.code != 200 {
-            return Err(format!("watch {path}: {} {}", response.code, std::io::read_to_string(body)?).into());
+            return Err(format!(
+                "watch {path}: {} {}",
+                response.code,
+                std::io::read_to_string(body)?
+            )
+            .into());
         }
-        Ok(Self { path: path.to_owned(), stream: Box::new(BufReader::new(body)), in_protobuf })
+        Ok(Self {
+            path: path.to_owned(),
+            stream: Box::new(BufReader::new(body)),
+            in_protobuf,
+        })
     }
 
     /// The next change and its object. Of one in protobuf only some metadata are read.
@@ -38,7 +58,13 @@ impl Watch {
             let mut line = String::new();
             self.stream.read_line(&mut line)?;
             let mut event: Value = serde_json::from_str(&line)?;
-            return Ok((event["type"].as_str().ok_or("an event has a type")?.to_owned(), event["object"].take()));
+            return Ok((
+                event["type"]
+                    .as_str()
+                    .ok_or("an event has a type")?
+                    .to_owned(),
+                event["object"].take(),
+            ));
         }
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
@@ -46,17 +72,33 @@ impl Watch {
         self.stream.read_exact(&mut frame)?;
         let event = Pair::decode(&*frame)?;
         let enveloped = Pair::decode(&*event.second)?.first;
-        let envelope = Pair::decode(enveloped.strip_prefix(b"k8s\0").ok_or("an object has an envelope")?)?;
-        let Metadata { name, version, annotations } = Object::decode(&*envelope.second)?.metadata.unwrap_or_default();
-        let metadata = json!({ "name": name, "resourceVersion": version, "annotations": annotations });
-        Ok((String::from_utf8(event.first)?, json!({ "metadata": metadata })))
+        let envelope = Pair::decode(
+            enveloped
+                .strip_prefix(b"k8s\0")
+                .ok_or("an object has an envelope")?,
+        )?;
+        let Metadata {
+            name,
+            version,
+            annotations,
+        } = Object::decode(&*envelope.second)?
+            .metadata
+            .unwrap_or_default();
+        let metadata =
+            json!({ "name": name, "resourceVersion": version, "annotations": annotations });
+        Ok((
+            String::from_utf8(event.first)?,
+            json!({ "metadata": metadata }),
+        ))
     }
 
     /// Shows each change and object to `is_last`, and returns the object at which that says so.
     pub fn until(&mut self, mut is_last: impl FnMut(&str, &Value) -> bool) -> Result<Value> {
         let mut last = Value::Null;
         loop {
-            let (change, object) = self.event().map_err(|error| format!("{error}, after {last}"))?;
+            let (change, object) = self
+                .event()
+                .map_err(|error| format!("{error}, after {last}"))?;
             assert_ne!(change, "ERROR", "{object}");
             if change != "BOOKMARK" && is_last(&change, &object) {
                 return Ok(object);

@@ -1,5 +1,6 @@
-//! Files of a stopped machine have a bit flipped, a range zeroed, or their end cut off. It then starts with all data, or repairs
-//! them, or fails with an error that names one. That file is then put back, and the next start has to deal with the others.
+//! Files of a stopped machine have a bit flipped, a range zeroed, or their end cut off. It then
+//! starts with all data, or repairs them, or fails with an error that names one. That file is then
+//! put back, and the next start has to deal with the others.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,9 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
-use super::{Site, agent_metrics, claim, create, get, in_pod, new_disk, pod, prepare, start, warnings};
+use super::{
+    Site, agent_metrics, claim, create, get, in_pod, new_disk, pod, prepare, start, warnings,
+};
 use crate::scenarios::operations::{MARKED, create_marked_secret};
 
 const LOADED: &str = "loaded:1";
@@ -21,7 +24,13 @@ const SUMS: &str = "find / -xdev -type f ! -name hosts ! -name hostname ! -name 
 /// Each start costs many seconds.
 const FILES_AT_ONCE: usize = 10;
 /// Nothing may replace these by new ones.
-const IRREPLACEABLE: [&str; 5] = ["cluster.json", "pki/ca.crt", "pki/ca.key", "pki/sa.key", "pki/keyring.json"];
+const IRREPLACEABLE: [&str; 5] = [
+    "cluster.json",
+    "pki/ca.crt",
+    "pki/ca.key",
+    "pki/sa.key",
+    "pki/keyring.json",
+];
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -42,43 +51,87 @@ struct Damaged {
 pub fn a_few() -> Result<()> {
     let site = Site::new()?;
     let bench = Bench::new(&site, false)?;
-    let chosen = ["/cluster.json", "/keyring.json", "/ca.key", "/apiserver.crt", "/meta.db", "/pod.json", ".conflist"];
+    let chosen = [
+        "/cluster.json",
+        "/keyring.json",
+        "/ca.key",
+        "/apiserver.crt",
+        "/meta.db",
+        "/pod.json",
+        ".conflist",
+    ];
     let all = bench.files()?;
-    let find = |ending: &str| all.iter().find(|file| file.to_string_lossy().ends_with(ending)).cloned();
-    let files = chosen.iter().map(|ending| find(ending).ok_or_else(|| format!("there is no {ending}").into()));
+    let find = |ending: &str| {
+        all.iter()
+            .find(|file| file.to_string_lossy().ends_with(ending))
+            .cloned()
+    };
+    let files = chosen
+        .iter()
+        .map(|ending| find(ending).ok_or_else(|| format!("there is no {ending}").into()));
     let files: Vec<PathBuf> = files.collect::<Result<_>>()?;
     // Most of a database is free pages, in which a flipped bit is no damage.
-    let kind = |file: &PathBuf| if file.ends_with("meta.db") { Kind::Empty } else { Kind::Flip };
+    let kind = |file: &PathBuf| {
+        if file.ends_with("meta.db") {
+            Kind::Empty
+        } else {
+            Kind::Flip
+        }
+    };
     bench.trial(
-        &files.iter().map(|file| (file.clone(), kind(file))).collect::<Vec<_>>(),
+        &files
+            .iter()
+            .map(|file| (file.clone(), kind(file)))
+            .collect::<Vec<_>>(),
         &mut StdRng::seed_from_u64(0),
     )?;
     eventually("the reset is reported", || {
-        let is_reported = warnings(&bench.server)?.iter().any(|warning| warning.contains("meta.db is damaged"));
-        if is_reported { Ok(()) } else { Err("no such event".into()) }
+        let is_reported = warnings(&bench.server)?
+            .iter()
+            .any(|warning| warning.contains("meta.db is damaged"));
+        if is_reported {
+            Ok(())
+        } else {
+            Err("no such event".into())
+        }
     })?;
     let metrics = agent_metrics(&bench.server, "node-1")?;
-    assert!(metrics.contains(r#"keelson_nodeagent_damage_total{kind="runtime"} 1"#), "{metrics}");
+    assert!(
+        metrics.contains(r#"keelson_nodeagent_damage_total{kind="runtime"} 1"#),
+        "{metrics}"
+    );
     Ok(())
 }
 
-/// Each seed damages every file once: of a server if it is even, else of a worker. Six seeds in a row do all three to each. `EXCEPT`
-/// is a part of the paths that are left alone.
+/// Each seed damages every file once: of a server if it is even, else of a worker. Six seeds in a
+/// row do all three to each. `EXCEPT` is a part of the paths that are left alone.
 pub fn all() -> Result<()> {
     for seed in super::seeds()? {
         let site = Site::new()?;
-        let (bench, mut random) = (Bench::new(&site, !seed.is_multiple_of(2))?, StdRng::seed_from_u64(seed));
-        let kinds = [Kind::Flip, Kind::Zero, Kind::Truncate].into_iter().cycle().skip((seed / 2 % 3) as usize);
+        let (bench, mut random) = (
+            Bench::new(&site, !seed.is_multiple_of(2))?,
+            StdRng::seed_from_u64(seed),
+        );
+        let kinds = [Kind::Flip, Kind::Zero, Kind::Truncate]
+            .into_iter()
+            .cycle()
+            .skip((seed / 2 % 3) as usize);
         let mut files: Vec<_> = bench.files()?.into_iter().zip(kinds).collect();
         files.shuffle(&mut random);
         if let Ok(part) = std::env::var("EXCEPT") {
             files.retain(|(file, _)| !file.to_string_lossy().contains(&part));
         }
         for chunk in files.chunks(FILES_AT_ONCE) {
-            bench.trial(chunk, &mut random).map_err(|error| format!("seed {seed}: {error}"))?;
+            bench
+                .trial(chunk, &mut random)
+                .map_err(|error| format!("seed {seed}: {error}"))?;
             bench.stop()?;
         }
-        println!("seed {seed}: {} files of {} were damaged", files.len(), bench.victim().name);
+        println!(
+            "seed {seed}: {} files of {} were damaged",
+            files.len(),
+            bench.victim().name
+        );
     }
     Ok(())
 }
@@ -95,30 +148,63 @@ impl Bench {
     /// Leaves the victim stopped.
     fn new(site: &Site, has_worker: bool) -> Result<Bench> {
         let server = site.fleet.machine("server")?;
-        let worker = has_worker.then(|| site.fleet.machine("worker")).transpose()?;
+        let worker = has_worker
+            .then(|| site.fleet.machine("worker"))
+            .transpose()?;
         // On the file system of the binaries, the machine would have hard links to them.
         let _disk = new_disk(worker.as_ref().unwrap_or(&server), FileSystem::Ext4, true)?;
-        let bench = Bench { server, worker, saved: tempfile::tempdir()?, _disk };
+        let bench = Bench {
+            server,
+            worker,
+            saved: tempfile::tempdir()?,
+            _disk,
+        };
         let (server, victim) = (&bench.server, bench.victim());
         start(server, "up")?;
         let invitation = server.invitation("worker")?;
-        bench.worker.iter().try_for_each(|worker| start(worker, &invitation).map(drop))?;
-        std::fs::write(bench.archive(), self_checking(LOADED)?.as_docker_saves_it(LOADED)?)?;
+        bench
+            .worker
+            .iter()
+            .try_for_each(|worker| start(worker, &invitation).map(drop))?;
+        std::fs::write(
+            bench.archive(),
+            self_checking(LOADED)?.as_docker_saves_it(LOADED)?,
+        )?;
         victim.keelson("images", &["load", &bench.archive()])?;
         prepare(server)?;
         create_marked_secret(server, "marked")?;
         for (name, image) in PODS.into_iter().zip([&site.push("1")?, LOADED]) {
             create(server, "persistentvolumeclaims", &claim(name))?;
-            create(server, "pods", &pod(name, image, if has_worker { "worker" } else { "node-1" }))?;
+            create(
+                server,
+                "pods",
+                &pod(name, image, if has_worker { "worker" } else { "node-1" }),
+            )?;
         }
         if !has_worker {
             let root = server.cluster.root().display();
-            server.shell(&format!("echo words of a passphrase >{}/passphrase", bench.saved.path().display()))?;
-            let passphrase = format!("--passphrase-file={}/passphrase", bench.saved.path().display());
-            server.keelson("backup", &[&format!("{root}/var/backups"), "--every=6h", &passphrase, "--no-volumes"])?;
+            server.shell(&format!(
+                "echo words of a passphrase >{}/passphrase",
+                bench.saved.path().display()
+            ))?;
+            let passphrase = format!(
+                "--passphrase-file={}/passphrase",
+                bench.saved.path().display()
+            );
+            server.keelson(
+                "backup",
+                &[
+                    &format!("{root}/var/backups"),
+                    "--every=6h",
+                    &passphrase,
+                    "--no-volumes",
+                ],
+            )?;
         }
         for name in PODS {
-            eventually(&format!("{name} runs"), || in_pod(server, name, &format!("{SUMS} >/data/sums")))?;
+            eventually(&format!("{name} runs"), || {
+                in_pod(server, name, &format!("{SUMS} >/data/sums"))
+            })?;
         }
         bench.stop()?;
         victim.shell(&format!(
@@ -138,7 +224,9 @@ impl Bench {
     }
 
     fn stop(&self) -> Result<()> {
-        self.victim().keelson("down", &["--grace-period=0"]).map(drop)
+        self.victim()
+            .keelson("down", &["--grace-period=0"])
+            .map(drop)
     }
 
     /// All that have content, but for what users keep in volumes.
@@ -147,7 +235,12 @@ impl Bench {
             "cd {}; find etc var -type f -size +0 ! -path '*/agent/volumes/*' | sort",
             self.saved.path().display()
         );
-        Ok(self.victim().shell(&find)?.lines().map(PathBuf::from).collect())
+        Ok(self
+            .victim()
+            .shell(&find)?
+            .lines()
+            .map(PathBuf::from)
+            .collect())
     }
 
     fn trial(&self, files: &[(PathBuf, Kind)], random: &mut StdRng) -> Result<()> {
@@ -159,15 +252,27 @@ impl Bench {
         ))?;
         let mut damaged = Vec::new();
         for (file, kind) in files {
-            let (how, content) = damage(&std::fs::read(self.saved.path().join(file))?, *kind, random);
+            let (how, content) =
+                damage(&std::fs::read(self.saved.path().join(file))?, *kind, random);
             victim.within(|| Ok(std::fs::write(root.join(file), &content)?))?;
-            damaged.push(Damaged { file: file.clone(), how, content });
+            damaged.push(Damaged {
+                file: file.clone(),
+                how,
+                content,
+            });
         }
-        let listed: Vec<String> = damaged.iter().map(|it| format!("{}: {}", it.file.display(), it.how)).collect();
-        self.start(&mut damaged).and_then(|()| self.check(&mut damaged)).map_err(|error| {
-            let logs = victim.within(|| Ok(victim.cluster.log_tails())).unwrap_or_default();
-            format!("{error}\nafter this damage:\n{}\n{logs}", listed.join("\n")).into()
-        })
+        let listed: Vec<String> = damaged
+            .iter()
+            .map(|it| format!("{}: {}", it.file.display(), it.how))
+            .collect();
+        self.start(&mut damaged)
+            .and_then(|()| self.check(&mut damaged))
+            .map_err(|error| {
+                let logs = victim
+                    .within(|| Ok(victim.cluster.log_tails()))
+                    .unwrap_or_default();
+                format!("{error}\nafter this damage:\n{}\n{logs}", listed.join("\n")).into()
+            })
     }
 
     fn start(&self, damaged: &mut Vec<Damaged>) -> Result<()> {
@@ -175,9 +280,13 @@ impl Bench {
             let is_of_the_store = self.put_back(damaged, &error.to_string()).ok_or(error)??;
             if is_of_the_store {
                 self.stop()?;
-                let (root, saved) = (self.victim().cluster.root().display(), self.saved.path().display());
-                self.victim()
-                    .shell(&format!("cd {root}/var/lib/keelson; rm -r store; cp -a {saved}/var/lib/keelson/store ."))?;
+                let (root, saved) = (
+                    self.victim().cluster.root().display(),
+                    self.saved.path().display(),
+                );
+                self.victim().shell(&format!(
+                    "cd {root}/var/lib/keelson; rm -r store; cp -a {saved}/var/lib/keelson/store ."
+                ))?;
                 damaged.retain(|it| !it.file.starts_with("var/lib/keelson/store"));
             }
         }
@@ -188,27 +297,46 @@ impl Bench {
     /// file, and the result says whether the store was restored.
     fn put_back(&self, damaged: &mut Vec<Damaged>, error: &str) -> Option<Result<bool>> {
         // What was printed before it may tell of files that have been repaired.
-        let error = error.rsplit_once("\nkeelson: ").map_or(error, |(_, last)| last);
+        let error = error
+            .rsplit_once("\nkeelson: ")
+            .map_or(error, |(_, last)| last);
         let is_named = |file: &Path| {
-            let store =
-                file.ancestors().find(|above| above.parent().is_some_and(|parent| parent.ends_with("keelson/store")));
+            let store = file.ancestors().find(|above| {
+                above
+                    .parent()
+                    .is_some_and(|parent| parent.ends_with("keelson/store"))
+            });
             error.contains(&*store.unwrap_or(file).to_string_lossy())
         };
-        let Damaged { file, how, .. } = damaged.remove(damaged.iter().position(|it| is_named(&it.file))?);
+        let Damaged { file, how, .. } =
+            damaged.remove(damaged.iter().position(|it| is_named(&it.file))?);
         println!("named in an error: {}: {how}", file.display());
-        let (from, to) = (self.saved.path().join(&file), self.victim().cluster.root().join(&file));
-        let copied = self.victim().within(|| Ok(std::fs::write(to, std::fs::read(from)?)?));
+        let (from, to) = (
+            self.saved.path().join(&file),
+            self.victim().cluster.root().join(&file),
+        );
+        let copied = self
+            .victim()
+            .within(|| Ok(std::fs::write(to, std::fs::read(from)?)?));
         Some(copied.map(|()| file.starts_with("var/lib/keelson/store")))
     }
 
     fn check(&self, damaged: &mut Vec<Damaged>) -> Result<()> {
         let (server, victim) = (&self.server, self.victim());
-        assert_eq!(get(server, "secrets/marked")?["data"], json!({ "password": MARKED }));
-        assert_eq!(get(server, "configmaps/settings")?["data"], json!({ "word": "whole" }));
+        assert_eq!(
+            get(server, "secrets/marked")?["data"],
+            json!({ "password": MARKED })
+        );
+        assert_eq!(
+            get(server, "configmaps/settings")?["data"],
+            json!({ "word": "whole" })
+        );
         // An image that no registry has is lost if its blob and its unpacked files are.
-        let may_be_lost = damaged
-            .iter()
-            .any(|it| ["blobs/", "keelson-loaded"].iter().any(|part| it.file.to_string_lossy().contains(part)));
+        let may_be_lost = damaged.iter().any(|it| {
+            ["blobs/", "keelson-loaded"]
+                .iter()
+                .any(|part| it.file.to_string_lossy().contains(part))
+        });
         eventually("the pods run, and nothing is wrong", || {
             if let Err(error) = victim.keelson("status", &[]) {
                 if may_be_lost && error.to_string().contains("keelson images load") {
@@ -217,7 +345,9 @@ impl Bench {
                 self.put_back(damaged, &error.to_string()).transpose()?;
                 return Err(error);
             }
-            PODS.iter().try_for_each(|name| in_pod(server, name, &format!("{SUMS} | diff - /data/sums")).map(drop))
+            PODS.iter().try_for_each(|name| {
+                in_pod(server, name, &format!("{SUMS} | diff - /data/sums")).map(drop)
+            })
         })?;
         if let Err(error) = server.keelson("history", &["configmap/settings"]) {
             self.put_back(damaged, &error.to_string()).ok_or(error)??;
@@ -230,13 +360,17 @@ impl Bench {
         let (victim, root) = (self.victim(), self.victim().cluster.root());
         let now = |file: &Path| victim.within(|| Ok(std::fs::read(root.join(file)).ok()));
         let before = |file: &Path| std::fs::read(self.saved.path().join(file)).ok();
-        let trimmed = |content: Option<Vec<u8>>| content.map(|content| content.trim_ascii_end().to_vec());
+        let trimmed =
+            |content: Option<Vec<u8>>| content.map(|content| content.trim_ascii_end().to_vec());
         for file in IRREPLACEABLE.map(|file| Path::new("etc/keelson").join(file)) {
             if trimmed(now(&file)?) != trimmed(before(&file)) {
                 return Err(format!("{} is another one", file.display()).into());
             }
         }
-        let passphrase = format!("--passphrase-file={}/passphrase", self.saved.path().display());
+        let passphrase = format!(
+            "--passphrase-file={}/passphrase",
+            self.saved.path().display()
+        );
         let mut accepted = BTreeMap::new();
         for Damaged { file, how, content } in damaged {
             let path = root.join(file).display().to_string();
@@ -245,23 +379,45 @@ impl Bench {
                 continue;
             }
             let is_accepted = match path.ends_with(".backup") {
-                true if path.contains("local-backups") => victim.keelson("backup", &["verify", &path]).is_ok(),
-                true => victim.keelson("backup", &["verify", &path, &passphrase]).is_ok(),
-                false => ["/etc/keelson/", "/cni/net.d/", "/cni/bin/", "/runtime/bin/", "/pod.json", "/state.json"]
-                    .iter()
-                    .any(|part| path.contains(part)),
+                true if path.contains("local-backups") => {
+                    victim.keelson("backup", &["verify", &path]).is_ok()
+                }
+                true => victim
+                    .keelson("backup", &["verify", &path, &passphrase])
+                    .is_ok(),
+                false => [
+                    "/etc/keelson/",
+                    "/cni/net.d/",
+                    "/cni/bin/",
+                    "/runtime/bin/",
+                    "/pod.json",
+                    "/state.json",
+                ]
+                .iter()
+                .any(|part| path.contains(part)),
             };
             accepted.extend(is_accepted.then_some((path, how)));
         }
-        if accepted.is_empty() { Ok(()) } else { Err(format!("taken as they are: {accepted:?}").into()) }
+        if accepted.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("taken as they are: {accepted:?}").into())
+        }
     }
 }
 
 fn damage(whole: &[u8], kind: Kind, random: &mut StdRng) -> (String, Vec<u8>) {
     let mut content = whole.to_vec();
     // Databases are mostly empty at their ends, and damage to zeros is seldom any.
-    let used = whole.iter().rposition(|byte| *byte != 0).map_or(whole.len(), |last| last + 1);
-    let at = if random.random_bool(0.25) { 0 } else { random.random_range(0..used) };
+    let used = whole
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(whole.len(), |last| last + 1);
+    let at = if random.random_bool(0.25) {
+        0
+    } else {
+        random.random_range(0..used)
+    };
     let how = match kind {
         Kind::Flip => {
             let (at, bit) = (random.random_range(0..used), random.random_range(0..8));
@@ -269,7 +425,9 @@ fn damage(whole: &[u8], kind: Kind, random: &mut StdRng) -> (String, Vec<u8>) {
             format!("bit {bit} of byte {at} flipped")
         }
         Kind::Zero => {
-            let end = whole.len().min(at + [1, 16, 512, 4096][random.random_range(0..4)]);
+            let end = whole
+                .len()
+                .min(at + [1, 16, 512, 4096][random.random_range(0..4)]);
             content[at..end].fill(0);
             format!("bytes {at}..{end} zeroed")
         }

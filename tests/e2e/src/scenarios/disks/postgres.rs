@@ -1,4 +1,5 @@
-//! PostgreSQL under pgbench moves back and forth between two workers. A sized volume also grows, and has snapshots taken.
+//! PostgreSQL under pgbench moves back and forth between two workers. A sized volume also grows,
+//! and has snapshots taken.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,7 +46,11 @@ pub fn begin(
     let server = site.fleet.machine("server")?;
     start(&server, "up")?;
     workers.iter().try_for_each(|worker| {
-        start(worker, &format!("{} {QUICK_RECOVERY}", server.invitation("worker")?)).map(drop)
+        start(
+            worker,
+            &format!("{} {QUICK_RECOVERY}", server.invitation("worker")?),
+        )
+        .map(drop)
     })?;
     prepare(&server)?;
     let mut claim = claim("db");
@@ -53,7 +58,11 @@ pub fn begin(
     claim["spec"]["resources"]["requests"]["storage"] = size.into();
     create(&server, "persistentvolumeclaims", &claim)?;
     server.kubectl("cordon node-1")?;
-    let mut pod = database::pod(&site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?);
+    let mut pod = database::pod(
+        &site
+            .fleet
+            .on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?,
+    );
     // PostgreSQL's published image stops by SIGINT too. After SIGTERM it would wait for pgbench.
     pod["spec"]["containers"][0]["lifecycle"] =
         json!({ "preStop": { "exec": { "command": ["sh", "-c", "kill -INT 1"] } } });
@@ -63,7 +72,9 @@ pub fn begin(
 
 /// Returns the index of the node that has the volume.
 pub fn home(server: &Machine) -> Result<usize> {
-    Ok(usize::from(volume(server)?["metadata"]["labels"]["keelson.dev/node"] == NODES[1]))
+    Ok(usize::from(
+        volume(server)?["metadata"]["labels"]["keelson.dev/node"] == NODES[1],
+    ))
 }
 
 /// Runs `work`, and meanwhile calls `sample` again and again.
@@ -81,25 +92,50 @@ pub fn sampling<T>(mut sample: impl FnMut() + Send, work: impl FnOnce() -> Resul
     })
 }
 
-/// Each seed is one move with one fault. It ends by itself, with one copy that has every row that was ever seen.
+/// Each seed is one move with one fault. It ends by itself, with one copy that has every row that
+/// was ever seen.
 pub fn seeded(class: &str) -> Result<()> {
     let site = Site::new()?;
     let worker = |name, file_system| -> Result<(Machine, Disk)> {
         let machine = site.fleet.machine(name)?;
         new_disk(&machine, file_system, true).map(|disk| (machine, disk))
     };
-    let mut workers = [worker(NODES[0], FileSystem::Ext4)?, worker(NODES[1], FileSystem::Xfs)?];
-    let server = begin(&site, [&workers[0].0, &workers[1].0], [class, "300Mi"], |_| {})?;
-    let database = Database { server: &server, pod: "db-0" };
+    let mut workers = [
+        worker(NODES[0], FileSystem::Ext4)?,
+        worker(NODES[1], FileSystem::Xfs)?,
+    ];
+    let server = begin(
+        &site,
+        [&workers[0].0, &workers[1].0],
+        [class, "300Mi"],
+        |_| {},
+    )?;
+    let database = Database {
+        server: &server,
+        pod: "db-0",
+    };
     database.initialize(2)?;
     let mut rows = HashSet::new();
     for seed in seeds()? {
         let (source, hits_target) = (home(&server)?, seed as usize % 2);
-        let fault = [Fault::PowerCut, Fault::FullDisk, Fault::PowerCut, Fault::KillAgent][seed as usize / 6 % 4];
+        let fault = [
+            Fault::PowerCut,
+            Fault::FullDisk,
+            Fault::PowerCut,
+            Fault::KillAgent,
+        ][seed as usize / 6 % 4];
         let moment = [Moment::Stopping, Moment::Committed, Moment::Copying][seed as usize / 2 % 3];
-        let longest_delay = if matches!(moment, Moment::Committed) { 20 } else { 1500 };
-        let delay = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..longest_delay));
-        println!("seed {seed}: {fault:?} of the {}, {delay:?} after {moment:?}", ["source", "target"][hits_target]);
+        let longest_delay = if matches!(moment, Moment::Committed) {
+            20
+        } else {
+            1500
+        };
+        let delay =
+            Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..longest_delay));
+        println!(
+            "seed {seed}: {fault:?} of the {}, {delay:?} after {moment:?}",
+            ["source", "target"][hits_target]
+        );
         if class == "sized" {
             grow_and_snapshot(&site, &database, &mut workers[source], &mut rows, seed)?;
         }
@@ -109,17 +145,26 @@ pub fn seeded(class: &str) -> Result<()> {
             || {
                 request_until(&server, NODES[1 - source], moment)?;
                 std::thread::sleep(delay);
-                disturb(&site, &mut workers[source ^ hits_target], fault, || wait_for_end(&server).map(drop))?;
+                disturb(&site, &mut workers[source ^ hits_target], fault, || {
+                    wait_for_end(&server).map(drop)
+                })?;
                 wait_for_end(&server)
             },
         )?;
-        // A pod that was evicted before the fault may still be ending. What is lost would not come back by waiting.
+        // A pod that was evicted before the fault may still be ending. What is lost would not come
+        // back by waiting.
         eventually("the database is whole", || database.check(&rows))?;
         if class == "sized" {
             server.kubectl("delete volumesnapshots --all")?;
         }
         wait_until_empty(&workers[1 - home(&server)?].0)?;
-        println!("  {} rows; {}", rows.len(), ended.failure.map_or("moved".to_owned(), |failure| failure.message));
+        println!(
+            "  {} rows; {}",
+            rows.len(),
+            ended
+                .failure
+                .map_or("moved".to_owned(), |failure| failure.message)
+        );
     }
     let _new = replace_machine(&site, &server)?;
     database.check(&rows)
@@ -127,11 +172,24 @@ pub fn seeded(class: &str) -> Result<()> {
 
 /// Types the manual's commands for replacing the database's machine by a new one.
 fn replace_machine(site: &Site, server: &Machine) -> Result<Machine> {
-    let (manual, gamma) = (include_str!("../../../../../docs/tasks/move-volumes.md"), site.fleet.machine("gamma")?);
-    let block =
-        manual.split("## Replace").nth(1).and_then(|section| section.split("```").nth(1)).ok_or("the manual has it")?;
-    let block = block.replace("beta", NODES[home(server)?]).replace("shop", "default").replace("data-db-0", "db");
-    for line in block.lines().skip(1).filter_map(|line| line.split('#').next()) {
+    let (manual, gamma) = (
+        include_str!("../../../../../docs/tasks/move-volumes.md"),
+        site.fleet.machine("gamma")?,
+    );
+    let block = manual
+        .split("## Replace")
+        .nth(1)
+        .and_then(|section| section.split("```").nth(1))
+        .ok_or("the manual has it")?;
+    let block = block
+        .replace("beta", NODES[home(server)?])
+        .replace("shop", "default")
+        .replace("data-db-0", "db");
+    for line in block
+        .lines()
+        .skip(1)
+        .filter_map(|line| line.split('#').next())
+    {
         println!("$ {line}");
         match line.trim().strip_prefix("sudo keelson ") {
             Some("token create") => start(&gamma, &server.invitation("worker")?),
@@ -142,7 +200,8 @@ fn replace_machine(site: &Site, server: &Machine) -> Result<Machine> {
     Ok(gamma)
 }
 
-/// Asks for both under load, with a fault soon after. The volume then has all rows, and the snapshot those from before.
+/// Asks for both under load, with a fault soon after. The volume then has all rows, and the
+/// snapshot those from before.
 fn grow_and_snapshot(
     site: &Site,
     database: &Database<'_>,
@@ -151,8 +210,13 @@ fn grow_and_snapshot(
     seed: u64,
 ) -> Result<()> {
     let (server, size) = (database.server, format!("{}Mi", 301 + 2 * seed));
-    let fault =
-        [Fault::PowerCut, Fault::FullDisk, Fault::PowerCut, Fault::KillAgent, Fault::PowerCut][seed as usize % 5];
+    let fault = [
+        Fault::PowerCut,
+        Fault::FullDisk,
+        Fault::PowerCut,
+        Fault::KillAgent,
+        Fault::PowerCut,
+    ][seed as usize % 5];
     let delay = Duration::from_millis(StdRng::seed_from_u64(seed).random_range(0..500));
     println!("  first {fault:?}, {delay:?} after a growth and a snapshot");
     rows.extend(database.rows_under_load()?);
@@ -161,10 +225,17 @@ fn grow_and_snapshot(
         "spec": { "source": { "persistentVolumeClaimName": "db" } } });
     let work = || {
         sized::request(server, "db", &size)?;
-        call(server, "POST", "/apis/snapshot.storage.k8s.io/v1/namespaces/default/volumesnapshots", Some(snapshot))?;
+        call(
+            server,
+            "POST",
+            "/apis/snapshot.storage.k8s.io/v1/namespaces/default/volumesnapshots",
+            Some(snapshot),
+        )?;
         std::thread::sleep(delay);
         // A checkpoint overwrites blocks that the snapshot shares, and may fail at that.
-        disturb(site, worker, fault, || database.sql("checkpoint").map(drop).or(Ok(())))?;
+        disturb(site, worker, fault, || {
+            database.sql("checkpoint").map(drop).or(Ok(()))
+        })?;
         sized::grow(server, "db", &size)?;
         eventually("the snapshot is ready", || {
             server.kubectl("wait volumesnapshot/s --for=jsonpath={.status.readyToUse}=true")
@@ -201,10 +272,18 @@ fn request_until(server: &Machine, target: &str, moment: Moment) -> Result<()> {
 }
 
 fn wait_for_end(server: &Machine) -> Result<State> {
-    eventually("the move is finished or undone", || match Volume::of_value(&volume(server)?).moves {
-        state @ State { request: None, current: None, report: None, .. } => Ok(state),
-        state => Err(format!("{state:?}").into()),
-    })
+    eventually(
+        "the move is finished or undone",
+        || match Volume::of_value(&volume(server)?).moves {
+            state @ State {
+                request: None,
+                current: None,
+                report: None,
+                ..
+            } => Ok(state),
+            state => Err(format!("{state:?}").into()),
+        },
+    )
 }
 
 fn disturb(
@@ -214,7 +293,9 @@ fn disturb(
     while_full: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     match fault {
-        Fault::KillAgent => machine.shell(&format!("kill -KILL {}", agent(machine)?)).map(drop),
+        Fault::KillAgent => machine
+            .shell(&format!("kill -KILL {}", agent(machine)?))
+            .map(drop),
         Fault::PowerCut => {
             machine.within(|| disk.cut())?;
             machine.power_cut()?;

@@ -1,4 +1,5 @@
-//! Standby copies of a pod's two volumes. The test itself fences the machines that it has switched off.
+//! Standby copies of a pod's two volumes. The test itself fences the machines that it has switched
+//! off.
 
 use std::time::Instant;
 
@@ -13,8 +14,8 @@ use super::super::operations::call;
 use super::backups::{assert_fails, assert_says, counting_pod, in_safe, keelson};
 use super::volume_moves::{FIRST, create_stateful_set, wait_until_empty};
 use super::{
-    Site, agent_metrics, claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, retired_copies, sized,
-    start, warnings,
+    Site, agent_metrics, claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare,
+    retired_copies, sized, start, warnings,
 };
 
 const NODES: [&str; 2] = ["left", "right"];
@@ -48,12 +49,18 @@ impl Cluster {
             let disk = new_disk(&machine, file_system, true)?;
             start(&machine, &server.invitation("worker")?).map(|_| (machine, disk))
         };
-        let workers = [worker(LEFT, FileSystem::Ext4)?, worker(RIGHT, FileSystem::Xfs)?];
+        let workers = [
+            worker(LEFT, FileSystem::Ext4)?,
+            worker(RIGHT, FileSystem::Xfs)?,
+        ];
         prepare(&server)?;
-        command.map(|words| keelson(&site, &server, words)).transpose()?;
+        command
+            .map(|words| keelson(&site, &server, words))
+            .transpose()?;
         for (name, size) in [("db", "512Mi"), ("log", "250Mi")] {
             let mut claim = claim(name);
-            claim["metadata"]["annotations"] = json!({ REQUEST: "true", "volume.kubernetes.io/selected-node": "left" });
+            claim["metadata"]["annotations"] =
+                json!({ REQUEST: "true", "volume.kubernetes.io/selected-node": "left" });
             claim["spec"]["storageClassName"] = "sized".into();
             claim["spec"]["resources"]["requests"]["storage"] = size.into();
             create(&server, "persistentvolumeclaims", &claim)?;
@@ -61,7 +68,12 @@ impl Cluster {
         let mut pod = counting_pod(&image, &format!("{FIRST}; {SKEW}"));
         pod["spec"]["terminationGracePeriodSeconds"] = 300.into();
         create_stateful_set(&server, &pod)?;
-        let cluster = Cluster { server, workers, image, site };
+        let cluster = Cluster {
+            server,
+            workers,
+            image,
+            site,
+        };
         cluster.run_on(LEFT, "test -s /log/count")?;
         cluster.wait_for_standby("right").map(|()| cluster)
     }
@@ -72,7 +84,10 @@ impl Cluster {
 
     pub fn wait_until_all(&self, what: &str, holds: impl Fn(&Volume) -> bool) -> Result<()> {
         eventually(what, || {
-            let path = format!("/api/v1/persistentvolumes?labelSelector={}", keelson_volumes::standby::NODE);
+            let path = format!(
+                "/api/v1/persistentvolumes?labelSelector={}",
+                keelson_volumes::standby::NODE
+            );
             let listed = call(&self.server, "GET", &path, None)?;
             let group = [0, 1].map(|index| Volume::of_value(&listed["items"][index]));
             if common_pair(&group).is_some() && group.iter().all(&holds) {
@@ -91,14 +106,24 @@ impl Cluster {
     pub fn wait_for_warning(&self, text: &str) -> Result<()> {
         eventually(&format!("an event says {text:?}"), || {
             let all = warnings(&self.server)?.join("\n");
-            if all.contains(text) { Ok(()) } else { Err(all.into()) }
+            if all.contains(text) {
+                Ok(())
+            } else {
+                Err(all.into())
+            }
         })
     }
 
     pub fn wait_until_says(&self, words: &str, text: &str) -> Result<()> {
         eventually(&format!("`{words}` says {text:?}"), || {
-            let said = self.keelson(words).unwrap_or_else(|error| error.to_string());
-            if said.contains(text) { Ok(()) } else { Err(said.into()) }
+            let said = self
+                .keelson(words)
+                .unwrap_or_else(|error| error.to_string());
+            if said.contains(text) {
+                Ok(())
+            } else {
+                Err(said.into())
+            }
         })
     }
 
@@ -115,7 +140,9 @@ impl Cluster {
 
     pub fn run_on(&self, node: usize, line: &str) -> Result<String> {
         self.wait_for_pod(node)?;
-        eventually(&format!("the pod runs `{line}`"), || in_pod(&self.server, "db-0", line))
+        eventually(&format!("the pod runs `{line}`"), || {
+            in_pod(&self.server, "db-0", line)
+        })
     }
 
     /// Writes a word on the primary, and waits until it is in the standby's image.
@@ -127,8 +154,10 @@ impl Cluster {
     fn wait_for_copy(&self, standby: usize, word: &str) -> Result<()> {
         let standby = &self.workers[standby].0;
         let copies = format!("{}/*/.standby", images_of(standby));
-        eventually("the standby has the word", || standby.shell(&format!("grep -qzF {word} {copies}/*/filesystem")))
-            .map(drop)
+        eventually("the standby has the word", || {
+            standby.shell(&format!("grep -qzF {word} {copies}/*/filesystem"))
+        })
+        .map(drop)
     }
 
     fn assert_one_instant(&self, node: usize, word: &str) -> Result<()> {
@@ -141,7 +170,12 @@ impl Cluster {
     /// The pod notes its count when it is told to end.
     fn assert_last_write(&self, node: usize) -> Result<()> {
         let found = self.run_on(node, "grep . /found")?;
-        assert!(found.split_once(' ').is_some_and(|(last, count)| last == count), "{found}");
+        assert!(
+            found
+                .split_once(' ')
+                .is_some_and(|(last, count)| last == count),
+            "{found}"
+        );
         Ok(())
     }
 
@@ -153,11 +187,23 @@ impl Cluster {
 
     fn fence(&self, node: usize) -> Result<()> {
         let patch = json!({ "metadata": { "annotations": { FENCE: r#"{"stopped":true}"# } }, "spec": { "unschedulable": true } });
-        call(&self.server, "PATCH", &format!("/api/v1/nodes/{}", NODES[node]), Some(patch)).map(drop)
+        call(
+            &self.server,
+            "PATCH",
+            &format!("/api/v1/nodes/{}", NODES[node]),
+            Some(patch),
+        )
+        .map(drop)
     }
 
     pub fn delete_pod(&self) -> Result<()> {
-        call(&self.server, "DELETE", "/api/v1/namespaces/default/pods/db-0?gracePeriodSeconds=0", None).map(drop)
+        call(
+            &self.server,
+            "DELETE",
+            "/api/v1/namespaces/default/pods/db-0?gracePeriodSeconds=0",
+            None,
+        )
+        .map(drop)
     }
 
     pub fn switch_on(&mut self, node: usize) -> Result<()> {
@@ -166,11 +212,21 @@ impl Cluster {
         mount(machine, disk, true)?;
         start(machine, "up")?;
         let patch = json!({ "metadata": { "annotations": { FENCE: null } }, "spec": { "unschedulable": null } });
-        call(&self.server, "PATCH", &format!("/api/v1/nodes/{}", NODES[node]), Some(patch)).map(drop)
+        call(
+            &self.server,
+            "PATCH",
+            &format!("/api/v1/nodes/{}", NODES[node]),
+            Some(patch),
+        )
+        .map(drop)
     }
 
     fn allow_loss(&self, limit: &str) -> Result<()> {
-        self.server.kubectl(&format!("annotate pvc db log --overwrite {MAX_DATA_LOSS}={limit}")).map(drop)
+        self.server
+            .kubectl(&format!(
+                "annotate pvc db log --overwrite {MAX_DATA_LOSS}={limit}"
+            ))
+            .map(drop)
     }
 }
 
@@ -179,8 +235,14 @@ pub fn shorten_drains() -> Result<()> {
     for words in ["volumes", "status", "why pvc/db", "plan lose left"] {
         cluster.wait_until_says(words, "right (<15s behind)")?;
     }
-    assert_says(&agent_metrics(&cluster.server, "right")?, "keelson_volume_standby_lag_seconds{");
-    assert_fails(cluster.keelson("volume failover db --machine-is-off --yes"), "left is healthy");
+    assert_says(
+        &agent_metrics(&cluster.server, "right")?,
+        "keelson_volume_standby_lag_seconds{",
+    );
+    assert_fails(
+        cluster.keelson("volume failover db --machine-is-off --yes"),
+        "left is healthy",
+    );
 
     cluster.replicate(LEFT, "in-the-snapshot")?;
     cluster.keelson("volume snapshot db --name=s")?;
@@ -195,16 +257,25 @@ pub fn shorten_drains() -> Result<()> {
         cluster.assert_last_write(to)?;
         assert_eq!(cluster.run_on(to, "cat /data/mark")?, "in-the-snapshot");
         let source = &cluster.workers[1 - to].0;
-        source
-            .shell(&format!("grep -r 'sent the last changes' {}/var/log/keelson", source.cluster.root().display()))?;
+        source.shell(&format!(
+            "grep -r 'sent the last changes' {}/var/log/keelson",
+            source.cluster.root().display()
+        ))?;
         cluster.wait_for_standby(NODES[1 - to])?;
     }
 
-    cluster.server.kubectl(&format!("annotate pvc log {REQUEST}-"))?;
+    cluster
+        .server
+        .kubectl(&format!("annotate pvc log {REQUEST}-"))?;
     cluster.server.kubectl("delete statefulset,pvc db")?;
     wait_until_empty(&cluster.workers[RIGHT].0)?;
     let retired = retired_copies(&cluster.server)?;
-    let standbys = Vec::from_iter(retired.iter().filter(|copy| copy.kind == Kind::Standby).map(|copy| copy.fate));
+    let standbys = Vec::from_iter(
+        retired
+            .iter()
+            .filter(|copy| copy.kind == Kind::Standby)
+            .map(|copy| copy.fate),
+    );
     assert_eq!(standbys, [Fate::Released; 2], "{retired:?}");
     assert!(retired.iter().all(Retired::gives_way), "{retired:?}");
     Ok(())
@@ -224,18 +295,24 @@ pub fn take_over() -> Result<()> {
     cluster.switch_off(LEFT)?;
     cluster.switch_on(RIGHT)?;
     cluster.fence(LEFT)?;
-    assert_fails(cluster.keelson("volume failover db --yes"), "may still run on left");
+    assert_fails(
+        cluster.keelson("volume failover db --yes"),
+        "may still run on left",
+    );
     cluster.delete_pod()?;
     cluster.wait_for_warning("does not know how old")?;
-    assert_says(&cluster.keelson("volume failover db --yes")?, "volume default/log: failed over to right");
+    assert_says(
+        &cluster.keelson("volume failover db --yes")?,
+        "volume default/log: failed over to right",
+    );
     cluster.assert_one_instant(RIGHT, "on-both-nodes")?;
     cluster.wait_for_warning("Its data is from 2")?;
 
     cluster.switch_on(LEFT)?;
     cluster.wait_for_standby("left")?;
-    let name = cluster
-        .server
-        .kubectl(&format!("get volumesnapshots -l {SET_ASIDE} -o jsonpath={{.items[0].metadata.name}}"))?;
+    let name = cluster.server.kubectl(&format!(
+        "get volumesnapshots -l {SET_ASIDE} -o jsonpath={{.items[0].metadata.name}}"
+    ))?;
     let mut old = claim("old");
     old["metadata"]["annotations"] = json!({ "keelson.dev/keep-deleted": "0" });
     old["spec"]["storageClassName"] = "sized".into();
@@ -245,7 +322,11 @@ pub fn take_over() -> Result<()> {
     create(&cluster.server, "persistentvolumeclaims", &old)?;
     create(&cluster.server, "pods", &pod("old", &cluster.image, "left"))?;
     assert_eq!(
-        eventually("the old data is read", || in_pod(&cluster.server, "old", "cat /data/mark"))?,
+        eventually("the old data is read", || in_pod(
+            &cluster.server,
+            "old",
+            "cat /data/mark"
+        ))?,
         "only-on-the-left"
     );
     cluster.server.kubectl("delete pod,pvc old")?;
@@ -263,7 +344,10 @@ pub fn take_over() -> Result<()> {
             cluster.allow_loss("1h")?;
         }
         cluster.wait_for_pod(to)?;
-        println!("round {round}: the pod was scheduled {:.1?} after the fence", fenced_at.elapsed());
+        println!(
+            "round {round}: the pod was scheduled {:.1?} after the fence",
+            fenced_at.elapsed()
+        );
         cluster.assert_one_instant(to, &word)?;
         cluster.switch_on(from)?;
         cluster.wait_for_standby(NODES[from])?;
@@ -271,22 +355,32 @@ pub fn take_over() -> Result<()> {
     Ok(())
 }
 
-/// The backup names the left node as the primary. It is restored while that is down, and again when it has returned.
+/// The backup names the left node as the primary. It is restored while that is down, and again when
+/// it has returned.
 pub fn outlast_a_restore() -> Result<()> {
     let mut cluster = Cluster::start()?;
-    cluster.server.shell(&in_safe(&cluster.site, "mkdir $SAFE"))?;
+    cluster
+        .server
+        .shell(&in_safe(&cluster.site, "mkdir $SAFE"))?;
     cluster.keelson("backup $SAFE/before --no-volumes --unencrypted")?;
-    let restore =
-        |cluster: &Cluster| cluster.keelson("down").and_then(|_| cluster.keelson("restore $SAFE/before --replace"));
+    let restore = |cluster: &Cluster| {
+        cluster
+            .keelson("down")
+            .and_then(|_| cluster.keelson("restore $SAFE/before --replace"))
+    };
     let fail_over = |cluster: &Cluster| {
-        cluster.fence(LEFT).and_then(|()| cluster.keelson("volume failover db --machine-is-off --yes"))
+        cluster
+            .fence(LEFT)
+            .and_then(|()| cluster.keelson("volume failover db --machine-is-off --yes"))
     };
     cluster.switch_off(LEFT)?;
     fail_over(&cluster)?;
     cluster.run_on(RIGHT, "echo newer >/data/mark")?;
 
     restore(&cluster)?;
-    cluster.wait_until_all("the standby is ahead", |volume| volume.freshness() == Freshness::Ahead)?;
+    cluster.wait_until_all("the standby is ahead", |volume| {
+        volume.freshness() == Freshness::Ahead
+    })?;
     fail_over(&cluster)?;
     cluster.assert_one_instant(RIGHT, "newer")?;
     cluster.switch_on(LEFT)?;
@@ -313,9 +407,15 @@ pub fn refuse_an_old_writer() -> Result<()> {
     cluster.assert_one_instant(RIGHT, "newer")?;
     left.shell(&format!("test -z \"$(ls {}/mounts)\"", images_of(left)))?;
 
-    // The volumes stay mounted without their pod. A copy would count as behind after less time than this.
-    cluster.server.kubectl("scale statefulset db --replicas=0")?;
-    let is_quiet = format!("! find {}/pool/.standby -newerct '20 seconds ago' | grep .", images_of(left));
+    // The volumes stay mounted without their pod. A copy would count as behind after less time than
+    // this.
+    cluster
+        .server
+        .kubectl("scale statefulset db --replicas=0")?;
+    let is_quiet = format!(
+        "! find {}/pool/.standby -newerct '20 seconds ago' | grep .",
+        images_of(left)
+    );
     eventually("idle copies are current without a write", || {
         cluster.wait_for_standby("left")?;
         left.shell(&is_quiet).map(drop)
@@ -330,7 +430,9 @@ pub fn are_replaced() -> Result<()> {
     left.keelson("down", &["--grace-period=0"])?;
     left.shell(&format!("rm -r {}", images_of(left)))?;
     start(left, "up")?;
-    eventually("the node is known to have lost the data", || cluster.keelson("volume failover db --yes"))?;
+    eventually("the node is known to have lost the data", || {
+        cluster.keelson("volume failover db --yes")
+    })?;
     cluster.assert_one_instant(RIGHT, "outlasts-the-disk")?;
     cluster.wait_for_standby("left")?;
 
@@ -341,7 +443,8 @@ pub fn are_replaced() -> Result<()> {
     cluster.wait_for_standby("node-1")
 }
 
-/// The right node's disk goes back in time while it is the primary, and once more when it has become the standby.
+/// The right node's disk goes back in time while it is the primary, and once more when it has
+/// become the standby.
 pub fn outlast_an_older_disk() -> Result<()> {
     let cluster = Cluster::start()?;
     // A worker hands over by its own identity.
@@ -385,7 +488,9 @@ pub fn take_over_only_what_they_can_run() -> Result<()> {
     prepare(&cluster.server)?;
 
     cluster.replicate(LEFT, "on-both-nodes")?;
-    cluster.server.kubectl("taint node right closed:NoSchedule")?;
+    cluster
+        .server
+        .kubectl("taint node right closed:NoSchedule")?;
     for words in ["volumes", "status", "why pvc/db", "plan lose left"] {
         cluster.wait_until_says(words, "right cannot take pod default/db-0")?;
     }
@@ -398,7 +503,8 @@ pub fn take_over_only_what_they_can_run() -> Result<()> {
     cluster.assert_one_instant(RIGHT, "on-both-nodes")
 }
 
-/// A cordoned standby takes no volume over, and yet gets all that the pod has written when its machine stops.
+/// A cordoned standby takes no volume over, and yet gets all that the pod has written when its
+/// machine stops.
 pub fn get_the_last_writes() -> Result<()> {
     let cluster = Cluster::start()?;
     cluster.allow_loss("1h")?;

@@ -19,10 +19,17 @@ pub fn never_replaced_by_nothing() -> Result<()> {
     prepare(&server)?;
     create(&server, "persistentvolumeclaims", &claim("db"))?;
     create(&server, "pods", &pod("db", &site.push("1")?, "worker"))?;
-    eventually("the pod writes", || in_pod(&server, "db", "echo rows >/data/table"))?;
-    let volume = get(&server, "persistentvolumeclaims/db")?["spec"]["volumeName"].as_str().map(str::to_owned);
+    eventually("the pod writes", || {
+        in_pod(&server, "db", "echo rows >/data/table")
+    })?;
+    let volume = get(&server, "persistentvolumeclaims/db")?["spec"]["volumeName"]
+        .as_str()
+        .map(str::to_owned);
     let volume = volume.ok_or("the claim is bound")?;
-    let folder = worker.cluster.root().join("var/lib/keelson/nodes/worker/agent/volumes");
+    let folder = worker
+        .cluster
+        .root()
+        .join("var/lib/keelson/nodes/worker/agent/volumes");
     let (directory, away) = (folder.join(&volume), folder.with_extension("away"));
 
     // Its disk is not mounted, and it is of a release that did not annotate volumes.
@@ -35,41 +42,87 @@ pub fn never_replaced_by_nothing() -> Result<()> {
     is_reported_lost(&server, &volume)?;
     assert!(!directory.exists());
     std::fs::rename(&away, &folder)?;
-    assert_eq!(eventually("the pod has its data again", || in_pod(&server, "db", "cat /data/table"))?, "rows");
+    assert_eq!(
+        eventually("the pod has its data again", || in_pod(
+            &server,
+            "db",
+            "cat /data/table"
+        ))?,
+        "rows"
+    );
     eventually("nothing is wrong", || server.keelson("status", &[]))?;
 
     a_read_only_disk_shows(&server, &worker, &site.push("2")?)?;
 
     let asked = purge_at_a_terminal(&worker, "no\n")?;
-    assert!(asked.contains(&format!("{}  (PersistentVolumeClaim default/db)", directory.display())), "{asked}");
-    assert!(asked.contains("pvc-unknown") && asked.contains("nothing was changed"), "{asked}");
-    let unasked = worker.keelson("down", &["--purge"]).unwrap_or_else(|error| error.to_string());
-    assert!(unasked.contains("there is no terminal to ask") && unasked.contains(&volume), "{unasked}");
+    assert!(
+        asked.contains(&format!(
+            "{}  (PersistentVolumeClaim default/db)",
+            directory.display()
+        )),
+        "{asked}"
+    );
+    assert!(
+        asked.contains("pvc-unknown") && asked.contains("nothing was changed"),
+        "{asked}"
+    );
+    let unasked = worker
+        .keelson("down", &["--purge"])
+        .unwrap_or_else(|error| error.to_string());
+    assert!(
+        unasked.contains("there is no terminal to ask") && unasked.contains(&volume),
+        "{unasked}"
+    );
     assert_eq!(in_pod(&server, "db", "cat /data/table")?, "rows");
-    assert!(worker.keelson("down", &["--purge", "--yes", "--grace-period=0"])?.contains(&volume));
+    assert!(
+        worker
+            .keelson("down", &["--purge", "--yes", "--grace-period=0"])?
+            .contains(&volume)
+    );
 
     start(&worker, &invitation)?;
     is_reported_lost(&server, &volume)?;
     assert!(!directory.exists());
     server.kubectl(&format!("annotate pv {volume} {CREATE}=true --overwrite"))?;
-    assert_eq!(eventually("the pod runs", || in_pod(&server, "db", "ls /data"))?, "");
-    let annotations: Value =
-        serde_json::from_str(&server.kubectl(&format!("get pv {volume} -o jsonpath={{.metadata.annotations}}"))?)?;
-    assert_eq!(annotations[CREATE], "false", "one loss is accepted, and not the next");
+    assert_eq!(
+        eventually("the pod runs", || in_pod(&server, "db", "ls /data"))?,
+        ""
+    );
+    let annotations: Value = serde_json::from_str(&server.kubectl(&format!(
+        "get pv {volume} -o jsonpath={{.metadata.annotations}}"
+    ))?)?;
+    assert_eq!(
+        annotations[CREATE], "false",
+        "one loss is accepted, and not the next"
+    );
     purge_at_a_terminal(&worker, "yes\n")?;
     assert!(!folder.exists());
     Ok(())
 }
 
 fn a_read_only_disk_shows(server: &Machine, worker: &Machine, image: &str) -> Result<()> {
-    let agent = worker.cluster.root().join("var/lib/keelson/nodes/worker/agent").display().to_string();
-    worker.shell(&format!("mount --rbind {agent} {agent}; mount -o remount,bind,ro {agent}"))?;
+    let agent = worker
+        .cluster
+        .root()
+        .join("var/lib/keelson/nodes/worker/agent")
+        .display()
+        .to_string();
+    worker.shell(&format!(
+        "mount --rbind {agent} {agent}; mount -o remount,bind,ro {agent}"
+    ))?;
     let mut second = pod("second", image, "worker");
     second["spec"]["volumes"][0] = serde_json::json!({ "name": "data", "emptyDir": {} });
     create(server, "pods", &second)?;
-    eventually("`why` names the disk", || match server.keelson("why", &[])? {
-        said if said.contains(&format!("the disk of {agent} on node/worker has turned read-only")) => Ok(()),
-        said => Err(said.into()),
+    eventually("`why` names the disk", || {
+        match server.keelson("why", &[])? {
+            said if said.contains(&format!(
+                "the disk of {agent} on node/worker has turned read-only"
+            )) =>
+            {
+                Ok(())
+            }
+            said => Err(said.into()),
+        }
     })?;
     worker.shell(&format!("mount -o remount,bind,rw {agent}"))?;
     eventually("the pod runs", || in_pod(server, "second", "true"))?;
@@ -80,7 +133,11 @@ fn a_read_only_disk_shows(server: &Machine, worker: &Machine, image: &str) -> Re
 
 fn is_reported_lost(server: &Machine, volume: &str) -> Result<()> {
     let remedy = format!("kubectl annotate pv {volume} {CREATE}=true");
-    let printed = |action, words: &[&str]| server.keelson(action, words).unwrap_or_else(|error| error.to_string());
+    let printed = |action, words: &[&str]| {
+        server
+            .keelson(action, words)
+            .unwrap_or_else(|error| error.to_string())
+    };
     eventually("the loss is reported", || {
         let reports = [
             (warnings(server)?.join("\n"), "VolumeDataLost"),
@@ -88,10 +145,17 @@ fn is_reported_lost(server: &Machine, volume: &str) -> Result<()> {
             (printed("why", &["pod/db"]), &remedy),
             (printed("why", &["pvc/db"]), &remedy),
             (printed("why", &[]), volume),
-            (agent_metrics(server, "worker")?, r#"keelson_nodeagent_unusable{kind="volume"} 1"#),
+            (
+                agent_metrics(server, "worker")?,
+                r#"keelson_nodeagent_unusable{kind="volume"} 1"#,
+            ),
         ];
-        let silent = reports.into_iter().find(|(report, expected)| !report.contains(expected));
-        silent.map_or(Ok(()), |(report, expected)| Err(format!("no {expected:?} in {report}").into()))
+        let silent = reports
+            .into_iter()
+            .find(|(report, expected)| !report.contains(expected));
+        silent.map_or(Ok(()), |(report, expected)| {
+            Err(format!("no {expected:?} in {report}").into())
+        })
     })
 }
 
@@ -104,8 +168,11 @@ fn purge_at_a_terminal(machine: &Machine, typed: &str) -> Result<String> {
     );
     machine.within(|| {
         let mut script = Command::new("script");
-        let mut script =
-            script.args(["-qc", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut script = script
+            .args(["-qc", &line, "/dev/null"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
         // It stays open, or `script` would type the end of the input as well.
         let mut keyboard = script.stdin.take().ok_or("standard input was piped")?;
         keyboard.write_all(typed.as_bytes())?;

@@ -1,4 +1,5 @@
-//! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it, and play nodes in it.
+//! `keelson why`, `plan`, `trace` and `support` on a cluster of their own: they look at all of it,
+//! and play nodes in it.
 
 mod as_kubectl;
 mod costs;
@@ -26,13 +27,21 @@ pub const SCENARIOS: [Scenario<World>; 7] = [
     Scenario::apart("explain-more-plans", more_plans).slow(),
     Scenario::apart("explain-on-several-machines", machines::run),
 ];
-pub const LONG: [Scenario<World>; 2] =
-    [Scenario::apart("why-everything", all_situations), Scenario::apart("plan-against-reality", all_seeds)];
+pub const LONG: [Scenario<World>; 2] = [
+    Scenario::apart("why-everything", all_situations),
+    Scenario::apart("plan-against-reality", all_seeds),
+];
 
 fn on_a_cluster(work: impl FnOnce(&World) -> Result<()>) -> Result<()> {
-    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    let mut world = World::of(Shape {
+        nodes: 1,
+        members: 1,
+        network: Network::Namespaces,
+    })?;
     // Nodes are lost sooner.
-    world.own_flags.push("controllers=--node-monitor-grace-period=25s".to_owned());
+    world
+        .own_flags
+        .push("controllers=--node-monitor-grace-period=25s".to_owned());
     life_cycle::up(&mut world)?;
     work(&world)?;
     life_cycle::purge(&mut world)
@@ -41,7 +50,10 @@ fn on_a_cluster(work: impl FnOnce(&World) -> Result<()>) -> Result<()> {
 fn quick() -> Result<()> {
     on_a_cluster(|world| {
         let healthy = keelson(world, "why", None)?.stdout;
-        assert_eq!(healthy, "Nothing is wrong in the cluster (1 node, 0 pods).\n");
+        assert_eq!(
+            healthy,
+            "Nothing is wrong in the cluster (1 node, 0 pods).\n"
+        );
         situations::run(world, IN_STATUS, true)?;
         rights::run(world)?;
         reality::run(world, 2)?;
@@ -52,7 +64,9 @@ fn quick() -> Result<()> {
 
 fn observations() -> Result<()> {
     on_a_cluster(|world| {
-        situations::run(world, OBSERVED, true).and_then(|()| observed::run(world)).and_then(|()| settings::run(world))
+        situations::run(world, OBSERVED, true)
+            .and_then(|()| observed::run(world))
+            .and_then(|()| settings::run(world))
     })
 }
 
@@ -62,11 +76,17 @@ fn all_observations() -> Result<()> {
 
 /// Not the seeds that lose a node, which takes half a minute.
 fn more_plans() -> Result<()> {
-    on_a_cluster(|world| [0, 1, 7, 18].into_iter().try_for_each(|seed| reality::run(world, seed)))
+    on_a_cluster(|world| {
+        [0, 1, 7, 18]
+            .into_iter()
+            .try_for_each(|seed| reality::run(world, seed))
+    })
 }
 
 fn all_situations() -> Result<()> {
-    on_a_cluster(|world| situations::run(world, IN_STATUS, false).and_then(|()| situations::of_nodes(world)))
+    on_a_cluster(|world| {
+        situations::run(world, IN_STATUS, false).and_then(|()| situations::of_nodes(world))
+    })
 }
 
 /// `PLAN_SEEDS=40..50` chooses others.
@@ -79,13 +99,25 @@ fn all_seeds() -> Result<()> {
 
 /// With the administrator's kubeconfig, as from another machine.
 fn keelson(world: &World, words: &str, input: Option<&str>) -> Result<Output> {
-    let kubeconfig = format!("--kubeconfig={}", world.cluster.configuration().join("admin.kubeconfig").display());
-    run(program("keelson")?, &Vec::from_iter(words.split_whitespace().chain([&*kubeconfig])), input)
+    let kubeconfig = format!(
+        "--kubeconfig={}",
+        world
+            .cluster
+            .configuration()
+            .join("admin.kubeconfig")
+            .display()
+    );
+    run(
+        program("keelson")?,
+        &Vec::from_iter(words.split_whitespace().chain([&*kubeconfig])),
+        input,
+    )
 }
 
 pub(super) fn report(world: &World, words: &str, input: Option<&str>) -> Result<Value> {
     let output = keelson(world, &format!("{words} -o json"), input)?;
-    serde_json::from_str(&output.stdout).map_err(|_| format!("keelson {words}: {}", output.stderr).into())
+    serde_json::from_str(&output.stdout)
+        .map_err(|_| format!("keelson {words}: {}", output.stderr).into())
 }
 
 fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {

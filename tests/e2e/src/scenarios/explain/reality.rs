@@ -1,8 +1,10 @@
-//! Plan against reality: a random cluster, a plan, the same done with kubectl's requests, and a comparison of where both end.
+//! Plan against reality: a random cluster, a plan, the same done with kubectl's requests, and a
+//! comparison of where both end.
 //!
-//! The test plays the nodes. All pods have one size and each workload its own priority, so that the end does not depend on the order
-//! of events or on the scheduler's dice, which no plan could foresee. A seed's last digit chooses the action, and from 5 on
-//! the cluster has a Job and a DaemonSet too.
+//! The test plays the nodes. All pods have one size and each workload its own priority, so that the
+//! end does not depend on the order of events or on the scheduler's dice, which no plan could
+//! foresee. A seed's last digit chooses the action, and from 5 on the cluster has a Job and a
+//! DaemonSet too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +17,8 @@ use serde_json::{Value, json};
 use super::{World, items, keelson, report};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-/// Rounds for which the real cluster has to stay as foreseen. It may pass through that state on its way.
+/// Rounds for which the real cluster has to stay as foreseen. It may pass through that state on its
+/// way.
 const STEADY_ROUNDS: usize = 4;
 const ROUND: Duration = Duration::from_millis(200);
 
@@ -52,8 +55,7 @@ fn workload(random: &mut StdRng, namespace: &str, rank: usize, replicas: usize) 
     match kind {
         "StatefulSet" if !is_first => spec["podManagementPolicy"] = "Parallel".into(),
         "Deployment" => {
-            spec["strategy"] =
-                json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": random.random_range(0..2) } })
+            spec["strategy"] = json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": random.random_range(0..2) } })
         }
         _ => {}
     }
@@ -63,15 +65,20 @@ fn workload(random: &mut StdRng, namespace: &str, rank: usize, replicas: usize) 
 /// The Job `w3`, below all other workloads, and the DaemonSet `w4`, above them.
 fn job_and_daemon_set(random: &mut StdRng, namespace: &str) -> [Value; 2] {
     let [mut job, mut set] = [3, 4].map(|rank| workload(random, namespace, rank, 0));
-    (job["apiVersion"], job["kind"], set["kind"]) = ("batch/v1".into(), "Job".into(), "DaemonSet".into());
-    set["spec"] = json!({ "selector": set["spec"]["selector"], "template": set["spec"]["template"] });
+    (job["apiVersion"], job["kind"], set["kind"]) =
+        ("batch/v1".into(), "Job".into(), "DaemonSet".into());
+    set["spec"] =
+        json!({ "selector": set["spec"]["selector"], "template": set["spec"]["template"] });
     if random.random_bool(0.5) {
-        set["spec"]["updateStrategy"] = json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": 0 } });
+        set["spec"]["updateStrategy"] =
+            json!({ "rollingUpdate": { "maxSurge": 1, "maxUnavailable": 0 } });
     }
     // Each failure doubles the time before a pod is replaced, so there are few.
-    job["spec"] = json!({ "parallelism": 2, "backoffLimit": 0, "template": job["spec"]["template"] });
+    job["spec"] =
+        json!({ "parallelism": 2, "backoffLimit": 0, "template": job["spec"]["template"] });
     job["spec"]["template"]["spec"]["restartPolicy"] = "Never".into();
-    let disrupted = json!({ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] });
+    let disrupted =
+        json!({ "action": "Ignore", "onPodConditions": [{ "type": "DisruptionTarget" }] });
     match random.random_range(0..3) {
         0 => job["spec"]["backoffLimit"] = 100.into(),
         1 => job["spec"]["podFailurePolicy"] = json!({ "rules": [disrupted] }),
@@ -86,21 +93,36 @@ impl Stage {
     }
 
     fn apply(&self, objects: &[Value]) -> Result<()> {
-        self.kubectl.feed("apply --validate=false --filename=-", &list(objects)).map(drop)
+        self.kubectl
+            .feed("apply --validate=false --filename=-", &list(objects))
+            .map(drop)
     }
 
     fn add_node(&self, name: &str, cpus: usize) -> Result<()> {
         let room = json!({ "cpu": cpus.to_string(), "memory": "8Gi", "pods": "110" });
-        let status =
-            json!({ "capacity": room, "allocatable": room, "conditions": [{ "type": "Ready", "status": "True" }] });
+        let status = json!({ "capacity": room, "allocatable": room, "conditions": [{ "type": "Ready", "status": "True" }] });
         let metadata = json!({ "name": name, "labels": { "played": self.namespace, "kubernetes.io/hostname": name } });
-        self.call("POST", "/api/v1/nodes", json!({ "metadata": metadata, "status": status }))?;
-        self.call("POST", LEASES, json!({ "metadata": { "name": name }, "spec": { "holderIdentity": name } })).map(drop)
+        self.call(
+            "POST",
+            "/api/v1/nodes",
+            json!({ "metadata": metadata, "status": status }),
+        )?;
+        self.call(
+            "POST",
+            LEASES,
+            json!({ "metadata": { "name": name }, "spec": { "holderIdentity": name } }),
+        )
+        .map(drop)
     }
 
-    /// One round of all agents, and of `kubectl drain`. Returns the state, and the UIDs of the pods that are not leaving.
+    /// One round of all agents, and of `kubectl drain`. Returns the state, and the UIDs of the pods
+    /// that are not leaving.
     fn play(&self) -> Result<(State, BTreeSet<String>)> {
-        for node in self.nodes.iter().filter(|node| self.lost.as_ref() != Some(node)) {
+        for node in self
+            .nodes
+            .iter()
+            .filter(|node| self.lost.as_ref() != Some(node))
+        {
             self.call(
                 "PATCH",
                 &format!("{LEASES}/{node}"),
@@ -109,12 +131,19 @@ impl Stage {
         }
         let (mut state, mut uids, mut is_quiet) = (State::new(), BTreeSet::new(), true);
         for pod in items(&self.kubectl.get("pods")?, "items") {
-            let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
+            let (name, node) = (
+                text(&pod["metadata"]["name"]),
+                text(&pod["spec"]["nodeName"]),
+            );
             let path = format!("/api/v1/namespaces/{}/pods/{name}", self.namespace);
             let is_on = |chosen: &Option<String>| chosen.as_deref() == Some(node);
             if pod["metadata"]["deletionTimestamp"].is_string() {
                 if !is_on(&self.lost) {
-                    self.call("PATCH", &format!("{path}/status"), json!({ "status": { "phase": "Failed" } }))?;
+                    self.call(
+                        "PATCH",
+                        &format!("{path}/status"),
+                        json!({ "status": { "phase": "Failed" } }),
+                    )?;
                     self.call(
                         "DELETE",
                         &path,
@@ -126,22 +155,44 @@ impl Stage {
             }
             if !node.is_empty() && pod["status"]["phase"] != "Running" {
                 let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z" }] });
-                self.call("PATCH", &format!("{path}/status"), json!({ "status": status }))?;
+                self.call(
+                    "PATCH",
+                    &format!("{path}/status"),
+                    json!({ "status": status }),
+                )?;
                 is_quiet = false;
             }
-            if is_on(&self.draining) && pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet" {
+            if is_on(&self.draining) && pod["metadata"]["ownerReferences"][0]["kind"] != "DaemonSet"
+            {
                 let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
-                is_quiet &= self.call("POST", &format!("{path}/eviction"), eviction).is_err();
+                is_quiet &= self
+                    .call("POST", &format!("{path}/eviction"), eviction)
+                    .is_err();
             }
-            let counts = state.entry(text(&pod["metadata"]["labels"]["app"]).to_owned()).or_default();
-            *if node.is_empty() { &mut counts.1 } else { &mut counts.0 } += 1;
+            let counts = state
+                .entry(text(&pod["metadata"]["labels"]["app"]).to_owned())
+                .or_default();
+            *if node.is_empty() {
+                &mut counts.1
+            } else {
+                &mut counts.0
+            } += 1;
             uids.insert(format!("{name} {}", text(&pod["metadata"]["uid"])));
         }
         std::thread::sleep(ROUND);
-        if is_quiet { Ok((state, uids)) } else { Err("pods come and go".into()) }
+        if is_quiet {
+            Ok((state, uids))
+        } else {
+            Err("pods come and go".into())
+        }
     }
 
-    fn reach(&self, what: &str, wanted: &State, check: impl Fn(&BTreeSet<String>) -> bool) -> Result<BTreeSet<String>> {
+    fn reach(
+        &self,
+        what: &str,
+        wanted: &State,
+        check: impl Fn(&BTreeSet<String>) -> bool,
+    ) -> Result<BTreeSet<String>> {
         eventually(what, || {
             let mut pods = BTreeSet::new();
             for _ in 0..STEADY_ROUNDS {
@@ -160,22 +211,30 @@ fn list(objects: &[Value]) -> String {
     json!({ "apiVersion": "v1", "kind": "List", "items": objects }).to_string()
 }
 
-/// Each pod that a workload is short of afterwards is reported, unless a quota or the Job's failure explains it.
+/// Each pod that a workload is short of afterwards is reported, unless a quota or the Job's failure
+/// explains it.
 fn assert_losses_are_named(plan: &Value, after: &State, before: &State) {
     for (name, (running, pending)) in after {
         let count = |types: &[&str], field: &str| {
-            let is_meant = |it: &&Value| types.contains(&text(&it["type"])) && it[field]["name"] == **name;
+            let is_meant =
+                |it: &&Value| types.contains(&text(&it["type"])) && it[field]["name"] == **name;
             items(plan, "effects").iter().filter(is_meant).count() as i64
         };
         if count(&["QuotaBlocks", "JobFails"], "object") == 0 {
-            assert_eq!(running + pending + count(&["NotReplaced"], "workload"), before[name].0, "{name}: {plan:#}");
+            assert_eq!(
+                running + pending + count(&["NotReplaced"], "workload"),
+                before[name].0,
+                "{name}: {plan:#}"
+            );
         }
     }
 }
 
 pub fn run(world: &World, seed: u64) -> Result<()> {
     let (random, namespace) = (&mut StdRng::seed_from_u64(seed), format!("plan-{seed}"));
-    let nodes: Vec<String> = (0..random.random_range(3..6)).map(|number| format!("played-{seed}-{number}")).collect();
+    let nodes: Vec<String> = (0..random.random_range(3..6))
+        .map(|number| format!("played-{seed}-{number}"))
+        .collect();
     let mut stage = Stage {
         kubectl: world.namespace(&namespace)?,
         namespace: namespace.clone(),
@@ -186,14 +245,24 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     let sizes: Vec<usize> = nodes.iter().map(|_| random.random_range(2..5)).collect();
     let (has_job, mut state) = (seed / 5 % 2 == 1, State::new());
     for (number, (node, cpus)) in nodes.iter().zip(&sizes).enumerate() {
-        stage.add_node(node, cpus + if has_job { 1 + usize::from(number < 2) } else { 0 })?;
+        stage.add_node(
+            node,
+            cpus + if has_job {
+                1 + usize::from(number < 2)
+            } else {
+                0
+            },
+        )?;
     }
     let all = sizes.iter().sum::<usize>() - random.random_range(0..3usize);
     let first = random.random_range(2..=nodes.len()).min(all - 2);
     let second = random.random_range(1..all - first);
     let replicas = [first, second, all - first - second];
-    let mut workloads: Vec<Value> =
-        replicas.iter().enumerate().map(|(rank, replicas)| workload(random, &namespace, rank, *replicas)).collect();
+    let mut workloads: Vec<Value> = replicas
+        .iter()
+        .enumerate()
+        .map(|(rank, replicas)| workload(random, &namespace, rank, *replicas))
+        .collect();
     let class = |rank: usize| json!({ "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": format!("rank-{rank}") }, "value": ([30, 20, 10, 0, 40][rank]) });
     let budget = json!({ "minAvailable": first - random.random_range(0..2usize), "selector": { "matchLabels": { "app": "w0" } } });
     let budget = json!({ "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": { "name": "w0" }, "spec": budget });
@@ -201,7 +270,9 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     stage.apply(&Vec::from_iter((0..5).map(class).chain([budget, quota])))?;
     let mut start = |workloads: &[Value], replicas: &[usize]| {
         stage.apply(workloads)?;
-        let names = workloads.iter().map(|workload| text(&workload["metadata"]["name"]).to_owned());
+        let names = workloads
+            .iter()
+            .map(|workload| text(&workload["metadata"]["name"]).to_owned());
         state.extend(names.zip(replicas.iter().map(|replicas| (*replicas as i64, 0))));
         stage.reach("all pods run", &state, |_| true)
     };
@@ -213,7 +284,8 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
         start(std::slice::from_ref(&set), &[nodes.len()])?;
         start(&workloads, &replicas)?;
         before = start(std::slice::from_ref(&job), &[2])?;
-        node = text(&stage.kubectl.get("pods --selector=app=w3")?["items"][0]["spec"]["nodeName"]).to_owned();
+        node = text(&stage.kubectl.get("pods --selector=app=w3")?["items"][0]["spec"]["nodeName"])
+            .to_owned();
         workloads.extend([job, set]);
         chosen = &mut workloads[3 + (seed / 10 % 2) as usize];
     } else {
@@ -221,36 +293,55 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
         node = nodes[random.random_range(0..nodes.len())].clone();
         chosen = &mut workloads[random.random_range(0..3)];
     }
-    let object = format!("{}/{}", text(&chosen["kind"]), text(&chosen["metadata"]["name"]));
+    let object = format!(
+        "{}/{}",
+        text(&chosen["kind"]),
+        text(&chosen["metadata"]["name"])
+    );
     let (words, input) = match seed % 5 {
         0 => (format!("drain {node}"), None),
         1 => {
             match text(&chosen["kind"]) {
                 "Job" => chosen["spec"]["parallelism"] = json!(random.random_range(0..6)),
                 "DaemonSet" => {
-                    chosen["spec"]["template"]["spec"]["nodeSelector"]["kubernetes.io/hostname"] = json!(node)
+                    chosen["spec"]["template"]["spec"]["nodeSelector"]["kubernetes.io/hostname"] =
+                        json!(node)
                 }
                 _ => chosen["spec"]["replicas"] = json!(random.random_range(1..10)),
             }
-            ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
+            (
+                "apply -f -".to_owned(),
+                Some(list(std::slice::from_ref(chosen))),
+            )
         }
         2 => {
             match text(&chosen["kind"]) {
                 "Job" => chosen["spec"]["suspend"] = true.into(),
                 _ => chosen["spec"]["template"]["spec"]["containers"][0]["image"] = "none:2".into(),
             }
-            ("apply -f -".to_owned(), Some(list(std::slice::from_ref(chosen))))
+            (
+                "apply -f -".to_owned(),
+                Some(list(std::slice::from_ref(chosen))),
+            )
         }
         3 => (format!("delete {object}"), None),
         _ => (format!("lose {node}"), None),
     };
     let question = format!("plan {words} -n {namespace}");
-    let (plan, shown) = (report(world, &question, input.as_deref())?, keelson(world, &question, input.as_deref())?);
+    let (plan, shown) = (
+        report(world, &question, input.as_deref())?,
+        keelson(world, &question, input.as_deref())?,
+    );
     assert_eq!(shown.succeeded(), plan["stuck"] == false);
     assert_eq!(stage.play()?.1, before, "a plan changes nothing");
     let (mut ending, workloads_before) = (BTreeSet::new(), state.clone());
-    for effect in items(&plan, "effects").iter().filter(|effect| effect["object"]["namespace"] == *namespace) {
-        let Some(counts) = state.get_mut(text(&effect["workload"]["name"])) else { continue };
+    for effect in items(&plan, "effects")
+        .iter()
+        .filter(|effect| effect["object"]["namespace"] == *namespace)
+    {
+        let Some(counts) = state.get_mut(text(&effect["workload"]["name"])) else {
+            continue;
+        };
         match text(&effect["type"]) {
             "PodEnds" | "PodPreempted" => counts.0 -= 1,
             "PodStarts" => counts.0 += 1,
@@ -265,20 +356,49 @@ pub fn run(world: &World, seed: u64) -> Result<()> {
     state.retain(|_, counts| *counts != (0, 0));
 
     match seed % 5 {
-        0 => stage.draining = stage.kubectl.run(&format!("cordon {node}")).map(|_| Some(node.clone()))?,
+        0 => {
+            stage.draining = stage
+                .kubectl
+                .run(&format!("cordon {node}"))
+                .map(|_| Some(node.clone()))?
+        }
         1 | 2 => stage.apply(std::slice::from_ref(chosen))?,
         3 => drop(stage.kubectl.run(&format!("delete {object}"))?),
         _ => stage.lost = Some(node.clone()),
     }
     // Among equal pods, which one goes is partly chance. How many go is not.
     let have_ended = |now: &BTreeSet<String>| before.difference(now).count() >= ending.len();
-    stage.reach(&format!("seed {seed}: keelson {question}\n{}", shown.stdout), &state, have_ended)?;
+    stage.reach(
+        &format!("seed {seed}: keelson {question}\n{}", shown.stdout),
+        &state,
+        have_ended,
+    )?;
     println!("seed {seed}: keelson {question}\n{}", shown.stdout);
-    let conditions = stage.kubectl.run("get jobs --output=jsonpath={.items[*].status.conditions[*].type}")?;
-    let fails = items(&plan, "effects").iter().any(|effect| effect["type"] == "JobFails");
-    assert_eq!(conditions.contains("FailureTarget"), fails, "seed {seed}: {conditions}");
+    let conditions = stage
+        .kubectl
+        .run("get jobs --output=jsonpath={.items[*].status.conditions[*].type}")?;
+    let fails = items(&plan, "effects")
+        .iter()
+        .any(|effect| effect["type"] == "JobFails");
+    assert_eq!(
+        conditions.contains("FailureTarget"),
+        fails,
+        "seed {seed}: {conditions}"
+    );
 
-    stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}"), json!({}))?;
-    stage.call("DELETE", &format!("/api/v1/namespaces/{namespace}/pods"), json!({ "gracePeriodSeconds": 0 }))?;
-    nodes.iter().try_for_each(|node| stage.call("DELETE", &format!("/api/v1/nodes/{node}"), json!({})).map(drop))
+    stage.call(
+        "DELETE",
+        &format!("/api/v1/namespaces/{namespace}"),
+        json!({}),
+    )?;
+    stage.call(
+        "DELETE",
+        &format!("/api/v1/namespaces/{namespace}/pods"),
+        json!({ "gracePeriodSeconds": 0 }),
+    )?;
+    nodes.iter().try_for_each(|node| {
+        stage
+            .call("DELETE", &format!("/api/v1/nodes/{node}"), json!({}))
+            .map(drop)
+    })
 }

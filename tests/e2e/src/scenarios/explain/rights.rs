@@ -11,45 +11,96 @@ const OTHER: &str = "broken-crash";
 pub fn run(world: &World) -> Result<()> {
     let kubectl = world.kubectl()?.within(OWN);
     kubectl.run("create rolebinding reader --clusterrole=view --user=reader")?;
-    let node = kubectl.get("nodes")?["items"][0]["metadata"]["name"].as_str().ok_or("a node")?.to_owned();
+    let node = kubectl.get("nodes")?["items"][0]["metadata"]["name"]
+        .as_str()
+        .ok_or("a node")?
+        .to_owned();
     let ask = |words: &str| keelson(world, &format!("{words} --as=reader"), None);
-    for words in ["why", "why deployment/web", "trace deployment/web", "plan delete deployment/web"] {
+    for words in [
+        "why",
+        "why deployment/web",
+        "trace deployment/web",
+        "plan delete deployment/web",
+    ] {
         for format in ["text", "json"] {
             let output = ask(&format!("{words} -n {OWN} -o {format}"))?;
-            assert!(output.succeeded() && output.stdout.contains("web"), "{words}: {output:?}");
             assert!(
-                ![OTHER, "twin-", &node, "is free"].iter().any(|it| output.stdout.contains(it)),
+                output.succeeded() && output.stdout.contains("web"),
+                "{words}: {output:?}"
+            );
+            assert!(
+                ![OTHER, "twin-", &node, "is free"]
+                    .iter()
+                    .any(|it| output.stdout.contains(it)),
                 "{words}: {}",
                 output.stdout
             );
         }
     }
-    let elsewhere =
-        ["why", "why deployment/web", "why deployment/none", "trace deployment/web", "plan delete deployment/web"];
-    let of_cluster =
-        ["why node/", "plan drain ", "plan lose ", "plan delete node/"].map(|words| format!("{words}{node}"));
-    for words in elsewhere.map(|words| format!("{words} -n {OTHER}")).into_iter().chain(of_cluster) {
+    let elsewhere = [
+        "why",
+        "why deployment/web",
+        "why deployment/none",
+        "trace deployment/web",
+        "plan delete deployment/web",
+    ];
+    let of_cluster = [
+        "why node/",
+        "plan drain ",
+        "plan lose ",
+        "plan delete node/",
+    ]
+    .map(|words| format!("{words}{node}"));
+    for words in elsewhere
+        .map(|words| format!("{words} -n {OTHER}"))
+        .into_iter()
+        .chain(of_cluster)
+    {
         let output = ask(&words)?;
-        assert!(output.stdout.is_empty() && output.stderr.contains("forbidden"), "{words}: {output:?}");
+        assert!(
+            output.stdout.is_empty() && output.stderr.contains("forbidden"),
+            "{words}: {output:?}"
+        );
     }
     let manifest = "{apiVersion: v1, kind: ConfigMap, metadata: {name: new}}";
-    let applied = report(world, &format!("plan apply -f - -n {OWN} --as=reader"), Some(manifest))?;
+    let applied = report(
+        world,
+        &format!("plan apply -f - -n {OWN} --as=reader"),
+        Some(manifest),
+    )?;
     assert_eq!(applied["effects"][0]["type"], "Rejected", "{applied:#}");
 
     for (namespace, error) in [(OWN, "Insufficient cpu"), ("broken-wrong-tag", "not found")] {
         eventually("the failed step", || {
-            let timeline = keelson(world, &format!("trace -n {namespace} deployment/web"), None)?.stdout;
-            let is_marked = timeline.lines().any(|line| line.contains('✗') && line.contains(error));
-            if is_marked { Ok(()) } else { Err(timeline.into()) }
+            let timeline =
+                keelson(world, &format!("trace -n {namespace} deployment/web"), None)?.stdout;
+            let is_marked = timeline
+                .lines()
+                .any(|line| line.contains('✗') && line.contains(error));
+            if is_marked {
+                Ok(())
+            } else {
+                Err(timeline.into())
+            }
         })?;
     }
     support(world)
 }
 
 fn support(world: &World) -> Result<()> {
-    let file = world.cluster.root().join("support.tar.gz").display().to_string();
-    world.kubectl()?.within(OWN).run("create secret generic db --from-literal=password=hunter2")?;
-    world.cluster.keelson("support", std::slice::from_ref(&file))?;
+    let file = world
+        .cluster
+        .root()
+        .join("support.tar.gz")
+        .display()
+        .to_string();
+    world
+        .kubectl()?
+        .within(OWN)
+        .run("create secret generic db --from-literal=password=hunter2")?;
+    world
+        .cluster
+        .keelson("support", std::slice::from_ref(&file))?;
     let names = run_program("tar", &["--list", "--file", &file], None)?.stdout;
     for name in [
         "version.txt",

@@ -16,12 +16,16 @@ const PODS_PER_JOB: u32 = 50;
 fn short_pod(world: &World, code: u8) -> Result<Value> {
     let mut spec = idle(world)?;
     spec["restartPolicy"] = "OnFailure".into();
-    spec["volumes"] =
-        json!([{ "name": "secret", "secret": { "secretName": "pull" } }, { "name": "scratch", "emptyDir": {} }]);
+    spec["volumes"] = json!([{ "name": "secret", "secret": { "secretName": "pull" } }, { "name": "scratch", "emptyDir": {} }]);
     let container = &mut spec["containers"][0];
-    container["command"] = json!(["sh", "-c", format!("seq 1000 | tee /dev/shm/file /scratch/file; exit {code}")]);
-    container["volumeMounts"] =
-        ["secret", "scratch"].map(|name| json!({ "name": name, "mountPath": format!("/{name}") })).into();
+    container["command"] = json!([
+        "sh",
+        "-c",
+        format!("seq 1000 | tee /dev/shm/file /scratch/file; exit {code}")
+    ]);
+    container["volumeMounts"] = ["secret", "scratch"]
+        .map(|name| json!({ "name": name, "mountPath": format!("/{name}") }))
+        .into();
     Ok(spec)
 }
 
@@ -42,10 +46,19 @@ pub fn of_an_ended_pod(world: &mut World) -> Result<()> {
     until(0, "/", || output_of(&list))?;
 
     // An earlier release has left a Secret mounted.
-    output_of(&format!("mkdir -p {volumes}/secret && mount -t tmpfs none {volumes}/secret"))?;
-    world.cluster.keelson("restart", &["nodeagent".to_owned()])?;
+    output_of(&format!(
+        "mkdir -p {volumes}/secret && mount -t tmpfs none {volumes}/secret"
+    ))?;
+    world
+        .cluster
+        .keelson("restart", &["nodeagent".to_owned()])?;
     until(0, "/", || output_of(&list))?;
-    assert_eq!(eventually("its log is served", || kubectl.run("logs job"))?.lines().count(), 1000);
+    assert_eq!(
+        eventually("its log is served", || kubectl.run("logs job"))?
+            .lines()
+            .count(),
+        1000
+    );
     phase(&kubectl, "job", "Succeeded")
 }
 
@@ -65,11 +78,16 @@ pub fn of_many_pods(world: &mut World) -> Result<()> {
     eventually("the node uses what it did", || {
         let mut grown = usage(world)?;
         grown.retain(|what, amount| *amount > before[what] + allowance(what, before[what]));
-        if grown.is_empty() { Ok(()) } else { Err(format!("{grown:?}, after {before:?}").into()) }
+        if grown.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{grown:?}, after {before:?}").into())
+        }
     })
 }
 
-/// Caches of a bounded size are still filling after a tenth of the pods, and the store's journal has more or fewer files open.
+/// Caches of a bounded size are still filling after a tenth of the pods, and the store's journal
+/// has more or fewer files open.
 fn allowance(what: &str, amount: u64) -> u64 {
     match what {
         "mounts" | "cgroups" | "shims" => 0,
@@ -84,30 +102,57 @@ fn run_job(world: &World, kubectl: &Kubectl) -> Result<()> {
     kubectl.feed("create --filename=-", &job.to_string())?;
     kubectl.run("wait job/short --for=condition=Complete --timeout=170s")?;
     kubectl.run("delete job/short --cascade=foreground")?;
-    let pods = world.cluster.root().join("var/lib/keelson/nodes/node-1/agent/pods");
-    eventually("only the crashing pod has a directory", || match fs::read_dir(&pods)?.count() {
-        1 => Ok(()),
-        count => Err(format!("there are {count}").into()),
-    })
+    let pods = world
+        .cluster
+        .root()
+        .join("var/lib/keelson/nodes/node-1/agent/pods");
+    eventually(
+        "only the crashing pod has a directory",
+        || match fs::read_dir(&pods)?.count() {
+            1 => Ok(()),
+            count => Err(format!("there are {count}").into()),
+        },
+    )
 }
 
-/// The memory and the files of the control plane are left out: it keeps events and the history of objects for a time.
+/// The memory and the files of the control plane are left out: it keeps events and the history of
+/// objects for a time.
 fn usage(world: &World) -> Result<BTreeMap<String, u64>> {
     let root = world.cluster.root().display();
-    let files = format!("{root}/var/lib/keelson/nodes {root}/var/log/pods {root}/var/log/containers {root}/run");
+    let files = format!(
+        "{root}/var/lib/keelson/nodes {root}/var/log/pods {root}/var/log/containers {root}/run"
+    );
     let mut scripts = vec![
         ("mounts".to_owned(), "wc -l </proc/mounts".to_owned()),
-        ("cgroups".to_owned(), "find /sys/fs/cgroup/ -type d | wc -l".to_owned()),
-        ("shims".to_owned(), "pgrep --count containerd-shim".to_owned()),
+        (
+            "cgroups".to_owned(),
+            "find /sys/fs/cgroup/ -type d | wc -l".to_owned(),
+        ),
+        (
+            "shims".to_owned(),
+            "pgrep --count containerd-shim".to_owned(),
+        ),
         ("files".to_owned(), format!("find {files} -xdev | wc -l")),
-        ("disk KiB".to_owned(), format!("du -xck {files} | tail -n 1 | cut -f 1")),
+        (
+            "disk KiB".to_owned(),
+            format!("du -xck {files} | tail -n 1 | cut -f 1"),
+        ),
     ];
     for process in world.cluster.processes()? {
         let pid = world.cluster.pid_of(&process)?;
-        scripts.push((format!("{process} descriptors"), format!("ls /proc/{pid}/fd | wc -l")));
+        scripts.push((
+            format!("{process} descriptors"),
+            format!("ls /proc/{pid}/fd | wc -l"),
+        ));
         if process.ends_with("node-1") {
-            scripts.push((format!("{process} KiB"), format!("awk '/RssAnon/ {{ print $2 }}' /proc/{pid}/status")));
+            scripts.push((
+                format!("{process} KiB"),
+                format!("awk '/RssAnon/ {{ print $2 }}' /proc/{pid}/status"),
+            ));
         }
     }
-    scripts.into_iter().map(|(what, script)| Ok((what, output_of(&script)?.parse()?))).collect()
+    scripts
+        .into_iter()
+        .map(|(what, script)| Ok((what, output_of(&script)?.parse()?)))
+        .collect()
 }

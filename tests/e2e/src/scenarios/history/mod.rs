@@ -18,8 +18,15 @@ pub const SCENARIOS: [Scenario<World>; 4] = [
 ];
 
 pub const APART: [Scenario<World>; 2] = [
-    Scenario::apart("history-after-restores", restores::after_restores_and_damage).slow(),
+    Scenario::apart(
+        "history-after-restores",
+        restores::after_restores_and_damage,
+    )
+    .slow(),
     Scenario::apart("history-under-a-flood", floods::of_one_namespace).slow(),
 ];
 
-pub const LONG: [Scenario<World>; 1] = [Scenario::apart("history-against-reality", reality::with_killed_servers)];
+pub const LONG: [Scenario<World>; 1] = [Scenario::apart(
+    "history-against-reality",
+    reality::with_killed_servers,
+)];

@@ -1,5 +1,5 @@
-//! The history outlives restores of backups that lack its later keys, and damage to its files. Rights that a restore brings
-//! back do not reach into the time of a later tenant.
+//! The history outlives restores of backups that lack its later keys, and damage to its files.
+//! Rights that a restore brings back do not reach into the time of a later tenant.
 
 use std::fs;
 
@@ -16,7 +16,13 @@ fn write_with_a_new_key(machine: &Machine, name: &str) -> Result<()> {
     let keys = || Result::Ok(call(machine, "GET", KEYS, None)?["data"].take());
     let before = eventually("the history has keys", keys)?;
     machine.keelson("keys", &["rotate", "encryption"])?;
-    eventually("the history has a new key", || if keys()? == before { Err("not yet".into()) } else { Ok(()) })?;
+    eventually("the history has a new key", || {
+        if keys()? == before {
+            Err("not yet".into())
+        } else {
+            Ok(())
+        }
+    })?;
     let map = json!({ "metadata": { "name": name }, "data": { "value": format!("of-{name}") } });
     call(machine, "POST", MAPS, Some(map))?;
     until_known(machine, name)
@@ -25,28 +31,63 @@ fn write_with_a_new_key(machine: &Machine, name: &str) -> Result<()> {
 fn until_known(machine: &Machine, name: &str) -> Result<()> {
     eventually("the history has the value", || {
         let shown = machine.keelson("history", &[&format!("configmap/{name}")])?;
-        if shown.contains(&format!("of-{name}")) { Ok(()) } else { Err(shown.into()) }
+        if shown.contains(&format!("of-{name}")) {
+            Ok(())
+        } else {
+            Err(shown.into())
+        }
     })
 }
 
 /// Creates the namespace `shop` for this user, with a Secret.
 fn move_in(machine: &Machine, user: &str) -> Result<()> {
     let namespace = json!({ "metadata": { "name": "shop" } });
-    eventually("the name is free", || call(machine, "POST", "/api/v1/namespaces", Some(namespace.clone())))?;
+    eventually("the name is free", || {
+        call(
+            machine,
+            "POST",
+            "/api/v1/namespaces",
+            Some(namespace.clone()),
+        )
+    })?;
     let binding = json!({ "metadata": { "name": "team" }, "subjects": [{ "kind": "User", "name": user }],
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "admin" } });
-    call(machine, "POST", "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings", Some(binding))?;
-    let secret = json!({ "metadata": { "name": "db" }, "stringData": { "password": format!("of-{user}") } });
-    call(machine, "POST", "/api/v1/namespaces/shop/secrets", Some(secret)).map(drop)
+    call(
+        machine,
+        "POST",
+        "/apis/rbac.authorization.k8s.io/v1/namespaces/shop/rolebindings",
+        Some(binding),
+    )?;
+    let secret =
+        json!({ "metadata": { "name": "db" }, "stringData": { "password": format!("of-{user}") } });
+    call(
+        machine,
+        "POST",
+        "/api/v1/namespaces/shop/secrets",
+        Some(secret),
+    )
+    .map(drop)
 }
 
 fn each_sees_their_own(machine: &Machine) -> Result<()> {
     for what in ["secret/db", "secrets"] {
-        let shown =
-            |more: &[&str]| machine.keelson("history", &[&[what, "-n", "shop", "--show-secrets"], more].concat());
-        assert!(shown(&[])?.contains("of-later"), "an administrator sees all");
+        let shown = |more: &[&str]| {
+            machine.keelson(
+                "history",
+                &[&[what, "-n", "shop", "--show-secrets"], more].concat(),
+            )
+        };
+        assert!(
+            shown(&[])?.contains("of-later"),
+            "an administrator sees all"
+        );
         let own = shown(&["--as=earlier"])?;
-        assert!(own.contains("of-earlier") && own.contains("after-the-backup") && !own.contains("of-later"), "{own}");
+        assert!(
+            own.contains("of-earlier")
+                && own.contains("after-the-backup")
+                && !own.contains("of-later"),
+            "{own}"
+        );
     }
     Ok(())
 }
@@ -60,13 +101,23 @@ fn restore(machine: &Machine, backup: &str) -> Result<()> {
 pub fn after_restores_and_damage() -> Result<()> {
     let fleet = Fleet::new()?;
     let (machine, second) = (fleet.machine("alpha")?, fleet.machine("beta")?);
-    let backup = machine.cluster.root().join("early.backup").display().to_string();
+    let backup = machine
+        .cluster
+        .root()
+        .join("early.backup")
+        .display()
+        .to_string();
     machine.up()?;
     write_with_a_new_key(&machine, "first")?;
     move_in(&machine, "earlier")?;
     machine.keelson("backup", &[&backup, "--no-volumes", "--unencrypted"])?;
     let change = json!({ "stringData": { "password": "after-the-backup" } });
-    call(&machine, "PATCH", "/api/v1/namespaces/shop/secrets/db", Some(change))?;
+    call(
+        &machine,
+        "PATCH",
+        "/api/v1/namespaces/shop/secrets/db",
+        Some(change),
+    )?;
     call(&machine, "DELETE", "/api/v1/namespaces/shop", None)?;
     move_in(&machine, "later")?;
     for name in ["second", "third"] {
@@ -74,22 +125,31 @@ pub fn after_restores_and_damage() -> Result<()> {
         restore(&machine, &backup)?;
     }
     second.join(&machine, "server")?;
-    for (server, name) in
-        [&machine, &second].into_iter().flat_map(|it| ["first", "second", "third"].map(|name| (it, name)))
+    for (server, name) in [&machine, &second]
+        .into_iter()
+        .flat_map(|it| ["first", "second", "third"].map(|name| (it, name)))
     {
         until_known(server, name)?;
     }
-    [&machine, &second].into_iter().try_for_each(each_sees_their_own)?;
+    [&machine, &second]
+        .into_iter()
+        .try_for_each(each_sees_their_own)?;
 
     // Under the running server, which then gets the file from the other one.
     let directory = machine.cluster.root().join("var/lib/keelson/history");
     let oldest = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
-    let oldest = oldest.filter(|path| path.extension().is_some_and(|it| it == "history")).min().ok_or("no file")?;
+    let oldest = oldest
+        .filter(|path| path.extension().is_some_and(|it| it == "history"))
+        .min()
+        .ok_or("no file")?;
     let mut bytes = fs::read(&oldest)?;
     bytes.iter_mut().skip(200).for_each(|byte| *byte ^= 1);
     fs::write(&oldest, bytes)?;
     until_known(&machine, "second")?;
     let log = fs::read_to_string(machine.cluster.root().join("var/log/keelson/apiserver.log"))?;
-    assert!(log.contains("damaged") && log.contains("copied a part of the history"), "{log}");
+    assert!(
+        log.contains("damaged") && log.contains("copied a part of the history"),
+        "{log}"
+    );
     Ok(())
 }

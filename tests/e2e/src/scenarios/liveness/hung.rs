@@ -18,10 +18,14 @@ pub fn processes() -> Result<()> {
         signal(pids.values().copied(), SIGSTOP);
         signal(supervisor, SIGCONT);
 
-        pids.iter().try_for_each(|(process, pid)| site.until_replaced(process, *pid))?;
+        pids.iter()
+            .try_for_each(|(process, pid)| site.until_replaced(process, *pid))?;
         let status = site.until_healthy()?;
         for (process, pid) in pids {
-            assert!(status.contains(&format!("{process} hung and was replaced")), "{process}:\n{status}");
+            assert!(
+                status.contains(&format!("{process} hung and was replaced")),
+                "{process}:\n{status}"
+            );
             assert!(kept_threads(site, &process)?.contains(&format!("thread {pid} ")));
         }
         assert_eq!(site.containers()?, containers);
@@ -35,19 +39,38 @@ pub fn threads() -> Result<()> {
         let (pids, containers) = (site.pids()?, site.containers()?);
         let victims = [
             ("raftstore-member-2", "log-writer", "makes no progress"),
-            ("apiserver", "actix-server wo", "a thread of the REST listener makes no progress"),
-            ("nodeproxy-node-1", "dns", "the DNS thread makes no progress"),
+            (
+                "apiserver",
+                "actix-server wo",
+                "a thread of the REST listener makes no progress",
+            ),
+            (
+                "nodeproxy-node-1",
+                "dns",
+                "the DNS thread makes no progress",
+            ),
             ("controllers", "controllers", "it does not respond"),
         ];
-        victims.iter().try_for_each(|(process, thread, _)| hold(pids[*process], thread))?;
+        victims
+            .iter()
+            .try_for_each(|(process, thread, _)| hold(pids[*process], thread))?;
         for (process, _, reason) in victims {
             site.until_replaced(process, pids[process])?;
             let threads = kept_threads(site, process)?;
-            assert!(threads.contains(reason) && threads.contains("state t"), "{threads}");
+            assert!(
+                threads.contains(reason) && threads.contains("state t"),
+                "{threads}"
+            );
         }
         site.until_healthy()?;
-        site.until_said("why", "On the machine of node/node-1, apiserver hung and was replaced")?;
-        let replaced = site.pids()?.into_iter().filter(|(process, pid)| pids[process] != *pid);
+        site.until_said(
+            "why",
+            "On the machine of node/node-1, apiserver hung and was replaced",
+        )?;
+        let replaced = site
+            .pids()?
+            .into_iter()
+            .filter(|(process, pid)| pids[process] != *pid);
         assert_eq!(replaced.count(), victims.len());
 
         // There is no systemd here.
@@ -61,18 +84,32 @@ pub fn threads() -> Result<()> {
 }
 
 fn kept_threads(site: &Site, process: &str) -> Result<String> {
-    Ok(std::fs::read_to_string(site.world.cluster.root().join(format!("var/log/keelson/{process}.threads.log")))?)
+    Ok(std::fs::read_to_string(
+        site.world
+            .cluster
+            .root()
+            .join(format!("var/log/keelson/{process}.threads.log")),
+    )?)
 }
 
 /// Stops the first thread of this name, as a debugger would, until its process is killed.
 fn hold(pid: i32, name: &str) -> Result<()> {
     let mut threads = std::fs::read_dir(format!("/proc/{pid}/task"))?.flatten();
-    let named = threads.find(|it| std::fs::read_to_string(it.path().join("comm")).is_ok_and(|it| it.trim() == name));
-    let thread: i32 = named.ok_or(format!("no thread is named {name}"))?.file_name().to_string_lossy().parse()?;
+    let named = threads.find(|it| {
+        std::fs::read_to_string(it.path().join("comm")).is_ok_and(|it| it.trim() == name)
+    });
+    let thread: i32 = named
+        .ok_or(format!("no thread is named {name}"))?
+        .file_name()
+        .to_string_lossy()
+        .parse()?;
     std::thread::spawn(move || {
         for request in [libc::PTRACE_SEIZE, libc::PTRACE_INTERRUPT] {
             // SAFETY: these requests take no pointers.
-            assert_eq!(unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) }, 0);
+            assert_eq!(
+                unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) },
+                0
+            );
         }
         // The kernel shows a traced thread until its tracer has seen it end.
         while waitpid(Pid::from_raw(thread), Some(WaitPidFlag::__WALL)).is_ok() {}

@@ -11,10 +11,14 @@ use keelson_harness::Scenario;
 use super::World;
 
 pub(super) const SCENARIOS: [Scenario<World>; 4] = [
-    Scenario::apart("pods-end-while-containerd-restarts", runtime_restart::pods_keep_their_exit_codes),
+    Scenario::apart(
+        "pods-end-while-containerd-restarts",
+        runtime_restart::pods_keep_their_exit_codes,
+    ),
     Scenario::apart("hung-processes", hung::processes),
     Scenario::apart("hung-threads", hung::threads).slow(),
     Scenario::apart("slow-is-not-hung", slow::is_not_hung).slow(),
 ];
 
-pub(super) const LONG: [Scenario<World>; 1] = [Scenario::apart("stops-and-kills", stops_and_kills::seeded)];
+pub(super) const LONG: [Scenario<World>; 1] =
+    [Scenario::apart("stops-and-kills", stops_and_kills::seeded)];

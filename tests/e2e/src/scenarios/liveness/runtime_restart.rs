@@ -25,10 +25,17 @@ pub fn pods_keep_their_exit_codes() -> Result<()> {
         let (pids, containers) = (site.pids()?, site.containers()?);
 
         signal([pids["supervisor"]], Signal::SIGSTOP);
-        signal([pids["nodeagent-node-1"], pids["containerd-node-1"]], Signal::SIGKILL);
+        signal(
+            [pids["nodeagent-node-1"], pids["containerd-node-1"]],
+            Signal::SIGKILL,
+        );
         std::fs::write(site.locks().join("go"), "")?;
         let ended = eventually("the containers have ended", || {
-            if matching("^sh -c until")?.is_empty() { Ok(()) } else { Err("one runs".into()) }
+            if matching("^sh -c until")?.is_empty() {
+                Ok(())
+            } else {
+                Err("one runs".into())
+            }
         });
         signal([pids["supervisor"]], Signal::SIGCONT);
         ended?;
@@ -36,10 +43,18 @@ pub fn pods_keep_their_exit_codes() -> Result<()> {
         for (phase, code) in EXITS {
             let status = eventually("the pod has ended", || {
                 let status = kubectl.get(&format!("pod exit-{code}"))?["status"].take();
-                if status["phase"] == "Running" { Err(status.to_string().into()) } else { Ok(status) }
+                if status["phase"] == "Running" {
+                    Err(status.to_string().into())
+                } else {
+                    Ok(status)
+                }
             })?;
             let exit_code = &status["containerStatuses"][0]["state"]["terminated"]["exitCode"];
-            assert_eq!((&status["phase"], exit_code), (&json!(phase), &json!(code)), "{status}");
+            assert_eq!(
+                (&status["phase"], exit_code),
+                (&json!(phase), &json!(code)),
+                "{status}"
+            );
         }
         assert_eq!(site.containers()?, containers);
         Ok(())

@@ -1,9 +1,12 @@
-//! One machine with the thread counts of eight cores, whose supervisor finds hangs sooner, and a workload that notices second copies.
+//! One machine with the thread counts of eight cores, whose supervisor finds hangs sooner, and a
+//! workload that notices second copies.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use keelson_harness::{Network, Result, Shape, catching, eventually, on_a_machine_of_its_own, run, with_flock};
+use keelson_harness::{
+    Network, Result, Shape, catching, eventually, on_a_machine_of_its_own, run, with_flock,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -11,24 +14,32 @@ use serde_json::json;
 use crate::scenarios::World;
 
 pub const IMAGE: &str = "keelson.test/flock:1";
-/// Each container holds a lock that is named after its pod. The kernel frees it only when the container's last process has ended.
-const SCRIPT: &str =
-    "exec 9>>/locks/$HOSTNAME; flock -n 9 || echo $HOSTNAME >>/locks/twice; trap exit TERM; sleep 1d & wait";
+/// Each container holds a lock that is named after its pod. The kernel frees it only when the
+/// container's last process has ended.
+const SCRIPT: &str = "exec 9>>/locks/$HOSTNAME; flock -n 9 || echo $HOSTNAME >>/locks/twice; trap exit TERM; sleep 1d & wait";
 
 pub struct Site {
     pub world: World,
 }
 
 impl Site {
-    /// The story begins before the cluster is [up](Self::up). Time passes `speed` times faster for the detection of hangs.
+    /// The story begins before the cluster is [up](Self::up). Time passes `speed` times faster for
+    /// the detection of hangs.
     pub fn run(members: u8, speed: u32, story: fn(&Site) -> Result<()>) -> Result<()> {
         on_a_machine_of_its_own(|| {
-            let mut world = World::of(Shape { nodes: 1, members, network: Network::Host })?;
+            let mut world = World::of(Shape {
+                nodes: 1,
+                members,
+                network: Network::Host,
+            })?;
             world.own_flags.push("apiserver=--workers=8".to_owned());
             let speed = format!("KEELSON_TEST_HANG_SPEED={speed}");
-            world.cluster.environment = [&speed, "KEELSON_TEST_CORES=8", "GOMAXPROCS=8"].map(str::to_owned).into();
+            world.cluster.environment = [&speed, "KEELSON_TEST_CORES=8", "GOMAXPROCS=8"]
+                .map(str::to_owned)
+                .into();
             let site = Site { world };
-            catching(|| story(&site)).map_err(|error| format!("{error}\n{}", site.world.report()).into())
+            catching(|| story(&site))
+                .map_err(|error| format!("{error}\n{}", site.world.report()).into())
         })
     }
 
@@ -38,7 +49,10 @@ impl Site {
         cluster.up(self.world.shape, &self.world.flags())?;
         let archive = cluster.root().join("image.tar");
         std::fs::write(&archive, with_flock()?.as_docker_saves_it(IMAGE)?)?;
-        cluster.keelson("images", &["load".to_owned(), archive.display().to_string()])?;
+        cluster.keelson(
+            "images",
+            &["load".to_owned(), archive.display().to_string()],
+        )?;
         let container = json!({ "name": "db", "image": IMAGE, "imagePullPolicy": "Never", "command": ["sh", "-c", SCRIPT],
             "volumeMounts": [{ "name": "locks", "mountPath": "/locks" }] });
         let pod = json!({ "terminationGracePeriodSeconds": 1, "containers": [container],
@@ -46,7 +60,9 @@ impl Site {
         let set = json!({ "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": { "name": "db" }, "spec": {
             "replicas": replicas, "podManagementPolicy": "Parallel", "selector": { "matchLabels": { "app": "db" } },
             "template": { "metadata": { "labels": { "app": "db" } }, "spec": pod } } });
-        self.world.kubectl()?.feed("apply --validate=false --filename=-", &set.to_string())?;
+        self.world
+            .kubectl()?
+            .feed("apply --validate=false --filename=-", &set.to_string())?;
         self.until_healthy().map(drop)
     }
 
@@ -54,13 +70,20 @@ impl Site {
         self.world.cluster.root().join("locks")
     }
 
-    /// Waits until exactly the wanted containers run, by the API and by the kernel. Returns what `keelson status` prints.
+    /// Waits until exactly the wanted containers run, by the API and by the kernel. Returns what
+    /// `keelson status` prints.
     pub fn until_healthy(&self) -> Result<String> {
         let healthy = eventually("the cluster and its workload are healthy", || {
             let set = self.world.kubectl()?.get("statefulset db")?;
-            let (wanted, status, running) = (&set["spec"]["replicas"], &set["status"], self.containers()?.len());
+            let (wanted, status, running) = (
+                &set["spec"]["replicas"],
+                &set["status"],
+                self.containers()?.len(),
+            );
             let is_rolled_out = status["observedGeneration"] == set["metadata"]["generation"]
-                && ["replicas", "updatedReplicas", "readyReplicas"].iter().all(|count| status[count] == *wanted);
+                && ["replicas", "updatedReplicas", "readyReplicas"]
+                    .iter()
+                    .all(|count| status[count] == *wanted);
             if !is_rolled_out || *wanted != running {
                 return Err(format!("{running} of {wanted} containers run: {status}").into());
             }
@@ -73,13 +96,21 @@ impl Site {
 
     /// The pids of the containers' `sleep`.
     pub fn containers(&self) -> Result<Vec<i32>> {
-        let holds_lock =
-            |pid: &i32| std::fs::read_link(format!("/proc/{pid}/fd/9")).is_ok_and(|file| file.starts_with("/locks"));
-        Ok(matching("^sleep 1d$")?.into_iter().filter(holds_lock).collect())
+        let holds_lock = |pid: &i32| {
+            std::fs::read_link(format!("/proc/{pid}/fd/9"))
+                .is_ok_and(|file| file.starts_with("/locks"))
+        };
+        Ok(matching("^sleep 1d$")?
+            .into_iter()
+            .filter(holds_lock)
+            .collect())
     }
 
     pub fn shims(&self) -> Result<Vec<i32>> {
-        matching(&format!("containerd-shim.* {}/", self.world.cluster.root().display()))
+        matching(&format!(
+            "containerd-shim.* {}/",
+            self.world.cluster.root().display()
+        ))
     }
 
     pub fn pids(&self) -> Result<BTreeMap<String, i32>> {
@@ -87,23 +118,37 @@ impl Site {
     }
 
     pub fn until_replaced(&self, process: &str, old: i32) -> Result<()> {
-        eventually(&format!("{process} is replaced"), || match self.world.cluster.pid_of(process)? {
-            pid if pid == old || pid == 0 => Err("not yet".into()),
-            _ => Ok(()),
+        eventually(&format!("{process} is replaced"), || {
+            match self.world.cluster.pid_of(process)? {
+                pid if pid == old || pid == 0 => Err("not yet".into()),
+                _ => Ok(()),
+            }
         })
     }
 
     /// Waits until a command prints the words, whether it succeeds or not.
     pub fn until_said(&self, action: &str, words: &str) -> Result<()> {
         eventually(&format!("keelson {action} says {words:?}"), || {
-            let said = self.world.cluster.keelson(action, &[]).map_or_else(|error| error.to_string(), |it| it.stdout);
-            if said.contains(words) { Ok(()) } else { Err(said.into()) }
+            let said = self
+                .world
+                .cluster
+                .keelson(action, &[])
+                .map_or_else(|error| error.to_string(), |it| it.stdout);
+            if said.contains(words) {
+                Ok(())
+            } else {
+                Err(said.into())
+            }
         })
     }
 }
 
 pub fn matching(command: &str) -> Result<Vec<i32>> {
-    Ok(run("pgrep", &["--full", command], None)?.stdout.lines().flat_map(str::parse).collect())
+    Ok(run("pgrep", &["--full", command], None)?
+        .stdout
+        .lines()
+        .flat_map(str::parse)
+        .collect())
 }
 
 /// A process may have ended meanwhile, and one that is just being started is recorded with 0.

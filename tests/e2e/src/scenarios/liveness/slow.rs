@@ -30,14 +30,18 @@ pub fn is_not_hung() -> Result<()> {
     })
 }
 
-/// Makes a fault, and checks that no process is replaced for twice as long as it takes to replace one that does hang.
+/// Makes a fault, and checks that no process is replaced for twice as long as it takes to replace
+/// one that does hang.
 fn replaces_nothing(site: &Site, fault: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut expected = site.pids()?;
     fault()?;
     for _ in 0..2 {
         signal([expected["scheduler"]], SIGSTOP);
         site.until_replaced("scheduler", expected["scheduler"])?;
-        expected.insert("scheduler".to_owned(), site.world.cluster.pid_of("scheduler")?);
+        expected.insert(
+            "scheduler".to_owned(),
+            site.world.cluster.pid_of("scheduler")?,
+        );
     }
     assert_eq!(site.pids()?, expected);
     Ok(())
@@ -64,10 +68,16 @@ fn hung_shim(site: &Site) -> Result<()> {
 fn missing_quorum(site: &Site) -> Result<()> {
     let nft = |rules: &str| -> Result<()> {
         let output = run("nft", &[rules], None)?;
-        if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+        if output.succeeded() {
+            Ok(())
+        } else {
+            Err(output.stderr.into())
+        }
     };
     replaces_nothing(site, || {
-        nft("table ip cut { chain peers { type filter hook input priority 0; tcp dport 2479-2481 drop; }; }")?;
+        nft(
+            "table ip cut { chain peers { type filter hook input priority 0; tcp dport 2479-2481 drop; }; }",
+        )?;
         site.until_said("status", "no leader")
     })?;
     nft("delete table ip cut")?;
@@ -75,21 +85,34 @@ fn missing_quorum(site: &Site) -> Result<()> {
 }
 
 fn frozen_disk(site: &Site) -> Result<()> {
-    replaces_nothing(site, || site.until_said("why", "while the process waits for a disk"))?;
-    // A member that is killed cannot end before its write does. Not even a new supervisor may start a second one.
+    replaces_nothing(site, || {
+        site.until_said("why", "while the process waits for a disk")
+    })?;
+    // A member that is killed cannot end before its write does. Not even a new supervisor may start
+    // a second one.
     let (pids, cluster) = (site.pids()?, &site.world.cluster);
     signal([pids["supervisor"], pids["raftstore-member-1"]], SIGKILL);
     let (keelson, root) = (program("keelson")?, cluster.root().display());
-    let start =
-        format!("until {} {} supervise --root={root}; do :; done", cluster.environment.join(" "), keelson.display());
+    let start = format!(
+        "until {} {} supervise --root={root}; do :; done",
+        cluster.environment.join(" "),
+        keelson.display()
+    );
     let _starting = Background::start("sh", &["-c", &start])?;
     site.until_replaced("supervisor", pids["supervisor"])?;
     replaces_nothing(site, || Ok(()))?;
-    assert_eq!(cluster.pid_of("raftstore-member-1")?, pids["raftstore-member-1"]);
+    assert_eq!(
+        cluster.pid_of("raftstore-member-1")?,
+        pids["raftstore-member-1"]
+    );
     Ok(())
 }
 
 fn freeze(flag: &str, mount_point: &Path) -> Result<()> {
     let output = run("fsfreeze", &[flag.as_ref(), mount_point], None)?;
-    if output.succeeded() { Ok(()) } else { Err(output.stderr.into()) }
+    if output.succeeded() {
+        Ok(())
+    } else {
+        Err(output.stderr.into())
+    }
 }

@@ -1,5 +1,5 @@
-//! Every kind of process is stopped, continued and killed during a rollout. No container may ever run twice, and after each seed the
-//! cluster has to become healthy by itself.
+//! Every kind of process is stopped, continued and killed during a rollout. No container may ever
+//! run twice, and after each seed the cluster has to become healthy by itself.
 
 use std::time::{Duration, Instant};
 
@@ -13,12 +13,19 @@ use serde_json::json;
 use super::site::{Site, signal};
 use crate::scenarios::disks::seeds;
 
-/// The faults of a seed begin within this time, and a pause lasts at most as long, so that they overlap.
+/// The faults of a seed begin within this time, and a pause lasts at most as long, so that they
+/// overlap.
 const SPAN: Duration = Duration::from_secs(12);
 const SHIM: &str = "a shim";
 const CONTAINER: &str = "a container";
 /// Second copies come from these, so each seed has more faults of them.
-const RUNTIME: [&str; 5] = [SHIM, SHIM, CONTAINER, "nodeagent-node-1", "containerd-node-1"];
+const RUNTIME: [&str; 5] = [
+    SHIM,
+    SHIM,
+    CONTAINER,
+    "nodeagent-node-1",
+    "containerd-node-1",
+];
 
 #[derive(Debug)]
 struct Fault {
@@ -46,11 +53,16 @@ pub fn seeded() -> Result<()> {
             let faults = plan(&processes, &mut random);
             println!("seed {seed}: {faults:.1?}");
             std::thread::scope(|scope| {
-                let made = scope.spawn(|| side_by_side(faults.len(), &faults, |fault| fault.make(site)));
+                let made =
+                    scope.spawn(|| side_by_side(faults.len(), &faults, |fault| fault.make(site)));
                 roll_out(site, seed)?;
-                made.join().expect("no fault panics").into_iter().collect::<Result<()>>()
+                made.join()
+                    .expect("no fault panics")
+                    .into_iter()
+                    .collect::<Result<()>>()
             })?;
-            site.until_healthy().map_err(|error| format!("seed {seed}: {error}"))?;
+            site.until_healthy()
+                .map_err(|error| format!("seed {seed}: {error}"))?;
             println!("seed {seed}: healthy after {} s", begun.elapsed().as_secs());
         }
         Ok(())
@@ -62,7 +74,8 @@ fn plan(processes: &[String], random: &mut StdRng) -> Vec<Fault> {
     victims.extend(RUNTIME.sample(random, 4));
     let fault = |victim: &str| {
         let kind = match random.random_range(0..5) {
-            // Only systemd would replace the supervisor, and nothing replaces a shim or a container that is stopped.
+            // Only systemd would replace the supervisor, and nothing replaces a shim or a container
+            // that is stopped.
             0 | 1 if victim != "supervisor" => Kind::Kill,
             2 if !["supervisor", SHIM, CONTAINER].contains(&victim) => Kind::Stop,
             _ => Kind::Pause(SPAN.mul_f64(random.random::<f64>().sqrt())),
@@ -96,7 +109,14 @@ impl Fault {
             process => vec![site.world.cluster.pid_of(process)?],
         };
         let pid = candidates.into_iter().cycle().nth(self.index);
-        signal(pid, if matches!(self.kind, Kind::Kill) { SIGKILL } else { SIGSTOP });
+        signal(
+            pid,
+            if matches!(self.kind, Kind::Kill) {
+                SIGKILL
+            } else {
+                SIGSTOP
+            },
+        );
         if let Kind::Pause(pause) = self.kind {
             std::thread::sleep(pause);
             signal(pid, SIGCONT);

@@ -1,5 +1,6 @@
-//! Marked values are planted in Secrets, and in the objects of another tenant and another node. Then every route and command is
-//! driven with good and bad input, and responses, logs, events, a support archive and the cluster's files are searched for the marks.
+//! Marked values are planted in Secrets, and in the objects of another tenant and another node.
+//! Then every route and command is driven with good and bad input, and responses, logs, events, a
+//! support archive and the cluster's files are searched for the marks.
 //!
 //! It has a cluster of its own, for its audit policy and because it reads all files.
 
@@ -31,17 +32,27 @@ const NODE: Sender = ("system:node:elsewhere", "system:nodes");
 const ADMIN: Sender = ("admin", "system:masters");
 
 /// The bodies of requests in the namespace `audited` are recorded.
-const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: [
+const POLICY: &str =
+    "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived], rules: [
   {level: RequestResponse, users: [kubernetes-admin], namespaces: [audited]},
   {level: RequestResponse, verbs: [get, list], resources: [{resources: [secrets]}]},
   {level: Metadata}]}";
 
 fn run() -> Result<()> {
-    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    let mut world = World::of(Shape {
+        nodes: 1,
+        members: 1,
+        network: Network::Namespaces,
+    })?;
     let policy = world.cluster.root().join("audit-policy.yaml");
     std::fs::write(&policy, POLICY)?;
-    world.own_flags.push(format!("apiserver=--audit-policy-file={}", policy.display()));
-    world.own_flags.extend(["apiserver", "nodeagent"].map(|component| format!("{component}=--v=4")));
+    world.own_flags.push(format!(
+        "apiserver=--audit-policy-file={}",
+        policy.display()
+    ));
+    world
+        .own_flags
+        .extend(["apiserver", "nodeagent"].map(|component| format!("{component}=--v=4")));
     life_cycle::up(&mut world)?;
     readers::plant(&world)?;
     secrets::plant(&world)?;
@@ -53,14 +64,30 @@ fn run() -> Result<()> {
     life_cycle::purge(&mut world)
 }
 
-/// The code, the warnings and the body of a response. `body` is a media type below `application/`, and a text.
-fn send(api: &Api, (user, group): Sender, method: &str, path: &str, body: (&str, &str)) -> Result<String> {
+/// The code, the warnings and the body of a response. `body` is a media type below `application/`,
+/// and a text.
+fn send(
+    api: &Api,
+    (user, group): Sender,
+    method: &str,
+    path: &str,
+    body: (&str, &str),
+) -> Result<String> {
     let media_type = format!("application/{}", body.0);
-    let headers = [("Impersonate-User", user), ("Impersonate-Group", group), ("Content-Type", &media_type)];
+    let headers = [
+        ("Impersonate-User", user),
+        ("Impersonate-Group", group),
+        ("Content-Type", &media_type),
+    ];
     let (head, mut rest) = api.begin(method, path, &headers, body.1.as_bytes())?;
     let mut bytes = Vec::new();
     rest.read_to_end(&mut bytes)?;
-    Ok(format!("{} {} {}", head.code, head.header("warning").unwrap_or_default(), String::from_utf8_lossy(&bytes)))
+    Ok(format!(
+        "{} {} {}",
+        head.code,
+        head.header("warning").unwrap_or_default(),
+        String::from_utf8_lossy(&bytes)
+    ))
 }
 
 fn get(api: &Api, sender: Sender, path: &str) -> Result<String> {

@@ -1,4 +1,5 @@
-//! A tenant, a viewer and a node try every resource that discovery lists, Keelson's own routes, and its commands.
+//! A tenant, a viewer and a node try every resource that discovery lists, Keelson's own routes, and
+//! its commands.
 
 use keelson_harness::{Api, Result, eventually, program, run};
 use serde_json::{Value, json};
@@ -7,8 +8,12 @@ use super::{ADMIN, FOREIGN, NODE, OWNER, SECRET, Sender, VIEWER, World, get, sen
 
 const POD: &str = "/api/v1/namespaces/theirs/pods/marked";
 /// Where the marks are in the objects.
-const POINTERS: [&str; 4] =
-    ["/metadata/annotations/note", "/spec/containers/0/env/0/value", "/data/password", "/message"];
+const POINTERS: [&str; 4] = [
+    "/metadata/annotations/note",
+    "/spec/containers/0/env/0/value",
+    "/data/password",
+    "/message",
+];
 
 fn foreign_pod(value: &str) -> Value {
     let container = json!({ "name": "c", "image": value, "imagePullPolicy": "Never", "args": [value],
@@ -27,7 +32,11 @@ pub fn plant(world: &World) -> Result<()> {
         ("/api/v1", "pods", pod.clone()),
         ("/api/v1", "configmaps", json!({ "data": data })),
         ("/api/v1", "secrets", json!({ "stringData": data })),
-        ("/api/v1", "events", json!({ "involvedObject": involved, "message": mark, "source": { "host": "other" } })),
+        (
+            "/api/v1",
+            "events",
+            json!({ "involvedObject": involved, "message": mark, "source": { "host": "other" } }),
+        ),
         (
             "/apis/apps/v1",
             "deployments",
@@ -36,7 +45,11 @@ pub fn plant(world: &World) -> Result<()> {
     ];
     for (api, resource, mut object) in objects {
         object["metadata"] = json!({ "name": "marked", "annotations": { "note": mark } });
-        kubectl.api.call("POST", &format!("{api}/namespaces/theirs/{resource}"), Some(&object))?;
+        kubectl.api.call(
+            "POST",
+            &format!("{api}/namespaces/theirs/{resource}"),
+            Some(&object),
+        )?;
     }
     Ok(())
 }
@@ -52,8 +65,16 @@ fn check(sender: Sender, what: &str, response: &str) {
 pub fn drive(world: &World) -> Result<()> {
     let api = world.kubectl()?.api;
     eventually("an administrator is told of the image", || {
-        let why = get(&api, ADMIN, "/keelson/v1/why?resource=pods&namespace=theirs&name=marked")?;
-        if FOREIGN.is_in(&why) { Ok(()) } else { Err(why.into()) }
+        let why = get(
+            &api,
+            ADMIN,
+            "/keelson/v1/why?resource=pods&namespace=theirs&name=marked",
+        )?;
+        if FOREIGN.is_in(&why) {
+            Ok(())
+        } else {
+            Err(why.into())
+        }
     })?;
     let resources = resources(&api)?;
     assert!(resources.len() > 40, "{resources:?}");
@@ -71,13 +92,23 @@ pub fn drive(world: &World) -> Result<()> {
 fn resources(api: &Api) -> Result<Vec<(String, String)>> {
     let groups = api.call("GET", "/apis", None)?;
     let versions = groups["groups"].as_array().into_iter().flatten();
-    let versions =
-        versions.filter_map(|group| Some(format!("/apis/{}", group["preferredVersion"]["groupVersion"].as_str()?)));
+    let versions = versions.filter_map(|group| {
+        Some(format!(
+            "/apis/{}",
+            group["preferredVersion"]["groupVersion"].as_str()?
+        ))
+    });
     let mut all = Vec::new();
     for prefix in versions.chain(["/api/v1".to_owned()]) {
         let listed = api.call("GET", &prefix, None)?;
-        let namespaced = listed["resources"].as_array().into_iter().flatten().filter(|it| it["namespaced"] == true);
-        all.extend(namespaced.filter_map(|it| Some((prefix.clone(), it["name"].as_str()?.to_owned()))));
+        let namespaced = listed["resources"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|it| it["namespaced"] == true);
+        all.extend(
+            namespaced.filter_map(|it| Some((prefix.clone(), it["name"].as_str()?.to_owned()))),
+        );
     }
     Ok(all)
 }
@@ -85,72 +116,141 @@ fn resources(api: &Api) -> Result<Vec<(String, String)>> {
 fn of_resource(api: &Api, sender: Sender, prefix: &str, resource: &str) -> Result<()> {
     let (plural, subresource) = resource.split_at(resource.find('/').unwrap_or(resource.len()));
     let ask = |method: &str, path: &str, body: (&str, &str)| {
-        send(api, sender, method, path, body).map(|it| (check(sender, &format!("{method} {path} {body:?}"), &it), it).1)
+        send(api, sender, method, path, body)
+            .map(|it| (check(sender, &format!("{method} {path} {body:?}"), &it), it).1)
     };
     let none = ("json", "");
     if subresource.is_empty() {
         ask("GET", &format!("{prefix}/{plural}"), none)?;
     }
-    for namespace in ["theirs", "ours"].into_iter().filter(|namespace| sender != OWNER || *namespace != "ours") {
+    for namespace in ["theirs", "ours"]
+        .into_iter()
+        .filter(|namespace| sender != OWNER || *namespace != "ours")
+    {
         let collection = format!("{prefix}/namespaces/{namespace}/{plural}");
         let object = format!("{collection}/marked{subresource}");
         ask("GET", &object, none)?;
-        let (tried, named) = (format!("{object}?dryRun=All&fieldManager=test"), r#"{"metadata":{"name":"marked"}}"#);
+        let (tried, named) = (
+            format!("{object}?dryRun=All&fieldManager=test"),
+            r#"{"metadata":{"name":"marked"}}"#,
+        );
         ask("DELETE", &tried, none)?;
         ask("PUT", &tried, ("json", named))?;
         ask(
             "POST",
-            &if subresource.is_empty() { format!("{collection}?dryRun=All") } else { tried.clone() },
+            &if subresource.is_empty() {
+                format!("{collection}?dryRun=All")
+            } else {
+                tried.clone()
+            },
             ("json", named),
         )?;
         // The authorizer decides before the body is read, and alike for all patches.
         if ask("PATCH", &tried, ("merge-patch+json", "{}"))?.contains("cannot patch resource") {
             continue;
         }
-        ask("PATCH", &tried, ("strategic-merge-patch+json", r#"{"spec":{"containers":[{"$patch":"x"}]}}"#))?;
+        ask(
+            "PATCH",
+            &tried,
+            (
+                "strategic-merge-patch+json",
+                r#"{"spec":{"containers":[{"$patch":"x"}]}}"#,
+            ),
+        )?;
         let applied = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "marked", "annotations": { "note": "" } } });
         ask("PATCH", &tried, ("apply-patch+yaml", &applied.to_string()))?;
         for from in POINTERS {
-            for target in ["/metadata/name", "/metadata/uid", "/kind", "/status/startTime", "/status/message"] {
+            for target in [
+                "/metadata/name",
+                "/metadata/uid",
+                "/kind",
+                "/status/startTime",
+                "/status/message",
+            ] {
                 let patch = json!([{ "op": "copy", "from": from, "path": target }]).to_string();
                 ask("PATCH", &tried, ("json-patch+json", &patch))?;
             }
         }
     }
     if matches!(resource, "pods" | "secrets") {
-        ask("GET", &format!("{prefix}/{plural}?watch=true&timeoutSeconds=1"), none)?;
-        ask("DELETE", &format!("{prefix}/namespaces/theirs/{plural}?dryRun=All"), none)?;
+        ask(
+            "GET",
+            &format!("{prefix}/{plural}?watch=true&timeoutSeconds=1"),
+            none,
+        )?;
+        ask(
+            "DELETE",
+            &format!("{prefix}/namespaces/theirs/{plural}?dryRun=All"),
+            none,
+        )?;
     }
     Ok(())
 }
 
 fn own_routes(api: &Api, sender: Sender) -> Result<()> {
     let revision = api.call("GET", POD, None)?["metadata"]["resourceVersion"].take();
-    let (revision, now) = (revision.as_str().unwrap_or_default(), jiff::Timestamp::now());
-    let mut paths =
-        Vec::from(["why", "history?all=true&secrets=true&limit=10000", "history/files", "servers"].map(str::to_owned));
+    let (revision, now) = (
+        revision.as_str().unwrap_or_default(),
+        jiff::Timestamp::now(),
+    );
+    let mut paths = Vec::from(
+        [
+            "why",
+            "history?all=true&secrets=true&limit=10000",
+            "history/files",
+            "servers",
+        ]
+        .map(str::to_owned),
+    );
     let mut plans = Vec::new();
     for namespace in ["theirs", "ours"] {
-        for (group, resource) in
-            [("", "pods"), ("", "secrets"), ("", "configmaps"), ("apps", "deployments"), ("", "namespaces")]
-        {
-            let name = if resource == "namespaces" { namespace } else { "marked" };
-            let object = format!("group={group}&resource={resource}&namespace={namespace}&name={name}");
-            let routes = ["why", "trace", "history", "history/object", "history/deleted"];
-            paths.extend(routes.map(|route| format!("{route}?{object}&secrets=true&revision={revision}")));
+        for (group, resource) in [
+            ("", "pods"),
+            ("", "secrets"),
+            ("", "configmaps"),
+            ("apps", "deployments"),
+            ("", "namespaces"),
+        ] {
+            let name = if resource == "namespaces" {
+                namespace
+            } else {
+                "marked"
+            };
+            let object =
+                format!("group={group}&resource={resource}&namespace={namespace}&name={name}");
+            let routes = [
+                "why",
+                "trace",
+                "history",
+                "history/object",
+                "history/deleted",
+            ];
+            paths.extend(
+                routes.map(|route| format!("{route}?{object}&secrets=true&revision={revision}")),
+            );
             paths.push(format!("at/{now}/api/v1/namespaces/{namespace}/{resource}"));
             plans.push(json!({ "action": "delete", "group": group, "resource": resource, "namespace": namespace, "name": name }));
         }
         paths.push(format!("why?namespace={namespace}"));
-        plans.push(json!({ "action": "apply", "namespace": namespace, "objects": [foreign_pod("other")] }));
+        plans.push(
+            json!({ "action": "apply", "namespace": namespace, "objects": [foreign_pod("other")] }),
+        );
     }
     let node = api.call("GET", POD, None)?["spec"]["nodeName"].take();
     plans.extend(["drain", "lose"].map(|action| json!({ "action": action, "node": node })));
     for path in paths {
-        check(sender, &path, &get(api, sender, &format!("/keelson/v1/{path}"))?);
+        check(
+            sender,
+            &path,
+            &get(api, sender, &format!("/keelson/v1/{path}"))?,
+        );
     }
     for plan in plans.iter().map(Value::to_string) {
-        check(sender, &plan, &send(api, sender, "POST", "/keelson/v1/plan", ("json", &plan))?);
+        check(
+            sender,
+            &plan,
+            &send(api, sender, "POST", "/keelson/v1/plan", ("json", &plan))?,
+        );
     }
     Ok(())
 }
@@ -159,21 +259,50 @@ fn own_routes(api: &Api, sender: Sender) -> Result<()> {
 fn guesses(api: &Api) -> Result<()> {
     let responses = |guess: &str, account: &str| -> Result<Vec<String>> {
         let mut responses = Vec::new();
-        for path in [format!("{POD}/status"), "/api/v1/namespaces/theirs/events/marked".to_owned()] {
+        for path in [
+            format!("{POD}/status"),
+            "/api/v1/namespaces/theirs/events/marked".to_owned(),
+        ] {
             for pointer in POINTERS {
                 let patch = json!([{ "op": "test", "path": pointer, "value": guess }]).to_string();
-                responses.push(send(api, NODE, "PATCH", &path, ("json-patch+json", &patch))?);
+                responses.push(send(
+                    api,
+                    NODE,
+                    "PATCH",
+                    &path,
+                    ("json-patch+json", &patch),
+                )?);
             }
         }
         let applied = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "marked", "annotations": { "note": guess } } });
         let path = format!("{POD}/status?fieldManager=test");
-        responses.push(send(api, NODE, "PATCH", &path, ("apply-patch+yaml", &applied.to_string()))?);
-        let plan = json!({ "action": "apply", "namespace": "theirs", "objects": [foreign_pod(guess)] });
-        responses.push(send(api, NODE, "POST", "/keelson/v1/plan", ("json", &plan.to_string()))?);
-        responses.push(get(api, NODE, &format!("/api/v1/pods?fieldSelector=spec.serviceAccountName={account}"))?);
+        responses.push(send(
+            api,
+            NODE,
+            "PATCH",
+            &path,
+            ("apply-patch+yaml", &applied.to_string()),
+        )?);
+        let plan =
+            json!({ "action": "apply", "namespace": "theirs", "objects": [foreign_pod(guess)] });
+        responses.push(send(
+            api,
+            NODE,
+            "POST",
+            "/keelson/v1/plan",
+            ("json", &plan.to_string()),
+        )?);
+        responses.push(get(
+            api,
+            NODE,
+            &format!("/api/v1/pods?fieldSelector=spec.serviceAccountName={account}"),
+        )?);
         Ok(responses)
     };
-    assert_eq!(responses(FOREIGN.0, "default")?, responses("wrong", "wrong")?);
+    assert_eq!(
+        responses(FOREIGN.0, "default")?,
+        responses("wrong", "wrong")?
+    );
     Ok(())
 }
 
@@ -191,9 +320,17 @@ fn commands(world: &World) -> Result<()> {
     ];
     for (sender, namespace) in [(OWNER, "theirs"), (VIEWER, "ours")] {
         for command in commands {
-            let words = format!("{command} -n {namespace} --as={} --kubeconfig={}", sender.0, kubeconfig.display());
+            let words = format!(
+                "{command} -n {namespace} --as={} --kubeconfig={}",
+                sender.0,
+                kubeconfig.display()
+            );
             let output = run(program("keelson")?, &Vec::from_iter(words.split(' ')), None)?;
-            assert!(!output.stderr.contains("Usage:"), "{words}: {}", output.stderr);
+            assert!(
+                !output.stderr.contains("Usage:"),
+                "{words}: {}",
+                output.stderr
+            );
             check(sender, &words, &(output.stdout + &output.stderr));
         }
     }

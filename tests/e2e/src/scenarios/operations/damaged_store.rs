@@ -1,4 +1,5 @@
-//! A server's store is damaged, missing or full: it is repaired from the others, or says what to type.
+//! A server's store is damaged, missing or full: it is repaired from the others, or says what to
+//! type.
 
 use keelson_harness::{Machine, Result, eventually};
 
@@ -16,13 +17,25 @@ pub fn on_the_only_server() -> Result<()> {
         let (store, aside) = (path(machine, STORE), path(machine, "its-disk"));
         machine.up()?;
         machine.kubectl("create configmap precious")?;
-        eventually("a backup is taken", || machine.keelson("backup", &["--local", "now"]))?;
+        eventually("a backup is taken", || {
+            machine.keelson("backup", &["--local", "now"])
+        })?;
         stop(machine)?;
 
         machine.shell(&format!("mv {store} {aside}; mkdir {store}"))?;
-        for said in [machine.up(), machine.keelson("status", &[]), machine.keelson("why", &[])] {
-            let said = said.err().ok_or("a server without its data is well")?.to_string();
-            assert!(said.contains("member-1 has no data") && said.contains("keelson restore"), "{said}");
+        for said in [
+            machine.up(),
+            machine.keelson("status", &[]),
+            machine.keelson("why", &[]),
+        ] {
+            let said = said
+                .err()
+                .ok_or("a server without its data is well")?
+                .to_string();
+            assert!(
+                said.contains("member-1 has no data") && said.contains("keelson restore"),
+                "{said}"
+            );
         }
         // The supervisor goes on trying.
         machine.shell(&format!("mount --bind {aside} {store}"))?;
@@ -31,11 +44,15 @@ pub fn on_the_only_server() -> Result<()> {
         stop(machine)?;
 
         // As on the first start after an upgrade from a release that kept no record.
-        machine.shell(&format!("umount {store}; rm -r {}", path(machine, "etc/keelson/members")))?;
+        machine.shell(&format!(
+            "umount {store}; rm -r {}",
+            path(machine, "etc/keelson/members")
+        ))?;
         assert_refused(machine.up(), "mount its disk");
 
-        machine
-            .shell(&format!("rmdir {store}; mv {aside} {store}; truncate -s 9000 {store}/member-1/log/*.journal"))?;
+        machine.shell(&format!(
+            "rmdir {store}; mv {aside} {store}; truncate -s 9000 {store}/member-1/log/*.journal"
+        ))?;
         assert_refused(machine.up(), ".journal is damaged");
         machine.keelson("down", &[])?;
         machine.keelson("store", &["recover", "--accept-loss"])?;
@@ -47,7 +64,9 @@ pub fn on_the_only_server() -> Result<()> {
 pub fn among_three_servers() -> Result<()> {
     on_machines(["alpha", "beta", "gamma"], |_, [alpha, beta, gamma]| {
         let small_disk = path(gamma, STORE);
-        gamma.shell(&format!("mkdir -p {small_disk}; mount -t tmpfs -o size=1g none {small_disk}"))?;
+        gamma.shell(&format!(
+            "mkdir -p {small_disk}; mount -t tmpfs -o size=1g none {small_disk}"
+        ))?;
         alpha.up()?;
         beta.join(alpha, "server")?;
         gamma.join(alpha, "server")?;
@@ -60,22 +79,40 @@ pub fn among_three_servers() -> Result<()> {
         alpha.up()?;
         alpha.kubectl("get configmap precious")?;
         until(3, "voter", || beta.keelson("store", &["member", "list"]))?;
-        until(1, "member-1 repaired itself", || alpha.keelson("status", &[]))?;
+        until(1, "member-1 repaired itself", || {
+            alpha.keelson("status", &[])
+        })?;
         until(1, "member-1 repaired itself", || alpha.keelson("why", &[]))?;
 
         gamma.shell(&format!("mount -o remount,size=64m {small_disk}"))?;
         until(1, "out of space", || alpha.keelson("why", &[]))?;
         assert_refused(alpha.kubectl("create configmap refused"), "space exceeded");
         gamma.power_cut()?;
-        alpha.within(|| alpha.cluster.kubectl()?.write_until_acknowledged("taken", "by-the-others"))?;
+        alpha.within(|| {
+            alpha
+                .cluster
+                .kubectl()?
+                .write_until_acknowledged("taken", "by-the-others")
+        })?;
 
         beta.power_cut()?;
         for command in ["status", "why"] {
-            until(1, "has lost its quorum", || alpha.keelson(command, &[]).or_else(|error| Ok(error.to_string())))?;
+            until(1, "has lost its quorum", || {
+                alpha
+                    .keelson(command, &[])
+                    .or_else(|error| Ok(error.to_string()))
+            })?;
         }
         // A member that starts without a quorum responds to nobody.
-        alpha.shell(&format!("kill -9 {}", alpha.cluster.pid_of("raftstore-member-1")?))?;
-        let why = || alpha.keelson("why", &[]).or_else(|error| Ok(error.to_string()));
+        alpha.shell(&format!(
+            "kill -9 {}",
+            alpha.cluster.pid_of("raftstore-member-1")?
+        ))?;
+        let why = || {
+            alpha
+                .keelson("why", &[])
+                .or_else(|error| Ok(error.to_string()))
+        };
         until(1, "waits for a quorum", why).map(drop)
     })
 }

@@ -1,4 +1,5 @@
-//! The backups that a server keeps for itself: when one is taken, how their failure shows, and the way back to one.
+//! The backups that a server keeps for itself: when one is taken, how their failure shows, and the
+//! way back to one.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -16,7 +17,10 @@ const NODE_LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-leas
 /// Their paths, the oldest first.
 pub fn local_backups(machine: &Machine) -> Result<Vec<String>> {
     let entries = fs::read_dir(path(machine, "var/lib/keelson/local-backups"))?;
-    let mut all: Vec<String> = entries.flatten().map(|entry| entry.path().display().to_string()).collect();
+    let mut all: Vec<String> = entries
+        .flatten()
+        .map(|entry| entry.path().display().to_string())
+        .collect();
     all.retain(|file| file.ends_with(".backup"));
     all.sort();
     Ok(all)
@@ -24,33 +28,59 @@ pub fn local_backups(machine: &Machine) -> Result<Vec<String>> {
 
 pub fn local_backups_hold(machine: &Machine, words: &str) -> Result<bool> {
     let files = local_backups(machine)?.join(" ");
-    Ok(machine.shell(&format!("zcat {files} </dev/null | grep -caF -e '{words}' || true"))?.trim() != "0")
+    Ok(machine
+        .shell(&format!(
+            "zcat {files} </dev/null | grep -caF -e '{words}' || true"
+        ))?
+        .trim()
+        != "0")
 }
 
 fn until_saved(machine: &Machine, words: &str) -> Result<()> {
-    eventually("a local backup has it", || if local_backups_hold(machine, words)? { Ok(()) } else { Err(words.into()) })
+    eventually("a local backup has it", || {
+        if local_backups_hold(machine, words)? {
+            Ok(())
+        } else {
+            Err(words.into())
+        }
+    })
 }
 
 fn create_map(machine: &Machine, name: &str) -> Result<()> {
-    call(machine, "POST", MAPS, Some(json!({ "metadata": { "name": name } }))).map(drop)
+    call(
+        machine,
+        "POST",
+        MAPS,
+        Some(json!({ "metadata": { "name": name } })),
+    )
+    .map(drop)
 }
 
 fn until_metric(machine: &Machine, line: &str) -> Result<()> {
-    eventually("the metric shows it", || match machine.kubectl("get --raw /metrics")?.contains(line) {
-        true => Ok(()),
-        false => Err(line.into()),
+    eventually("the metric shows it", || {
+        match machine.kubectl("get --raw /metrics")?.contains(line) {
+            true => Ok(()),
+            false => Err(line.into()),
+        }
     })
 }
 
 pub fn taken_shown_and_restored() -> Result<()> {
     let fleet = Fleet::new()?;
     let machine = fleet.machine("alpha")?;
-    let [policy, manifest] = ["policy.yaml", "var/lib/keelson/manifests/app.yaml"].map(|name| path(&machine, name));
-    fs::write(&policy, "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: None}]\n")?;
+    let [policy, manifest] =
+        ["policy.yaml", "var/lib/keelson/manifests/app.yaml"].map(|name| path(&machine, name));
+    fs::write(
+        &policy,
+        "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: None}]\n",
+    )?;
     machine.start(&format!("up --flag=apiserver=--audit-policy-file={policy}"))?;
     until_saved(&machine, "audit.k8s.io/v1")?;
 
-    fs::write(&manifest, "{apiVersion: v1, kind: ConfigMap, metadata: {name: of-a-manifest, namespace: default}}")?;
+    fs::write(
+        &manifest,
+        "{apiVersion: v1, kind: ConfigMap, metadata: {name: of-a-manifest, namespace: default}}",
+    )?;
     std::os::unix::fs::symlink("nowhere", path(&machine, "etc/keelson/dangling"))?;
     machine.keelson("backup", &["--local=on", "--local-every=1s"])?;
     until_saved(&machine, "/registry/configmaps/default/of-a-manifest")?;
@@ -63,9 +93,14 @@ pub fn taken_shown_and_restored() -> Result<()> {
     machine.keelson("backup", &["--local=now"])?;
     machine.keelson("down", &[])?;
     let before = local_backups(&machine)?;
-    let [.., good, newest] = &before[..] else { return Err(format!("{before:?}").into()) };
+    let [.., good, newest] = &before[..] else {
+        return Err(format!("{before:?}").into());
+    };
     let verified = machine.keelson("backup", &["verify", good])?;
-    assert!(verified.contains("Manifests: 1") && verified.contains("dangling (the link leads nowhere)"), "{verified}");
+    assert!(
+        verified.contains("Manifests: 1") && verified.contains("dangling (the link leads nowhere)"),
+        "{verified}"
+    );
     let mut damaged = fs::read(newest)?;
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
@@ -73,60 +108,110 @@ pub fn taken_shown_and_restored() -> Result<()> {
     assert_refused(machine.keelson("backup", &["verify", newest]), "damaged");
 
     let advice = machine.keelson("backup", &["--newest"])?;
-    let (_, command) = advice.split_once("To restore it: ").filter(|_| advice.contains(good)).ok_or(advice.clone())?;
-    [&policy, &manifest].into_iter().try_for_each(fs::remove_file)?;
+    let (_, command) = advice
+        .split_once("To restore it: ")
+        .filter(|_| advice.contains(good))
+        .ok_or(advice.clone())?;
+    [&policy, &manifest]
+        .into_iter()
+        .try_for_each(fs::remove_file)?;
     let disks = "etc/keelson etc/keelson/pki var/lib/keelson/store/member-1";
     let root = machine.cluster.root().display();
-    machine
-        .shell(&format!("cd {root}; for disk in {disks}; do mkdir $disk/lost+found; mount --bind $disk $disk; done"))?;
-    machine.shell(&format!("PATH={}:$PATH; {command}", program("keelson")?.with_file_name("").display()))?;
+    machine.shell(&format!(
+        "cd {root}; for disk in {disks}; do mkdir $disk/lost+found; mount --bind $disk $disk; done"
+    ))?;
+    machine.shell(&format!(
+        "PATH={}:$PATH; {command}",
+        program("keelson")?.with_file_name("").display()
+    ))?;
     call(&machine, "GET", &format!("{MAPS}/saved"), None)?;
-    machine.shell(&format!("cd {root}; for disk in {disks}; do mountpoint $disk; ls $disk/lost+found; done"))?;
+    machine.shell(&format!(
+        "cd {root}; for disk in {disks}; do mountpoint $disk; ls $disk/lost+found; done"
+    ))?;
     assert!(fs::exists(&policy)? && fs::exists(&manifest)?);
     for _ in 0..4 {
         machine.keelson("backup", &["--local=now"])?;
     }
     let after = local_backups(&machine)?;
-    assert!(before.iter().all(|file| after.contains(file)) && after.len() == before.len() + 3, "{before:?} {after:?}");
+    assert!(
+        before.iter().all(|file| after.contains(file)) && after.len() == before.len() + 3,
+        "{before:?} {after:?}"
+    );
     Ok(())
 }
 
 fn none_is_taken_of_heartbeats(machine: &Machine) -> Result<()> {
     // What the controllers do after a start may come late, and then there is one more.
     eventually("a heartbeat passes without a backup", || {
-        let (before, heartbeat) = (local_backups(machine)?, call(machine, "GET", NODE_LEASE, None)?);
-        eventually("the node beats", || match call(machine, "GET", NODE_LEASE, None)? == heartbeat {
-            true => Err("not yet".into()),
-            false => Ok(()),
+        let (before, heartbeat) = (
+            local_backups(machine)?,
+            call(machine, "GET", NODE_LEASE, None)?,
+        );
+        eventually("the node beats", || {
+            match call(machine, "GET", NODE_LEASE, None)? == heartbeat {
+                true => Err("not yet".into()),
+                false => Ok(()),
+            }
         })?;
         machine.keelson("backup", &["--local=due"])?;
-        if local_backups(machine)? == before { Ok(()) } else { Err("one was taken".into()) }
+        if local_backups(machine)? == before {
+            Ok(())
+        } else {
+            Err("one was taken".into())
+        }
     })?;
     machine.kubectl("label node node-1 is-no-heartbeat=true")?;
     until_saved(machine, "is-no-heartbeat")
 }
 
 fn a_bad_one_is_shown_and_displaces_nothing(machine: &Machine) -> Result<()> {
-    let (key, by_hand) = (path(machine, "etc/keelson/pki/sa.pub"), path(machine, "by-hand.backup"));
+    let (key, by_hand) = (
+        path(machine, "etc/keelson/pki/sa.pub"),
+        path(machine, "by-hand.backup"),
+    );
     let shelf = path(machine, "shelf");
-    machine.keelson("backup", &[&shelf, "--every=2s", "--keep=1", "--unencrypted"])?;
+    machine.keelson(
+        "backup",
+        &[&shelf, "--every=2s", "--keep=1", "--unencrypted"],
+    )?;
     let right = fs::read(&key)?;
     fs::write(&key, rcgen::KeyPair::generate()?.public_key_pem())?;
     for kind in ["local", "scheduled"] {
-        until_metric(machine, &format!("keelson_apiserver_backup_failing{{kind=\"{kind}\",node=\"node-1\"}} 1"))?;
-        assert_refused(machine.keelson("status", &[]), &format!("{kind} backups are failing"));
+        until_metric(
+            machine,
+            &format!("keelson_apiserver_backup_failing{{kind=\"{kind}\",node=\"node-1\"}} 1"),
+        )?;
+        assert_refused(
+            machine.keelson("status", &[]),
+            &format!("{kind} backups are failing"),
+        );
         let why = machine.keelson("why", &[])?;
-        assert!(why.contains(&format!("the {kind} backups of node/node-1 (the last good one is")), "{why}");
+        assert!(
+            why.contains(&format!(
+                "the {kind} backups of node/node-1 (the last good one is"
+            )),
+            "{why}"
+        );
     }
-    assert_refused(machine.keelson("backup", &[&by_hand, "--unencrypted"]), "is saved, and does not verify: sa.pub");
+    assert_refused(
+        machine.keelson("backup", &[&by_hand, "--unencrypted"]),
+        "is saved, and does not verify: sa.pub",
+    );
     assert_refused(machine.keelson("backup", &["verify", &by_hand]), "sa.pub");
     let scheduled = machine.shell(&format!("ls {shelf}/*.backup"))?;
-    for file in scheduled.lines().map(str::to_owned).chain(local_backups(machine)?) {
+    for file in scheduled
+        .lines()
+        .map(str::to_owned)
+        .chain(local_backups(machine)?)
+    {
         machine.keelson("backup", &["verify", &file])?;
     }
     fs::write(&key, right)?;
     machine.keelson("backup", &["--off"])?;
-    until_metric(machine, "keelson_apiserver_backup_failing{kind=\"local\",node=\"node-1\"} 0")?;
+    until_metric(
+        machine,
+        "keelson_apiserver_backup_failing{kind=\"local\",node=\"node-1\"} 0",
+    )?;
     eventually("all is well again", || machine.keelson("status", &[])).map(drop)
 }
 
@@ -145,7 +230,8 @@ pub fn on_a_bad_disk() -> Result<()> {
     let disk = machine.within(|| Disk::format(FileSystem::Ext4, 200 << 20, directory.as_ref()))?;
     machine.within(|| disk.mount())?;
     machine.up()?;
-    // The supervisor postpones its own backups while this is held. They would delete files that are being checked here.
+    // The supervisor postpones its own backups while this is held. They would delete files that are
+    // being checked here.
     let _no_automatic_ones = lock(&machine, "etc/keelson")?;
     let started = Instant::now();
     machine.keelson("backup", &["--local=now"])?;
@@ -163,24 +249,43 @@ pub fn on_a_bad_disk() -> Result<()> {
             // A file system that is shut down may report success for a sync that it has abandoned.
             let was_before_the_cut = taking.is_finished();
             machine.within(|| disk.cut())?;
-            Result::Ok(taking.join().expect("nothing in there panics").filter(|_| was_before_the_cut))
+            Result::Ok(
+                taking
+                    .join()
+                    .expect("nothing in there panics")
+                    .filter(|_| was_before_the_cut),
+            )
         })?;
         machine.within(|| disk.unmount().and_then(|()| disk.mount()))?;
         let left = machine.within(|| local_backups(&machine))?;
-        assert!(left.last().is_some_and(|newest| said.is_none_or(|said| said.contains(newest))), "{round}: {left:?}");
-        left.iter().try_for_each(|file| machine.keelson("backup", &["verify", file]).map(drop))?;
+        assert!(
+            left.last()
+                .is_some_and(|newest| said.is_none_or(|said| said.contains(newest))),
+            "{round}: {left:?}"
+        );
+        left.iter()
+            .try_for_each(|file| machine.keelson("backup", &["verify", file]).map(drop))?;
     }
     one_that_began_before_the_mount_is_the_newest(&machine, &disk)?;
 
     let before = machine.within(|| local_backups(&machine))?;
     machine.shell(&format!("fallocate -l 100M {directory}/ballast"))?;
-    assert_refused(machine.keelson("backup", &["--local=now"]), "MiB are needed");
+    assert_refused(
+        machine.keelson("backup", &["--local=now"]),
+        "MiB are needed",
+    );
     assert_eq!(machine.within(|| local_backups(&machine))?, before);
     what_is_wrong_inside_is_found(&machine, &before[0])?;
 
-    let (shelf, extracted) = (format!("{directory}/scheduled"), path(&machine, "extracted"));
+    let (shelf, extracted) = (
+        format!("{directory}/scheduled"),
+        path(&machine, "extracted"),
+    );
     machine.keelson("backup", &["verify", &before[0], "--extract", &extracted])?;
-    machine.shell(&format!("cmp {extracted}/etc/keelson/pki/ca.key {}", path(&machine, "etc/keelson/pki/ca.key")))?;
+    machine.shell(&format!(
+        "cmp {extracted}/etc/keelson/pki/ca.key {}",
+        path(&machine, "etc/keelson/pki/ca.key")
+    ))?;
     machine.keelson("backup", &[&shelf, "--every=6h", "--unencrypted"])?;
     machine.within(|| {
         drop(disk);
@@ -193,21 +298,31 @@ pub fn on_a_bad_disk() -> Result<()> {
 fn one_that_began_before_the_mount_is_the_newest(machine: &Machine, disk: &Disk) -> Result<()> {
     machine.within(|| disk.unmount())?;
     let said = std::thread::scope(|scope| {
-        // A backup waits for the keys after it has seen the empty mount point, and before it writes.
+        // A backup waits for the keys after it has seen the empty mount point, and before it
+        // writes.
         let keys = lock(machine, "etc/keelson/pki")?;
         let inode = format!(":{} ", keys.metadata()?.ino());
         let taking = scope.spawn(|| machine.keelson("backup", &["--local=now"]));
         eventually("the backup waits for the keys", || {
             let locks = fs::read_to_string("/proc/locks")?;
-            let is_waiting = locks.lines().any(|line| line.contains("->") && line.contains(&inode));
-            if is_waiting { Ok(()) } else { Err(locks.into()) }
+            let is_waiting = locks
+                .lines()
+                .any(|line| line.contains("->") && line.contains(&inode));
+            if is_waiting {
+                Ok(())
+            } else {
+                Err(locks.into())
+            }
         })?;
         machine.within(|| disk.mount())?;
         drop(keys);
         taking.join().expect("nothing in there panics")
     })?;
     let left = machine.within(|| local_backups(machine))?;
-    assert!(left.last().is_some_and(|newest| said.contains(newest)), "{said}: {left:?}");
+    assert!(
+        left.last().is_some_and(|newest| said.contains(newest)),
+        "{said}: {left:?}"
+    );
     Ok(())
 }
 
@@ -220,13 +335,30 @@ fn what_is_wrong_inside_is_found(machine: &Machine, good: &str) -> Result<()> {
         ))?;
         machine.keelson("backup", &["verify", &file])
     };
-    let other_secret =
-        format!(r#"sed -i 's|"secret": ".*"|"secret": "{}="|' etc/keelson/pki/keyring.json"#, "A".repeat(43));
-    assert_refused(verify(&other_secret), "/registry/secrets/kube-system/keelson-history: the key for");
-    assert_refused(verify("cp etc/keelson/pki/admin.key etc/keelson/pki/ca.key"), "not the key of ca.crt");
-    assert_refused(verify("printf x | dd of=store.db bs=1 seek=999 conv=notrunc"), "snapshot is not whole");
-    assert_refused(verify(r#"sed -i 's/"format": 2/"format": 3/' backup.json"#), "a newer keelson");
+    let other_secret = format!(
+        r#"sed -i 's|"secret": ".*"|"secret": "{}="|' etc/keelson/pki/keyring.json"#,
+        "A".repeat(43)
+    );
+    assert_refused(
+        verify(&other_secret),
+        "/registry/secrets/kube-system/keelson-history: the key for",
+    );
+    assert_refused(
+        verify("cp etc/keelson/pki/admin.key etc/keelson/pki/ca.key"),
+        "not the key of ca.crt",
+    );
+    assert_refused(
+        verify("printf x | dd of=store.db bs=1 seek=999 conv=notrunc"),
+        "snapshot is not whole",
+    );
+    assert_refused(
+        verify(r#"sed -i 's/"format": 2/"format": 3/' backup.json"#),
+        "a newer keelson",
+    );
     let format_1 = verify("rm backup.json")?;
-    assert!(format_1.contains("is good") && format_1.contains("saved only the configuration directory"), "{format_1}");
+    assert!(
+        format_1.contains("is good") && format_1.contains("saved only the configuration directory"),
+        "{format_1}"
+    );
     Ok(())
 }

@@ -26,7 +26,10 @@ pub const SCENARIOS: [Scenario<World>; 13] = [
     Scenario::apart("ops-own-disks", disks::emptied_by_a_purge),
     Scenario::apart("ops-linked-disk", disks::volumes_outlive_a_purge),
     Scenario::apart("ops-pushed-images", pushed_images::run_everywhere).slow(),
-    Scenario::apart("ops-upgrades", upgrades::from_the_oldest_data_forth_and_back),
+    Scenario::apart(
+        "ops-upgrades",
+        upgrades::from_the_oldest_data_forth_and_back,
+    ),
 ];
 
 pub const IMAGE: &str = "offline:1";
@@ -38,16 +41,37 @@ pub const MARKED: &str = "cGxhaW4td29yZHMtb2YtYS1zZWNyZXQh";
 
 /// Asks the machine's own API server.
 pub fn call(machine: &Machine, method: &str, path: &str, body: Option<Value>) -> Result<Value> {
-    machine.within(|| machine.cluster.kubectl()?.api.call(method, path, body.as_ref()))
+    machine.within(|| {
+        machine
+            .cluster
+            .kubectl()?
+            .api
+            .call(method, path, body.as_ref())
+    })
 }
 
 pub fn create_marked_secret(server: &Machine, name: &str) -> Result<Value> {
-    call(server, "POST", SECRETS, Some(json!({ "metadata": { "name": name }, "data": { "password": MARKED } })))
+    call(
+        server,
+        "POST",
+        SECRETS,
+        Some(json!({ "metadata": { "name": name }, "data": { "password": MARKED } })),
+    )
 }
 
 /// Whether any file of the machine's store has these words in it.
 pub fn store_holds(machine: &Machine, words: &str) -> Result<bool> {
-    Ok(run("grep", &["-rqaF", "-e", words, &path(machine, "var/lib/keelson/store")], None)?.succeeded())
+    Ok(run(
+        "grep",
+        &[
+            "-rqaF",
+            "-e",
+            words,
+            &path(machine, "var/lib/keelson/store"),
+        ],
+        None,
+    )?
+    .succeeded())
 }
 
 pub fn path(machine: &Machine, below: &str) -> String {
@@ -56,24 +80,40 @@ pub fn path(machine: &Machine, below: &str) -> String {
 
 #[track_caller]
 pub fn assert_refused(outcome: Result<String>, words: &str) {
-    assert!(outcome.as_ref().is_err_and(|error| error.to_string().contains(words)), "not {words:?}: {outcome:?}");
+    assert!(
+        outcome
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains(words)),
+        "not {words:?}: {outcome:?}"
+    );
 }
 
 pub fn load_image(machine: &Machine) -> Result<()> {
     let file = path(machine, "image.tar");
     std::fs::write(&file, busybox()?.as_docker_saves_it(IMAGE)?)?;
-    assert!(machine.keelson("images", &["load", &file])?.contains("docker.io/library/offline:1"));
+    assert!(
+        machine
+            .keelson("images", &["load", &file])?
+            .contains("docker.io/library/offline:1")
+    );
     Ok(())
 }
 
 /// Returns its container.
 fn start_pod(server: &Machine, node: &str) -> Result<Value> {
     let command = ["sh", "-c", "trap exit TERM; sleep 1d & wait"];
-    let containers = json!([{ "name": "main", "image": IMAGE, "imagePullPolicy": "Never", "command": command }]);
+    let containers =
+        json!([{ "name": "main", "image": IMAGE, "imagePullPolicy": "Never", "command": command }]);
     let pod = json!({ "metadata": { "name": "steady" }, "spec": { "nodeName": node, "containers": containers } });
     eventually("the pod is taken", || {
-        call(server, "GET", POD, None)
-            .or_else(|_| call(server, "POST", "/api/v1/namespaces/default/pods", Some(pod.clone())))
+        call(server, "GET", POD, None).or_else(|_| {
+            call(
+                server,
+                "POST",
+                "/api/v1/namespaces/default/pods",
+                Some(pod.clone()),
+            )
+        })
     })?;
     container_after(server, &Value::Null)
 }
@@ -84,10 +124,19 @@ fn container_after(server: &Machine, before: &Value) -> Result<Value> {
         let pod = call(server, "GET", POD, None)?;
         let status = &pod["status"]["containerStatuses"][0];
         let runs = status["state"]["running"].is_object() && status["containerID"] != *before;
-        if runs { Ok(status["containerID"].clone()) } else { Err(pod["status"].to_string().into()) }
+        if runs {
+            Ok(status["containerID"].clone())
+        } else {
+            Err(pod["status"].to_string().into())
+        }
     })
 }
 
 fn pids(machine: &Machine) -> Result<Vec<i32>> {
-    machine.cluster.processes()?.iter().map(|name| machine.cluster.pid_of(name)).collect()
+    machine
+        .cluster
+        .processes()?
+        .iter()
+        .map(|name| machine.cluster.pid_of(name))
+        .collect()
 }

@@ -1,5 +1,5 @@
-//! An operator's life: its webhooks and its extension API server run in a pod behind a Service, the cluster treats its kinds as its
-//! own, and all can be cleared away when the pod is gone.
+//! An operator's life: its webhooks and its extension API server run in a pod behind a Service, the
+//! cluster treats its kinds as its own, and all can be cleared away when the pod is gone.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -23,13 +23,24 @@ fn life(world: &mut World) -> Result<()> {
     let identity = rcgen::generate_simple_self_signed(["harbour.harbour.svc".to_owned()])?;
     let manifest = include_str!("install.yaml")
         .replace("$IMAGE", &world.image("busybox:1")?)
-        .replace("$PROGRAM", &BASE64_STANDARD.encode(include_str!("server.py")))
-        .replace("$IDENTITY", &BASE64_STANDARD.encode(identity.signing_key.serialize_pem() + &identity.cert.pem()))
+        .replace(
+            "$PROGRAM",
+            &BASE64_STANDARD.encode(include_str!("server.py")),
+        )
+        .replace(
+            "$IDENTITY",
+            &BASE64_STANDARD.encode(identity.signing_key.serialize_pem() + &identity.cert.pem()),
+        )
         .replace("$CA", &BASE64_STANDARD.encode(identity.cert.pem()));
     let story = || {
         kubectl.feed("apply --server-side --filename=-", &manifest)?;
-        kubectl.run(&format!("create deployment crane --image={}", world.image("nginx:1")?))?;
-        kubectl.run("wait --for=condition=Available --timeout=180s apiservices --selector=app=harbour")?;
+        kubectl.run(&format!(
+            "create deployment crane --image={}",
+            world.image("nginx:1")?
+        ))?;
+        kubectl.run(
+            "wait --for=condition=Available --timeout=180s apiservices --selector=app=harbour",
+        )?;
         its_kinds_are_like_others(&kubectl)?;
         its_metrics_scale(&kubectl)?;
         it_is_cleared_away(&kubectl)
@@ -45,7 +56,8 @@ fn ship(name: &str, feet: u32) -> Value {
 /// Metadata of a dependent.
 fn owned_by(owner: &Value) -> Value {
     let (name, uid) = (&owner["metadata"]["name"], &owner["metadata"]["uid"]);
-    let reference = json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": name, "uid": uid});
+    let reference =
+        json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": name, "uid": uid});
     json!({"name": "tea", "ownerReferences": [reference]})
 }
 
@@ -56,25 +68,45 @@ fn cargo(metadata: Value) -> Value {
 fn until(api: &Api, path: &str, pointer: &str, expected: Value) -> Result<()> {
     eventually(&format!("{pointer} of {path} is {expected}"), || {
         let object = api.call("GET", path, None)?;
-        if object.pointer(pointer) == Some(&expected) { Ok(()) } else { Err(object.to_string().into()) }
+        if object.pointer(pointer) == Some(&expected) {
+            Ok(())
+        } else {
+            Err(object.to_string().into())
+        }
     })
 }
 
 fn until_gone(api: &Api, collection: &str, name: &str) -> Result<()> {
-    until(api, &format!("{collection}?fieldSelector=metadata.name={name}"), "/items", json!([]))
+    until(
+        api,
+        &format!("{collection}?fieldSelector=metadata.name={name}"),
+        "/items",
+        json!([]),
+    )
 }
 
 fn its_kinds_are_like_others(kubectl: &Kubectl) -> Result<()> {
     let api = &kubectl.api;
     let refused = |ship: Value| kubectl.refused("create --filename=-", Some(&ship.to_string()));
     let said = refused(ship("titanic", 882))?;
-    assert!(said.contains(r#""harbour.example.com" denied the request: too long for this harbour"#), "{said}");
+    assert!(
+        said.contains(r#""harbour.example.com" denied the request: too long for this harbour"#),
+        "{said}"
+    );
     let clipper = api.call("POST", SHIPS, Some(&ship("clipper", 210)))?;
-    assert_eq!(kubectl.run("get ship clipper --output=jsonpath={.spec.metres},{.metadata.labels.admitted}")?, "70,yes");
+    assert_eq!(
+        kubectl
+            .run("get ship clipper --output=jsonpath={.spec.metres},{.metadata.labels.admitted}")?,
+        "70,yes"
+    );
     let tea = api.call("POST", CRATES, Some(&cargo(owned_by(&clipper))))?;
     api.call("POST", MAPS, Some(&json!({"metadata": owned_by(&tea)})))?;
     let all = kubectl.run("get all --output=name")?;
-    assert!(all.contains("ship.harbour.example.com/clipper") && all.contains("crate.cargo.example.com/tea"), "{all}");
+    assert!(
+        all.contains("ship.harbour.example.com/clipper")
+            && all.contains("crate.cargo.example.com/tea"),
+        "{all}"
+    );
 
     let quota = "/api/v1/namespaces/harbour/resourcequotas/berths";
     let used = |each| json!({"count/ships.harbour.example.com": each, "count/crates.cargo.example.com": each});
@@ -97,18 +129,39 @@ fn its_metrics_scale(kubectl: &Kubectl) -> Result<()> {
             "describedObject": crane, "metric": {"name": "load"}, "target": {"type": "Value", "value": "10"}}},
         {"type": "External", "external": {"metric": metric("queue", json!({"pier": "1"})), "target": average("10")}},
     ]}});
-    let (api, scalers) = (&kubectl.api, "/apis/autoscaling/v2/namespaces/harbour/horizontalpodautoscalers");
+    let (api, scalers) = (
+        &kubectl.api,
+        "/apis/autoscaling/v2/namespaces/harbour/horizontalpodautoscalers",
+    );
     api.call("POST", scalers, Some(&scaler))?;
-    until(api, scalers, "/items/0/status/currentMetrics/0/pods/current/averageValue", json!("500m"))?;
-    until(api, scalers, "/items/0/status/currentMetrics/1/object/current/value", json!("7"))?;
+    until(
+        api,
+        scalers,
+        "/items/0/status/currentMetrics/0/pods/current/averageValue",
+        json!("500m"),
+    )?;
+    until(
+        api,
+        scalers,
+        "/items/0/status/currentMetrics/1/object/current/value",
+        json!("7"),
+    )?;
     let deployment = "/apis/apps/v1/namespaces/harbour/deployments/crane";
     until(api, deployment, "/spec/replicas", json!(2))?;
 
     let follow_queue = |pier: &str| {
-        let external = json!({"metric": metric("queue", json!({"pier": pier})), "target": average("10")});
+        let external =
+            json!({"metric": metric("queue", json!({"pier": pier})), "target": average("10")});
         let spec = json!({"minReplicas": 0, "behavior": {"scaleDown": {"stabilizationWindowSeconds": 0}},
             "metrics": [{"type": "External", "external": external}]});
-        kubectl.run_words(&["patch", "hpa", "crane", "--type=merge", "--patch", &json!({"spec": spec}).to_string()])
+        kubectl.run_words(&[
+            "patch",
+            "hpa",
+            "crane",
+            "--type=merge",
+            "--patch",
+            &json!({"spec": spec}).to_string(),
+        ])
     };
     for (pier, replicas) in [("empty", 0), ("1", 2)] {
         follow_queue(pier)?;
@@ -118,25 +171,48 @@ fn its_metrics_scale(kubectl: &Kubectl) -> Result<()> {
     kubectl.run("wait --for=condition=ScaledToZero=False --timeout=180s hpa/crane")?;
     kubectl.run("scale deployment crane --replicas=0")?;
     kubectl.run("patch hpa crane --patch={\"spec\":{\"maxReplicas\":4}}")?;
-    until(api, scalers, "/items/0/status/conditions/1/reason", json!("ScalingDisabled"))?;
-    kubectl.run("delete hpa,deployment crane --wait=false").map(drop)
+    until(
+        api,
+        scalers,
+        "/items/0/status/conditions/1/reason",
+        json!("ScalingDisabled"),
+    )?;
+    kubectl
+        .run("delete hpa,deployment crane --wait=false")
+        .map(drop)
 }
 
 fn it_is_cleared_away(kubectl: &Kubectl) -> Result<()> {
     let api = &kubectl.api;
     let within = |path: &str, namespace: &str| path.replace("/harbour/", &format!("/{namespace}/"));
     kubectl.run("create namespace pier")?;
-    api.call("POST", &within(CRATES, "pier"), Some(&cargo(json!({"name": "rum"}))))?;
+    api.call(
+        "POST",
+        &within(CRATES, "pier"),
+        Some(&cargo(json!({"name": "rum"}))),
+    )?;
     kubectl.run("delete namespace pier --timeout=180s")?;
-    assert_eq!(api.call("GET", &within(CRATES, "pier"), None)?["items"], json!([]));
+    assert_eq!(
+        api.call("GET", &within(CRATES, "pier"), None)?["items"],
+        json!([])
+    );
 
     let wreck = api.call("POST", &within(SHIPS, "default"), Some(&ship("wreck", 30)))?;
-    api.call("POST", &within(MAPS, "default"), Some(&json!({"metadata": owned_by(&wreck)})))?;
+    api.call(
+        "POST",
+        &within(MAPS, "default"),
+        Some(&json!({"metadata": owned_by(&wreck)})),
+    )?;
     api.call("POST", SHIPS, Some(&ship("barge", 30)))?;
     // The operator goes first, as it does when people delete its namespace.
     kubectl.run("delete namespace harbour --wait=false")?;
     until_gone(api, SHIPS, "barge")?;
-    until(api, "/api/v1/namespaces/harbour", "/status/conditions/0/reason", json!("DiscoveryFailed"))?;
+    until(
+        api,
+        "/api/v1/namespaces/harbour",
+        "/status/conditions/0/reason",
+        json!("DiscoveryFailed"),
+    )?;
     kubectl.run(UNREGISTER)?;
     kubectl
         .run("delete crd/ships.harbour.example.com mutatingwebhookconfiguration/harbour clusterrolebinding/harbour")?;

@@ -6,13 +6,16 @@ use serde_json::json;
 use super::{create, event, idle, phase, shell, shows};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::beside("pods-confined", confined), Scenario::beside("pods-with-own-users", own_users)];
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::beside("pods-confined", confined),
+    Scenario::beside("pods-with-own-users", own_users),
+];
 
 fn confined(world: &World) -> Result<()> {
     let kubectl = world.namespace("confined")?;
     let mut spec = idle(world)?;
-    spec["securityContext"] = json!({ "seccompProfile": { "type": "RuntimeDefault" }, "runAsUser": 1000 });
+    spec["securityContext"] =
+        json!({ "seccompProfile": { "type": "RuntimeDefault" }, "runAsUser": 1000 });
     spec["volumes"] = json!([
         { "name": "site", "image": { "reference": world.image("nginx:1")? } },
         { "name": "small", "emptyDir": { "sizeLimit": "1Mi" } },
@@ -31,7 +34,12 @@ fn confined(world: &World) -> Result<()> {
         "grep Seccomp: /proc/1/status; unshare -U true || cat /site/usr/share/nginx/html/*; touch /small/go",
     )?;
     assert_eq!(seen, "Seccomp:\t2\nhello from version 1");
-    event(&kubectl, "held", "Evicted", "Usage of EmptyDir volume \"small\" exceeds the limit \"1Mi\"")?;
+    event(
+        &kubectl,
+        "held",
+        "Evicted",
+        "Usage of EmptyDir volume \"small\" exceeds the limit \"1Mi\"",
+    )?;
     shows(&kubectl, "held", "/status/reason", &json!("Evicted"))?;
     kubectl.run("delete pod held").map(drop)
 }
@@ -43,21 +51,47 @@ fn own_users(world: &World) -> Result<()> {
             "readinessProbe": { "httpGet": { "port": 80 }, "periodSeconds": 1 },
             "volumeMounts": [{ "name": "data", "mountPath": "/data" }] }] });
     create(&kubectl, "web", spec)?;
-    if kubectl.get("node node-1")?["status"]["runtimeHandlers"][0]["features"]["userNamespaces"] == true {
-        shows(&kubectl, "web", "/status/containerStatuses/0/ready", &json!(true))?;
+    if kubectl.get("node node-1")?["status"]["runtimeHandlers"][0]["features"]["userNamespaces"]
+        == true
+    {
+        shows(
+            &kubectl,
+            "web",
+            "/status/containerStatuses/0/ready",
+            &json!(true),
+        )?;
         let ids = shell(&kubectl, "web", "cat /proc/self/uid_map")?;
         assert!(
             matches!(ids.split_whitespace().collect::<Vec<_>>()[..], ["0", first, "65536"] if first != "0"),
             "{ids}"
         );
         let script = "touch /data/x /etc/x; stat -Lc %u /data/x /etc/x /bin/sh /var/run/secrets/*/*/token | uniq";
-        assert_eq!(shell(&kubectl, "web", script)?, "0", "all belongs to the pod's root");
+        assert_eq!(
+            shell(&kubectl, "web", script)?,
+            "0",
+            "all belongs to the pod's root"
+        );
     } else {
-        event(&kubectl, "web", "FailedCreatePodSandBox", "does not support user namespaces")?;
+        event(
+            &kubectl,
+            "web",
+            "FailedCreatePodSandBox",
+            "does not support user namespaces",
+        )?;
     }
     let metrics = kubectl.run("get --raw=/api/v1/nodes/node-1/proxy/metrics")?;
-    let count = |name: &str| metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
-    assert!(count("kubelet_started_user_namespaced_pods_total") > Some(0), "{metrics}");
-    assert!(count("kubelet_started_user_namespaced_pods_errors_total").is_some(), "{metrics}");
+    let count = |name: &str| {
+        metrics
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+    };
+    assert!(
+        count("kubelet_started_user_namespaced_pods_total") > Some(0),
+        "{metrics}"
+    );
+    assert!(
+        count("kubelet_started_user_namespaced_pods_errors_total").is_some(),
+        "{metrics}"
+    );
     kubectl.run("delete pod web").map(drop)
 }

@@ -36,71 +36,175 @@ fn endings(world: &World) -> Result<()> {
     let kubectl = world.namespace("endings")?;
     let busybox = world.image("busybox:1")?;
     let once = |policy: &str, script: &str, more: Value| {
-        let mut container = json!({ "name": "main", "image": busybox, "command": ["sh", "-c", script] });
-        container.as_object_mut().expect("an object").extend(more.as_object().cloned().unwrap_or_default());
+        let mut container =
+            json!({ "name": "main", "image": busybox, "command": ["sh", "-c", script] });
+        container
+            .as_object_mut()
+            .expect("an object")
+            .extend(more.as_object().cloned().unwrap_or_default());
         json!({ "restartPolicy": policy, "terminationGracePeriodSeconds": 1, "containers": [container] })
     };
-    create(&kubectl, "spoken", once("Never", "echo -n last words > /dev/termination-log; exit 4", json!({})))?;
+    create(
+        &kubectl,
+        "spoken",
+        once(
+            "Never",
+            "echo -n last words > /dev/termination-log; exit 4",
+            json!({}),
+        ),
+    )?;
     let elsewhere = json!({ "terminationMessagePath": "/tmp/note" });
-    create(&kubectl, "elsewhere", once("Never", "echo -n noted > /tmp/note", elsewhere))?;
+    create(
+        &kubectl,
+        "elsewhere",
+        once("Never", "echo -n noted > /tmp/note", elsewhere),
+    )?;
     let fallback = json!({ "terminationMessagePolicy": "FallbackToLogsOnError" });
-    create(&kubectl, "logged", once("Never", "echo in the log; echo -n and no end; exit 5", fallback))?;
+    create(
+        &kubectl,
+        "logged",
+        once(
+            "Never",
+            "echo in the log; echo -n and no end; exit 5",
+            fallback,
+        ),
+    )?;
     let small = json!({ "resources": { "limits": { "memory": "16Mi" } } });
     create(&kubectl, "greedy", once("Never", "tail /dev/zero", small))?;
     let mut late = once("Always", "sleep 1000", json!({}));
     late["activeDeadlineSeconds"] = json!(1);
     create(&kubectl, "late", late)?;
     let scratch = json!({ "volumeMounts": [{ "name": "scratch", "mountPath": "/scratch" }] });
-    let mut again = once("OnFailure", "test -e /scratch/once && exit 0; touch /scratch/once; exit 1", scratch);
+    let mut again = once(
+        "OnFailure",
+        "test -e /scratch/once && exit 0; touch /scratch/once; exit 1",
+        scratch,
+    );
     again["volumes"] = json!([{ "name": "scratch", "emptyDir": {} }]);
     create(&kubectl, "again", again)?;
     let mut unprepared = once("Never", "true", json!({}));
-    unprepared["initContainers"] = json!([{ "name": "first", "image": busybox, "command": ["sh", "-c", "exit 6"] }]);
+    unprepared["initContainers"] =
+        json!([{ "name": "first", "image": busybox, "command": ["sh", "-c", "exit 6"] }]);
     create(&kubectl, "unprepared", unprepared)?;
-    create(&kubectl, "impossible", once("Never", "", json!({ "command": ["/no/such/program"] })))?;
+    create(
+        &kubectl,
+        "impossible",
+        once("Never", "", json!({ "command": ["/no/such/program"] })),
+    )?;
 
     phase(&kubectl, "spoken", "Failed")?;
-    shows(&kubectl, "spoken", &format!("{ENDED}/message"), &json!("last words"))?;
+    shows(
+        &kubectl,
+        "spoken",
+        &format!("{ENDED}/message"),
+        &json!("last words"),
+    )?;
     shows(&kubectl, "spoken", &format!("{ENDED}/exitCode"), &json!(4))?;
     phase(&kubectl, "elsewhere", "Succeeded")?;
-    shows(&kubectl, "elsewhere", &format!("{ENDED}/message"), &json!("noted"))?;
-    shows(&kubectl, "elsewhere", &format!("{ENDED}/reason"), &json!("Completed"))?;
+    shows(
+        &kubectl,
+        "elsewhere",
+        &format!("{ENDED}/message"),
+        &json!("noted"),
+    )?;
+    shows(
+        &kubectl,
+        "elsewhere",
+        &format!("{ENDED}/reason"),
+        &json!("Completed"),
+    )?;
     phase(&kubectl, "logged", "Failed")?;
-    shows(&kubectl, "logged", &format!("{ENDED}/message"), &json!("in the log\nand no end"))?;
+    shows(
+        &kubectl,
+        "logged",
+        &format!("{ENDED}/message"),
+        &json!("in the log\nand no end"),
+    )?;
     assert_eq!(kubectl.run("logs logged")?, "in the log\nand no end");
     phase(&kubectl, "greedy", "Failed")?;
-    shows(&kubectl, "greedy", &format!("{ENDED}/reason"), &json!("OOMKilled"))?;
-    shows(&kubectl, "greedy", &format!("{ENDED}/exitCode"), &json!(137))?;
-    event(&kubectl, "greedy", "OOMKilled", "was killed because it ran out of memory")?;
+    shows(
+        &kubectl,
+        "greedy",
+        &format!("{ENDED}/reason"),
+        &json!("OOMKilled"),
+    )?;
+    shows(
+        &kubectl,
+        "greedy",
+        &format!("{ENDED}/exitCode"),
+        &json!(137),
+    )?;
+    event(
+        &kubectl,
+        "greedy",
+        "OOMKilled",
+        "was killed because it ran out of memory",
+    )?;
     let node = kubectl.run("get pod greedy --output=jsonpath={.spec.nodeName}")?;
     let metrics = kubectl.run(&format!("get --raw=/api/v1/nodes/{node}/proxy/metrics"))?;
-    let counted =
-        r#"kubelet_terminated_containers_total{container_type="container",exit_code="137",reason="OOMKilled"}"#;
+    let counted = r#"kubelet_terminated_containers_total{container_type="container",exit_code="137",reason="OOMKilled"}"#;
     assert!(metrics.contains(counted), "{metrics}");
     phase(&kubectl, "late", "Failed")?;
-    shows(&kubectl, "late", "/status/reason", &json!("DeadlineExceeded"))?;
+    shows(
+        &kubectl,
+        "late",
+        "/status/reason",
+        &json!("DeadlineExceeded"),
+    )?;
     shows(
         &kubectl,
         "late",
         "/status/message",
         &json!("Pod was active on the node longer than the specified deadline"),
     )?;
-    event(&kubectl, "late", "DeadlineExceeded", "Pod was active on the node longer than the specified deadline")?;
+    event(
+        &kubectl,
+        "late",
+        "DeadlineExceeded",
+        "Pod was active on the node longer than the specified deadline",
+    )?;
     phase(&kubectl, "again", "Succeeded")?;
-    shows(&kubectl, "again", "/status/containerStatuses/0/restartCount", &json!(1))?;
+    shows(
+        &kubectl,
+        "again",
+        "/status/containerStatuses/0/restartCount",
+        &json!(1),
+    )?;
     phase(&kubectl, "unprepared", "Failed")?;
-    shows(&kubectl, "unprepared", "/status/initContainerStatuses/0/state/terminated/exitCode", &json!(6))?;
+    shows(
+        &kubectl,
+        "unprepared",
+        "/status/initContainerStatuses/0/state/terminated/exitCode",
+        &json!(6),
+    )?;
     phase(&kubectl, "impossible", "Failed")?;
-    shows(&kubectl, "impossible", &format!("{ENDED}/reason"), &json!("StartError"))?;
-    shows(&kubectl, "impossible", &format!("{ENDED}/exitCode"), &json!(128))?;
+    shows(
+        &kubectl,
+        "impossible",
+        &format!("{ENDED}/reason"),
+        &json!("StartError"),
+    )?;
+    shows(
+        &kubectl,
+        "impossible",
+        &format!("{ENDED}/exitCode"),
+        &json!(128),
+    )?;
     let listed = kubectl.run("get pods")?;
-    for column in ["Init:Error", "OOMKilled", "StartError", "Completed", "Error"] {
+    for column in [
+        "Init:Error",
+        "OOMKilled",
+        "StartError",
+        "Completed",
+        "Error",
+    ] {
         assert!(listed.contains(column), "no {column} in {listed}");
     }
     kubectl.run("delete pods --all").map(drop)
 }
 
-/// A sidecar is up before what comes after it, is started again when it ends, and ends after the containers.
+/// A sidecar is up before what comes after it, is started again when it ends, and ends after the
+/// containers.
 fn sidecars(world: &World) -> Result<()> {
     let kubectl = world.namespace("sidecars")?;
     let busybox = world.image("busybox:1")?;
@@ -131,10 +235,28 @@ fn sidecars(world: &World) -> Result<()> {
         }),
     )?;
     phase(&kubectl, "helped", "Succeeded")?;
-    assert_eq!(kubectl.run("logs helped --container=sidecar")?.trim(), "up\nfirst\nmain\ndown");
-    shows(&kubectl, "helped", "/status/initContainerStatuses/0/state/terminated/exitCode", &json!(0))?;
-    shows(&kubectl, "revived", "/status/initContainerStatuses/0/restartCount", &json!(1))?;
-    shows(&kubectl, "revived", "/status/containerStatuses/0/restartCount", &json!(0))?;
+    assert_eq!(
+        kubectl.run("logs helped --container=sidecar")?.trim(),
+        "up\nfirst\nmain\ndown"
+    );
+    shows(
+        &kubectl,
+        "helped",
+        "/status/initContainerStatuses/0/state/terminated/exitCode",
+        &json!(0),
+    )?;
+    shows(
+        &kubectl,
+        "revived",
+        "/status/initContainerStatuses/0/restartCount",
+        &json!(1),
+    )?;
+    shows(
+        &kubectl,
+        "revived",
+        "/status/containerStatuses/0/restartCount",
+        &json!(0),
+    )?;
     kubectl.run("delete pods --all").map(drop)
 }
 
@@ -150,15 +272,30 @@ fn restart_rules(world: &World) -> Result<()> {
         json!({ "restartPolicy": policy, "terminationGracePeriodSeconds": 1, "initContainers": init,
             "containers": [container("main", "Never", main)], "volumes": [{ "name": "shared", "emptyDir": {} }] })
     };
-    create(&kubectl, "once", spec("Always", &[container("first", "Never", "exit 1")], "true"))?;
-    let second_try = container("first", "OnFailure", "test -e /shared/tried || ! touch /shared/tried");
+    create(
+        &kubectl,
+        "once",
+        spec("Always", &[container("first", "Never", "exit 1")], "true"),
+    )?;
+    let second_try = container(
+        "first",
+        "OnFailure",
+        "test -e /shared/tried || ! touch /shared/tried",
+    );
     create(&kubectl, "twice", spec("Never", &[second_try], "true"))?;
-    let mut watcher = container("watcher", "Always", "until rm /shared/again 2>/dev/null; do sleep 0.1; done; exit 42");
-    watcher["restartPolicyRules"] =
-        json!([{ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [42] } }]);
-    let init = [container("first", "Never", "echo first >> /shared/order"), watcher];
+    let mut watcher = container(
+        "watcher",
+        "Always",
+        "until rm /shared/again 2>/dev/null; do sleep 0.1; done; exit 42",
+    );
+    watcher["restartPolicyRules"] = json!([{ "action": "RestartAllContainers", "exitCodes": { "operator": "In", "values": [42] } }]);
+    let init = [
+        container("first", "Never", "echo first >> /shared/order"),
+        watcher,
+    ];
     let mut anew = spec("Never", &init, "sleep 1000");
-    anew["securityContext"] = json!({ "runAsUser": 1000, "runAsGroup": 3000, "supplementalGroups": [4000] });
+    anew["securityContext"] =
+        json!({ "runAsUser": 1000, "runAsGroup": 3000, "supplementalGroups": [4000] });
     create(&kubectl, "anew", anew)?;
 
     phase(&kubectl, "once", "Failed")?;
@@ -168,10 +305,24 @@ fn restart_rules(world: &World) -> Result<()> {
     let address = kubectl.get("pod anew")?["status"]["podIP"].clone();
     // The command may be killed before it has ended.
     let _ = shell(&kubectl, "anew", "touch /shared/again");
-    shows(&kubectl, "anew", "/status/containerStatuses/0/restartCount", &json!(1))?;
+    shows(
+        &kubectl,
+        "anew",
+        "/status/containerStatuses/0/restartCount",
+        &json!(1),
+    )?;
     let status = kubectl.get("pod anew")?["status"].clone();
-    assert_eq!((&status["phase"], &status["podIP"]), (&json!("Running"), &address));
-    assert_eq!(status["containerStatuses"][0]["lastState"]["terminated"]["reason"], "RestartingAllContainers");
-    assert_eq!(shell(&kubectl, "anew", "cat /shared/order")?, "first\nfirst");
+    assert_eq!(
+        (&status["phase"], &status["podIP"]),
+        (&json!("Running"), &address)
+    );
+    assert_eq!(
+        status["containerStatuses"][0]["lastState"]["terminated"]["reason"],
+        "RestartingAllContainers"
+    );
+    assert_eq!(
+        shell(&kubectl, "anew", "cat /shared/order")?,
+        "first\nfirst"
+    );
     kubectl.run("delete pods --all").map(drop)
 }

@@ -1,11 +1,13 @@
-//! A node that is set up by files: a directory of configurations, a credential plugin, a static pod.
+//! A node that is set up by files: a directory of configurations, a credential plugin, a static
+//! pod.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use keelson_harness::{
-    Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, Shape, catching, eventually,
+    Kubectl, Network, REGISTRY_PASSWORD, REGISTRY_USER, Result, Scenario, Shape, catching,
+    eventually,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,7 +19,11 @@ use crate::scenarios::World;
 pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("pods-from-files", from_files)];
 
 fn from_files() -> Result<()> {
-    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    let mut world = World::of(Shape {
+        nodes: 1,
+        members: 1,
+        network: Network::Namespaces,
+    })?;
     catching(|| story(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
 }
 
@@ -35,16 +41,24 @@ fn story(world: &mut World) -> Result<()> {
     for (flag, path) in [
         ("config-dir", &home),
         ("image-credential-provider-bin-dir", &home),
-        ("image-credential-provider-config", &home.join("providers.json")),
+        (
+            "image-credential-provider-config",
+            &home.join("providers.json"),
+        ),
     ] {
-        world.own_flags.push(format!("nodeagent=--{flag}={}", path.display()));
+        world
+            .own_flags
+            .push(format!("nodeagent=--{flag}={}", path.display()));
     }
     world.cluster.up(world.shape, &world.flags())?;
     world.start_servers()?;
 
     // It has no pull secret, and the registry wants a password.
     let kubectl = world.kubectl()?;
-    fs::write(home.join("pods/own.json"), noting(world, &home, "own", "first")?)?;
+    fs::write(
+        home.join("pods/own.json"),
+        noting(world, &home, "own", "first")?,
+    )?;
     phase(&kubectl, "own-node-1", "Running")?;
     mirror_deleted(&kubectl)?;
 
@@ -55,14 +69,23 @@ fn story(world: &mut World) -> Result<()> {
     let _ = kill(server, Signal::SIGCONT);
     outcome?;
     phase(&kubectl, "late-node-1", "Running")?;
-    assert_eq!(fs::read_to_string(home.join("own"))?, "first\n", "it ran on through all of that");
+    assert_eq!(
+        fs::read_to_string(home.join("own"))?,
+        "first\n",
+        "it ran on through all of that"
+    );
 
-    fs::write(home.join("pods/own.json"), noting(world, &home, "own", "second")?)?;
+    fs::write(
+        home.join("pods/own.json"),
+        noting(world, &home, "own", "second")?,
+    )?;
     noted(&home, "own", "first\nsecond\n")?;
     fs::remove_file(home.join("pods/own.json"))?;
-    eventually("the mirror goes with the file", || match kubectl.run("get pods --output=name")?.trim() {
-        "pod/late-node-1" => Ok(()),
-        listed => Err(listed.into()),
+    eventually("the mirror goes with the file", || {
+        match kubectl.run("get pods --output=name")?.trim() {
+            "pod/late-node-1" => Ok(()),
+            listed => Err(listed.into()),
+        }
     })?;
     room_is_made(world, &kubectl, &home)
 }
@@ -91,7 +114,11 @@ fn noting(world: &World, home: &Path, name: &str, word: &str) -> Result<String> 
 fn noted(home: &Path, name: &str, wanted: &str) -> Result<()> {
     eventually(&format!("{name} has noted {wanted:?}"), || {
         let noted = fs::read_to_string(home.join(name))?;
-        if noted == wanted { Ok(()) } else { Err(noted.into()) }
+        if noted == wanted {
+            Ok(())
+        } else {
+            Err(noted.into())
+        }
     })
 }
 
@@ -99,17 +126,33 @@ fn mirror_deleted(kubectl: &Kubectl) -> Result<()> {
     let before = kubectl.get("pod own-node-1")?;
     kubectl.run("delete pod own-node-1")?;
     let container = "/status/containerStatuses/0/containerID";
-    shows(kubectl, "own-node-1", container, before.pointer(container).ok_or("it has a container")?)?;
-    assert_ne!(kubectl.get("pod own-node-1")?["metadata"]["uid"], before["metadata"]["uid"]);
-    eventually("its log is found by the new mirror", || match kubectl.run("logs own-node-1")?.trim() {
-        "first" => Ok(()),
-        log => Err(log.into()),
+    shows(
+        kubectl,
+        "own-node-1",
+        container,
+        before.pointer(container).ok_or("it has a container")?,
+    )?;
+    assert_ne!(
+        kubectl.get("pod own-node-1")?["metadata"]["uid"],
+        before["metadata"]["uid"]
+    );
+    eventually("its log is found by the new mirror", || {
+        match kubectl.run("logs own-node-1")?.trim() {
+            "first" => Ok(()),
+            log => Err(log.into()),
+        }
     })
 }
 
 /// An agent that has never heard from the API server starts a pod.
 fn alone(world: &World, home: &Path) -> Result<()> {
-    kill(Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?), Signal::SIGKILL)?;
-    fs::write(home.join("pods/late.json"), noting(world, home, "late", "alone")?)?;
+    kill(
+        Pid::from_raw(world.cluster.pid_of("nodeagent-node-1")?),
+        Signal::SIGKILL,
+    )?;
+    fs::write(
+        home.join("pods/late.json"),
+        noting(world, home, "late", "alone")?,
+    )?;
     noted(home, "late", "alone\n")
 }

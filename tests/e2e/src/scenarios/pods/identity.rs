@@ -6,12 +6,15 @@ use serde_json::{Value, json};
 use super::{create, event, phase, shows};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 2] =
-    [Scenario::beside("pods-environment-in-full", environment), Scenario::beside("pods-security", security)];
+pub const SCENARIOS: [Scenario<World>; 2] = [
+    Scenario::beside("pods-environment-in-full", environment),
+    Scenario::beside("pods-security", security),
+];
 
 fn environment(world: &World) -> Result<()> {
     let kubectl = world.namespace("environment")?;
-    kubectl.run("create configmap settings --from-literal=COLOUR=blue --from-literal=SHAPE=round")?;
+    kubectl
+        .run("create configmap settings --from-literal=COLOUR=blue --from-literal=SHAPE=round")?;
     kubectl.run("create secret generic hidden --from-literal=WORD=sword")?;
     let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
     let resource = |name: &str, resource: &str, divisor: &str| json!({ "name": name, "valueFrom": { "resourceFieldRef": { "resource": resource, "divisor": divisor } } });
@@ -62,7 +65,12 @@ fn environment(world: &World) -> Result<()> {
     )?;
     phase(&kubectl, "knowing", "Succeeded")?;
     let pod = kubectl.get("pod knowing")?;
-    let text = |pointer: &str| pod.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
+    let text = |pointer: &str| {
+        pod.pointer(pointer)
+            .and_then(Value::as_str)
+            .unwrap_or_default()
+            .to_owned()
+    };
     let wanted = format!(
         "blue/round/sword/square\nenvironment/knowing//default\nsame\n{} {}\n250 64 33554432\n.\n10.96.0.1\nnamed\n\
          192.0.2.7\talias.example\nsearch example\nnameserver 192.0.2.53\noptions ndots:2",
@@ -71,8 +79,18 @@ fn environment(world: &World) -> Result<()> {
     );
     assert_eq!(kubectl.run("logs knowing")?.trim(), wanted);
     let waiting = "/status/containerStatuses/0/state/waiting";
-    shows(&kubectl, "lacking", &format!("{waiting}/reason"), &json!("CreateContainerConfigError"))?;
-    shows(&kubectl, "lacking", &format!("{waiting}/message"), &json!("configmap \"no-such\" not found"))?;
+    shows(
+        &kubectl,
+        "lacking",
+        &format!("{waiting}/reason"),
+        &json!("CreateContainerConfigError"),
+    )?;
+    shows(
+        &kubectl,
+        "lacking",
+        &format!("{waiting}/message"),
+        &json!("configmap \"no-such\" not found"),
+    )?;
     kubectl.run("delete pods --all").map(drop)
 }
 
@@ -109,7 +127,11 @@ fn security(world: &World) -> Result<()> {
     let mut sharing = once(json!({}), json!({}), "ps | grep -c '[p]ause'");
     sharing["shareProcessNamespace"] = json!(true);
     create(&kubectl, "sharing", sharing)?;
-    create(&kubectl, "refused", once(json!({ "runAsNonRoot": true }), json!({}), "id"))?;
+    create(
+        &kubectl,
+        "refused",
+        once(json!({ "runAsNonRoot": true }), json!({}), "id"),
+    )?;
     ends_with(
         &kubectl,
         "somebody",
@@ -123,12 +145,21 @@ fn security(world: &World) -> Result<()> {
         "/status/containerStatuses/0/state/waiting/reason",
         &json!("CreateContainerConfigError"),
     )?;
-    event(&kubectl, "refused", "Failed", "container has runAsNonRoot and image will run as root")?;
+    event(
+        &kubectl,
+        "refused",
+        "Failed",
+        "container has runAsNonRoot and image will run as root",
+    )?;
     kubectl.run("delete pods --all").map(drop)
 }
 
 fn ends_with(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
     phase(kubectl, name, "Succeeded")?;
     let printed = kubectl.run(&format!("logs {name}"))?;
-    if printed.trim() == wanted { Ok(()) } else { Err(format!("{name} printed {printed:?}, not {wanted:?}").into()) }
+    if printed.trim() == wanted {
+        Ok(())
+    } else {
+        Err(format!("{name} printed {printed:?}, not {wanted:?}").into())
+    }
 }

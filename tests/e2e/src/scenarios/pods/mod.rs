@@ -54,44 +54,71 @@ fn pod(name: &str, spec: Value) -> String {
 pub(super) fn phase(kubectl: &Kubectl, name: &str, wanted: &str) -> Result<()> {
     eventually(&format!("{name} is {wanted}"), || {
         let pod = kubectl.get(&format!("pod {name}"))?;
-        if pod["status"]["phase"] == wanted { Ok(()) } else { Err(pod["status"].to_string().into()) }
+        if pod["status"]["phase"] == wanted {
+            Ok(())
+        } else {
+            Err(pod["status"].to_string().into())
+        }
     })
 }
 
 /// The spec of a pod whose one container, `main`, waits.
 pub(super) fn idle(world: &World) -> Result<Value> {
-    let container = json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["sleep", "3600"] });
+    let container =
+        json!({ "name": "main", "image": world.image("busybox:1")?, "command": ["sleep", "3600"] });
     Ok(json!({ "terminationGracePeriodSeconds": 1, "containers": [container] }))
 }
 
 /// What a script prints in the pod.
 pub(super) fn shell(kubectl: &Kubectl, name: &str, script: &str) -> Result<String> {
-    Ok(kubectl.run_words(&["exec", name, "--", "sh", "-ec", script])?.trim().to_owned())
+    Ok(kubectl
+        .run_words(&["exec", name, "--", "sh", "-ec", script])?
+        .trim()
+        .to_owned())
 }
 
 /// Makes a pod.
 pub(super) fn create(kubectl: &Kubectl, name: &str, spec: Value) -> Result<()> {
-    kubectl.feed("create --filename=-", &pod(name, spec)).map(drop)
+    kubectl
+        .feed("create --filename=-", &pod(name, spec))
+        .map(drop)
 }
 
 /// Waits until a value of the pod, by JSON pointer, is as wanted.
 fn shows(kubectl: &Kubectl, name: &str, pointer: &str, wanted: &Value) -> Result<()> {
     eventually(&format!("{pointer} of {name} is {wanted}"), || {
         let pod = kubectl.get(&format!("pod {name}"))?;
-        if pod.pointer(pointer) == Some(wanted) { Ok(()) } else { Err(pod["status"].to_string().into()) }
+        if pod.pointer(pointer) == Some(wanted) {
+            Ok(())
+        } else {
+            Err(pod["status"].to_string().into())
+        }
     })
 }
 
 /// Waits until an event about the pod has the reason and contains the text.
 pub(super) fn event(kubectl: &Kubectl, name: &str, reason: &str, text: &str) -> Result<()> {
     eventually(&format!("an event {reason} of {name}"), || {
-        let events = kubectl.get(&format!("events --field-selector=involvedObject.name={name},reason={reason}"))?;
-        let mut messages =
-            events["items"].as_array().into_iter().flatten().filter_map(|event| event["message"].as_str());
-        if messages.any(|message| message.contains(text)) { Ok(()) } else { Err(events["items"].to_string().into()) }
+        let events = kubectl.get(&format!(
+            "events --field-selector=involvedObject.name={name},reason={reason}"
+        ))?;
+        let mut messages = events["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|event| event["message"].as_str());
+        if messages.any(|message| message.contains(text)) {
+            Ok(())
+        } else {
+            Err(events["items"].to_string().into())
+        }
     })
 }
 
 fn ready(kubectl: &Kubectl, names: &str) -> Result<()> {
-    kubectl.run(&format!("wait --for=condition=Ready {names} --timeout=120s")).map(drop)
+    kubectl
+        .run(&format!(
+            "wait --for=condition=Ready {names} --timeout=120s"
+        ))
+        .map(drop)
 }

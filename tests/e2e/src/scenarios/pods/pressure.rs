@@ -6,10 +6,15 @@ use serde_json::json;
 use super::{create, event, idle, phase, shell, shows};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("pods-are-evicted-for-process-ids", short_of_pids).slow()];
+pub const SCENARIOS: [Scenario<World>; 1] =
+    [Scenario::apart("pods-are-evicted-for-process-ids", short_of_pids).slow()];
 
 fn short_of_pids() -> Result<()> {
-    let mut world = World::of(Shape { nodes: 1, members: 1, network: Network::Namespaces })?;
+    let mut world = World::of(Shape {
+        nodes: 1,
+        members: 1,
+        network: Network::Namespaces,
+    })?;
     catching(|| story(&mut world)).map_err(|error| format!("{error}\n{}", world.report()).into())
 }
 
@@ -29,22 +34,40 @@ fn story(world: &mut World) -> Result<()> {
         spec["priorityClassName"] = class.into();
         create(&kubectl, name, spec)?;
         phase(&kubectl, name, "Running")?;
-        shell(&kubectl, name, &format!("for _ in $(seq {children}); do sleep 3600 >/dev/null 2>&1 & done"))?;
+        shell(
+            &kubectl,
+            name,
+            &format!("for _ in $(seq {children}); do sleep 3600 >/dev/null 2>&1 & done"),
+        )?;
     }
 
-    // No machine has so many, so the shortage lasts. The disk's threshold is one way to write "none".
+    // No machine has so many, so the shortage lasts. The disk's threshold is one way to write
+    // "none".
     let mut flags = world.flags();
     flags.retain(|flag| !flag.contains("--eviction-hard"));
     flags.push("nodeagent=--eviction-hard=pid.available<1G,nodefs.available<100%".to_owned());
     world.cluster.up(world.shape, &flags)?;
-    event(&kubectl, "important", "Evicted", "The node was low on resource: pids. Threshold quantity: 1G, available: ")?;
+    event(
+        &kubectl,
+        "important",
+        "Evicted",
+        "The node was low on resource: pids. Threshold quantity: 1G, available: ",
+    )?;
     shows(&kubectl, "important", "/status/reason", &json!("Evicted"))?;
-    let order = kubectl.run("get events --field-selector=reason=Evicted --sort-by=.firstTimestamp --output=name")?;
-    let order: Vec<_> = order.lines().filter_map(|line| line.strip_prefix("event/")?.split('.').next()).collect();
+    let order = kubectl.run(
+        "get events --field-selector=reason=Evicted --sort-by=.firstTimestamp --output=name",
+    )?;
+    let order: Vec<_> = order
+        .lines()
+        .filter_map(|line| line.strip_prefix("event/")?.split('.').next())
+        .collect();
     assert_eq!(order, ["forking", "modest", "important"]);
     phase(&kubectl, "critical", "Running")?;
     eventually("the node is tainted for that alone", || {
-        match kubectl.run("get node node-1 --output=jsonpath={.spec.taints[*].key}")?.as_str() {
+        match kubectl
+            .run("get node node-1 --output=jsonpath={.spec.taints[*].key}")?
+            .as_str()
+        {
             "node.kubernetes.io/pid-pressure" => Ok(()),
             taints => Err(taints.into()),
         }
@@ -53,11 +76,19 @@ fn story(world: &mut World) -> Result<()> {
     let mut spec = idle(world)?;
     spec["nodeName"] = "node-1".into();
     create(&kubectl, "late", spec)?;
-    event(&kubectl, "late", "Evicted", "The node had condition: [PIDPressure]. ")?;
+    event(
+        &kubectl,
+        "late",
+        "Evicted",
+        "The node had condition: [PIDPressure]. ",
+    )?;
 
     kubectl.run("delete pods --all")?;
     world.stop_servers();
     world.cluster.purge()?;
-    assert!(!world.cluster.root().join("var").exists(), "a purge leaves nothing of pods that went before it");
+    assert!(
+        !world.cluster.root().join("var").exists(),
+        "a purge leaves nothing of pods that went before it"
+    );
     Ok(())
 }

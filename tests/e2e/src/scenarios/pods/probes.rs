@@ -6,10 +6,11 @@ use serde_json::{Value, json};
 use super::{create, event, ready};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("pods-probes-of-every-kind", every_kind)];
+pub const SCENARIOS: [Scenario<World>; 1] =
+    [Scenario::beside("pods-probes-of-every-kind", every_kind)];
 
-/// What nginx serves: pages and redirects, the same in TLS, and gRPC's health service as a file: a message of two bytes
-/// that says SERVING.
+/// What nginx serves: pages and redirects, the same in TLS, and gRPC's health service as a file: a
+/// message of two bytes that says SERVING.
 const CONFIGURATION: &str = "user root;
 worker_processes 1;
 daemon off;
@@ -54,14 +55,23 @@ const SERVING: [u8; 7] = [0, 0, 0, 0, 2, 8, 1];
 fn every_kind(world: &World) -> Result<()> {
     let kubectl = world.namespace("probe-kinds")?;
     let directory = tempfile::tempdir()?;
-    let (configuration, serving) = (directory.path().join("nginx.conf"), directory.path().join("serving"));
+    let (configuration, serving) = (
+        directory.path().join("nginx.conf"),
+        directory.path().join("serving"),
+    );
     std::fs::write(&configuration, CONFIGURATION)?;
     std::fs::write(&serving, SERVING)?;
-    let files = format!("--from-file={} --from-file={}", configuration.display(), serving.display());
+    let files = format!(
+        "--from-file={} --from-file={}",
+        configuration.display(),
+        serving.display()
+    );
     kubectl.run(&format!("create configmap server {files}"))?;
     let pki = world.cluster.configuration().join("pki");
-    kubectl
-        .run(&format!("create secret tls server --cert={0}/apiserver.crt --key={0}/apiserver.key", pki.display()))?;
+    kubectl.run(&format!(
+        "create secret tls server --cert={0}/apiserver.crt --key={0}/apiserver.key",
+        pki.display()
+    ))?;
     let image = world.image("nginx:1")?;
     let pod = |probes: Value| {
         let mut container = json!({
@@ -73,7 +83,10 @@ fn every_kind(world: &World) -> Result<()> {
                 { "name": "tls", "mountPath": "/tls" },
             ],
         });
-        container.as_object_mut().expect("an object").extend(probes.as_object().cloned().unwrap_or_default());
+        container
+            .as_object_mut()
+            .expect("an object")
+            .extend(probes.as_object().cloned().unwrap_or_default());
         json!({
             "terminationGracePeriodSeconds": 1,
             "containers": [container],
@@ -98,10 +111,26 @@ fn every_kind(world: &World) -> Result<()> {
             },
         })),
     )?;
-    create(&kubectl, "followed", pod(json!({ "readinessProbe": http("/hop") })))?;
-    create(&kubectl, "sent-away", pod(json!({ "readinessProbe": http("/away") })))?;
-    create(&kubectl, "lost", pod(json!({ "readinessProbe": http("/lost") })))?;
-    create(&kubectl, "closed", pod(json!({ "readinessProbe": { "tcpSocket": { "port": 81 }, "periodSeconds": 1 } })))?;
+    create(
+        &kubectl,
+        "followed",
+        pod(json!({ "readinessProbe": http("/hop") })),
+    )?;
+    create(
+        &kubectl,
+        "sent-away",
+        pod(json!({ "readinessProbe": http("/away") })),
+    )?;
+    create(
+        &kubectl,
+        "lost",
+        pod(json!({ "readinessProbe": http("/lost") })),
+    )?;
+    create(
+        &kubectl,
+        "closed",
+        pod(json!({ "readinessProbe": { "tcpSocket": { "port": 81 }, "periodSeconds": 1 } })),
+    )?;
     create(
         &kubectl,
         "not-grpc",
@@ -118,10 +147,26 @@ fn every_kind(world: &World) -> Result<()> {
         "ProbeWarning",
         "Readiness probe warning: Probe terminated redirects, Response body: ",
     )?;
-    event(&kubectl, "lost", "Unhealthy", "Readiness probe failed: HTTP probe failed with statuscode: 404")?;
-    event(&kubectl, "closed", "Unhealthy", ":81: connect: connection refused")?;
-    event(&kubectl, "not-grpc", "FailedPostStartHook", "PostStartHook failed")?;
-    let restarts = kubectl.run("get pod all-kinds --output=jsonpath={.status.containerStatuses[0].restartCount}")?;
+    event(
+        &kubectl,
+        "lost",
+        "Unhealthy",
+        "Readiness probe failed: HTTP probe failed with statuscode: 404",
+    )?;
+    event(
+        &kubectl,
+        "closed",
+        "Unhealthy",
+        ":81: connect: connection refused",
+    )?;
+    event(
+        &kubectl,
+        "not-grpc",
+        "FailedPostStartHook",
+        "PostStartHook failed",
+    )?;
+    let restarts = kubectl
+        .run("get pod all-kinds --output=jsonpath={.status.containerStatuses[0].restartCount}")?;
     assert_eq!(restarts, "0");
     kubectl.run("delete pods --all").map(drop)
 }

@@ -1,4 +1,5 @@
-//! Volumes beyond the plain ones: projected, hostPath by type, sub-paths, and files that follow their source.
+//! Volumes beyond the plain ones: projected, hostPath by type, sub-paths, and files that follow
+//! their source.
 
 use keelson_harness::{Result, Scenario, eventually};
 use serde_json::json;
@@ -6,14 +7,16 @@ use serde_json::json;
 use super::{create, event, phase};
 use crate::scenarios::World;
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::beside("pods-volumes-of-every-kind", every_kind)];
+pub const SCENARIOS: [Scenario<World>; 1] =
+    [Scenario::beside("pods-volumes-of-every-kind", every_kind)];
 
 const SCRIPT: &str = "cat /all/settings/colour /all/word; echo; cat /all/labels; echo; cat /all/limit; echo; test -s /all/token && echo token
     stat -L -c %a /all/settings/colour /all/word; cat /one/colour; echo
     echo kept > /sub/file; echo $POD > /named/file; cat /scratch/by-name/file /scratch/by-pod/reader/file
     echo from the pod > /host/file; mount | grep -c ' /memory type tmpfs'; touch /all/x 2>&1 | grep -c 'Read-only'
     ls /absent | wc -l";
-const PRINTED: &str = "bluesword\nrun=\"reader\"\n100\ntoken\n640\n400\nblue\nkept\nreader\n1\n1\n0";
+const PRINTED: &str =
+    "bluesword\nrun=\"reader\"\n100\ntoken\n640\n400\nblue\nkept\nreader\n1\n1\n0";
 
 fn every_kind(world: &World) -> Result<()> {
     let kubectl = world.namespace("volume-kinds")?;
@@ -90,16 +93,39 @@ fn every_kind(world: &World) -> Result<()> {
 
     phase(&kubectl, "reader", "Succeeded")?;
     assert_eq!(kubectl.run("logs reader")?.trim(), PRINTED);
-    assert_eq!(std::fs::read_to_string(host.join("file"))?, "from the pod\n");
-    event(&kubectl, "no-file", "FailedMount", "hostPath type check failed: /proc is not a file")?;
+    assert_eq!(
+        std::fs::read_to_string(host.join("file"))?,
+        "from the pod\n"
+    );
+    event(
+        &kubectl,
+        "no-file",
+        "FailedMount",
+        "hostPath type check failed: /proc is not a file",
+    )?;
     phase(&kubectl, "device", "Running")?;
     phase(&kubectl, "follower", "Running")?;
-    kubectl.run_words(&["patch", "configmap", "settings", "--patch", r#"{"data":{"colour":"green"}}"#])?;
+    kubectl.run_words(&[
+        "patch",
+        "configmap",
+        "settings",
+        "--patch",
+        r#"{"data":{"colour":"green"}}"#,
+    ])?;
     eventually("the file follows its ConfigMap", || {
         let colour = kubectl.run("exec follower -- cat /settings/colour")?;
-        if colour == "green" { Ok(()) } else { Err(colour.into()) }
+        if colour == "green" {
+            Ok(())
+        } else {
+            Err(colour.into())
+        }
     })?;
-    event(&kubectl, "waiting", "FailedMount", "secret \"later\" not found")?;
+    event(
+        &kubectl,
+        "waiting",
+        "FailedMount",
+        "secret \"later\" not found",
+    )?;
     kubectl.run("create secret generic later --from-literal=a=b")?;
     phase(&kubectl, "waiting", "Running")?;
     kubectl.run("delete pods --all").map(drop)

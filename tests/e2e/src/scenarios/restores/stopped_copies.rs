@@ -1,4 +1,5 @@
-//! The copy of a namespace runs no pod until it is started, and then runs with the settings that the user has corrected.
+//! The copy of a namespace runs no pod until it is started, and then runs with the settings that
+//! the user has corrected.
 
 use keelson_harness::{Machine, Result, eventually};
 use serde_json::{Value, json};
@@ -21,7 +22,10 @@ pub fn until_they_are_started() -> Result<()> {
         server.kubectl("delete crd databases.example.com")?;
         let restore = || safe.restore(server, "all", "--namespace=shop --as=copy");
         refused(restore(), "could not be created");
-        refused(safe.keelson(server, "restore --start copy"), "is unfinished");
+        refused(
+            safe.keelson(server, "restore --start copy"),
+            "is unfinished",
+        );
         create(server, &definition())?;
         let said = eventually("the restore finishes", restore)?;
         assert_says(
@@ -35,64 +39,119 @@ pub fn until_they_are_started() -> Result<()> {
                 "sudo keelson restore --start copy",
             ],
         );
-        assert!(!said.contains(PASSWORD) && !said.contains("data.other") && !said.contains("labels"), "{said}");
+        assert!(
+            !said.contains(PASSWORD) && !said.contains("data.other") && !said.contains("labels"),
+            "{said}"
+        );
 
         // An operator creates a Deployment, which is corrected later.
-        create(server, &workload("apps/v1", "Deployment", "operated", "copy"))?;
+        create(
+            server,
+            &workload("apps/v1", "Deployment", "operated", "copy"),
+        )?;
         assert_stopped(server)?;
         server.kubectl("delete namespace copy")?;
         safe.keelson(server, "undelete namespace/copy")?;
         assert_stopped(server)?;
         server.kubectl("set env deployment/web deployment/operated DB_HOST=db --namespace=copy")?;
-        until(2, "operated-", || server.kubectl("get replicasets --namespace=copy --output=name"))?;
+        until(2, "operated-", || {
+            server.kubectl("get replicasets --namespace=copy --output=name")
+        })?;
 
-        assert_says(&safe.keelson(server, "restore --start copy")?, &["Started the namespace copy"]);
-        for name in ["web-", "operated-", "db-0", "agent-", "set-", "once-", "bare"] {
-            until(1, &format!("pod/{name}"), || server.kubectl("get pods --namespace=copy --output=name"))?;
+        assert_says(
+            &safe.keelson(server, "restore --start copy")?,
+            &["Started the namespace copy"],
+        );
+        for name in [
+            "web-",
+            "operated-",
+            "db-0",
+            "agent-",
+            "set-",
+            "once-",
+            "bare",
+        ] {
+            until(1, &format!("pod/{name}"), || {
+                server.kubectl("get pods --namespace=copy --output=name")
+            })?;
         }
-        let of_deployments = server.kubectl("get replicasets --namespace=copy --selector=part!=set --output=json")?;
+        let of_deployments = server
+            .kubectl("get replicasets --namespace=copy --selector=part!=set --output=json")?;
         assert!(!of_deployments.contains(ORIGINAL), "{of_deployments}");
-        let suspended =
-            server.kubectl("get cronjob/often cronjob/off --namespace=copy --output=jsonpath={..spec.suspend}")?;
+        let suspended = server.kubectl(
+            "get cronjob/often cronjob/off --namespace=copy --output=jsonpath={..spec.suspend}",
+        )?;
         assert_eq!(suspended, "false true");
-        assert_says(&safe.keelson(server, "restore --start copy")?, &["is not stopped"]);
+        assert_says(
+            &safe.keelson(server, "restore --start copy")?,
+            &["is not stopped"],
+        );
         Ok(())
     })
 }
 
 /// Waits until the controllers have tried to create pods, and checks that there are none.
 fn assert_stopped(server: &Machine) -> Result<()> {
-    until(2, "exceeded quota", || server.kubectl("get replicasets --namespace=copy --output=jsonpath={..message}"))?;
-    assert_eq!(server.kubectl("get pods --namespace=copy --output=name")?, "");
+    until(2, "exceeded quota", || {
+        server.kubectl("get replicasets --namespace=copy --output=jsonpath={..message}")
+    })?;
+    assert_eq!(
+        server.kubectl("get pods --namespace=copy --output=name")?,
+        ""
+    );
     Ok(())
 }
 
 fn fill_original(server: &Machine) -> Result<()> {
     server.kubectl("create namespace shop")?;
-    server.kubectl(&format!("create secret generic login -n shop --from-literal=url=pg://a:{PASSWORD}@{ORIGINAL}/"))?;
+    server.kubectl(&format!(
+        "create secret generic login -n shop --from-literal=url=pg://a:{PASSWORD}@{ORIGINAL}/"
+    ))?;
     server.kubectl("create configmap settings -n shop --from-literal=host=db.shop --from-literal=other=workshop")?;
-    for (kind, name) in [("Deployment", "web"), ("StatefulSet", "db"), ("DaemonSet", "agent"), ("ReplicaSet", "set")] {
+    for (kind, name) in [
+        ("Deployment", "web"),
+        ("StatefulSet", "db"),
+        ("DaemonSet", "agent"),
+        ("ReplicaSet", "set"),
+    ] {
         create(server, &workload("apps/v1", kind, name, "shop"))?;
     }
     let mut template = template("once");
-    create(server, &object("v1", "Pod", "bare", template["spec"].clone()))?;
+    create(
+        server,
+        &object("v1", "Pod", "bare", template["spec"].clone()),
+    )?;
     template["spec"]["restartPolicy"] = "Never".into();
     let job = json!({ "template": template });
     create(server, &object("batch/v1", "Job", "once", job.clone()))?;
     for (name, suspend) in [("often", false), ("off", true)] {
-        let spec = json!({ "schedule": "* * * * *", "suspend": suspend, "jobTemplate": { "spec": job } });
+        let spec =
+            json!({ "schedule": "* * * * *", "suspend": suspend, "jobTemplate": { "spec": job } });
         create(server, &object("batch/v1", "CronJob", name, spec))?;
     }
     server.kubectl("autoscale deployment web --namespace=shop --min=1 --max=2")?;
     create(server, &definition())?;
-    create(server, &object("example.com/v1", "Database", "main", json!({ "upstream": ORIGINAL }))).map(drop)
+    create(
+        server,
+        &object(
+            "example.com/v1",
+            "Database",
+            "main",
+            json!({ "upstream": ORIGINAL }),
+        ),
+    )
+    .map(drop)
 }
 
 /// Creates an object in the namespace that it names.
 fn create(server: &Machine, object: &Value) -> Result<String> {
-    let namespace = object["metadata"]["namespace"].as_str().unwrap_or("default");
+    let namespace = object["metadata"]["namespace"]
+        .as_str()
+        .unwrap_or("default");
     let words = format!("apply --validate=false --namespace={namespace} --filename=-");
-    eventually("the object is taken", || server.within(|| server.cluster.kubectl()?.feed(&words, &object.to_string())))
+    eventually("the object is taken", || {
+        server.within(|| server.cluster.kubectl()?.feed(&words, &object.to_string()))
+    })
 }
 
 fn object(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
@@ -106,7 +165,8 @@ fn template(name: &str) -> Value {
 }
 
 fn workload(api_version: &str, kind: &str, name: &str, namespace: &str) -> Value {
-    let spec = json!({ "selector": { "matchLabels": { "part": name } }, "template": template(name) });
+    let spec =
+        json!({ "selector": { "matchLabels": { "part": name } }, "template": template(name) });
     let mut workload = object(api_version, kind, name, spec);
     workload["metadata"]["namespace"] = namespace.into();
     workload["metadata"]["labels"] = json!({ "part": name });

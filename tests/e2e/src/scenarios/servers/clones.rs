@@ -1,4 +1,5 @@
-//! Copies of a server and of a worker start at other addresses. The one that runs keeps the identity.
+//! Copies of a server and of a worker start at other addresses. The one that runs keeps the
+//! identity.
 
 use keelson_harness::{Background, Machine, Result};
 use nix::sys::signal::Signal;
@@ -8,17 +9,31 @@ use crate::scenarios::machines::{on_machines, refused, until};
 const STOPPED: &str = "has the identity of another one";
 
 fn copy(original: &Machine, clone: &Machine) -> Result<()> {
-    let (from, root) = (original.cluster.configuration(), clone.cluster.root().display());
-    clone.shell(&format!("mkdir -p {root}/etc; cp -a {} {root}/etc", from.display())).map(drop)
+    let (from, root) = (
+        original.cluster.configuration(),
+        clone.cluster.root().display(),
+    );
+    clone
+        .shell(&format!(
+            "mkdir -p {root}/etc; cp -a {} {root}/etc",
+            from.display()
+        ))
+        .map(drop)
 }
 
 fn is_stopped(clone: &Machine) -> Result<()> {
-    ["status", "why"].iter().for_each(|action| refused(clone.keelson(action, &[]), STOPPED));
-    until(0, "supervisor", || Ok(clone.cluster.processes().unwrap_or_default().concat()))
+    ["status", "why"]
+        .iter()
+        .for_each(|action| refused(clone.keelson(action, &[]), STOPPED));
+    until(0, "supervisor", || {
+        Ok(clone.cluster.processes().unwrap_or_default().concat())
+    })
 }
 
 fn is_ready(server: &Machine, node: &str, at: &Machine) -> Result<()> {
-    until(1, &format!(" {} ", at.address), || server.kubectl(&format!("get node {node} --output=wide")))?;
+    until(1, &format!(" {} ", at.address), || {
+        server.kubectl(&format!("get node {node} --output=wide"))
+    })?;
     until(1, " Ready ", || server.kubectl(&format!("get node {node}")))
 }
 
@@ -28,14 +43,26 @@ pub fn stop() -> Result<()> {
         worker.join(server, "worker")?;
         // A copy that has never started bears no mark.
         copy(server, clone)?;
-        clone.shell(&format!("mkdir -p {}/var/lib/keelson/store/member-1", clone.cluster.root().display()))?;
-        refused(clone.keelson("store", &["recover"]), &format!("still runs at {}", server.address));
+        clone.shell(&format!(
+            "mkdir -p {}/var/lib/keelson/store/member-1",
+            clone.cluster.root().display()
+        ))?;
+        refused(
+            clone.keelson("store", &["recover"]),
+            &format!("still runs at {}", server.address),
+        );
         clone.keelson("down", &["--purge", "--yes"])?;
         for original in [&*server, worker] {
             copy(original, clone)?;
             refused(clone.start(&server.invitation("server")?), STOPPED);
-            refused(clone.start("up --moved"), &format!("runs at {}", original.address));
-            refused(clone.keelson("store", &["recover", "--others-are-gone"]), STOPPED);
+            refused(
+                clone.start("up --moved"),
+                &format!("runs at {}", original.address),
+            );
+            refused(
+                clone.keelson("store", &["recover", "--others-are-gone"]),
+                STOPPED,
+            );
             is_stopped(clone)?;
             clone.keelson("down", &["--purge", "--yes"])?;
         }
@@ -53,7 +80,10 @@ pub fn take_over() -> Result<()> {
 
         // Behind a firewall, only the Lease shows the original.
         let wall = |machine: &Machine, against: &Machine| {
-            let rule = format!("type filter hook input priority 0; ip saddr {} reject;", against.address);
+            let rule = format!(
+                "type filter hook input priority 0; ip saddr {} reject;",
+                against.address
+            );
             machine.shell(&format!("nft 'table ip wall {{ chain in {{ {rule} }}; }}'"))
         };
         wall(worker, clone)?;
@@ -78,10 +108,15 @@ pub fn take_over() -> Result<()> {
 
         // The original starts while it reaches nobody. Then one of the two stops by itself.
         wall(server, worker)?;
-        let starting = worker.within(|| Background::start("sh", &["-c", &worker.starting("up")?]))?;
+        let starting =
+            worker.within(|| Background::start("sh", &["-c", &worker.starting("up")?]))?;
         starting.until("Reaching the API server")?;
         server.shell("nft delete table ip wall")?;
-        until(1, STOPPED, || Ok([&*worker, clone].map(|it| format!("{:?}", it.keelson("why", &[]))).concat()))
+        until(1, STOPPED, || {
+            Ok([&*worker, clone]
+                .map(|it| format!("{:?}", it.keelson("why", &[])))
+                .concat())
+        })
     })
 }
 
@@ -92,7 +127,10 @@ pub fn among_servers() -> Result<()> {
 
         // Only its member of the store shows that the original runs.
         copy(second, clone)?;
-        let (from, to) = (second.cluster.root().display(), clone.cluster.root().display());
+        let (from, to) = (
+            second.cluster.root().display(),
+            clone.cluster.root().display(),
+        );
         let member = "var/lib/keelson/store/beta/member.json";
         clone.shell(&format!("install -D {from}/{member} {to}/{member}"))?;
         second.signal("nodeagent", Signal::SIGSTOP)?;
@@ -102,7 +140,12 @@ pub fn among_servers() -> Result<()> {
         clone.keelson("down", &["--purge", "--yes"])?;
 
         // A restored server is no clone of the one whose name it has.
-        let backup = second.cluster.root().join("all.backup").display().to_string();
+        let backup = second
+            .cluster
+            .root()
+            .join("all.backup")
+            .display()
+            .to_string();
         second.keelson("backup", &[&backup, "--unencrypted"])?;
         clone.keelson("restore", &[&backup, "--force"])?;
         is_ready(clone, "beta", clone)

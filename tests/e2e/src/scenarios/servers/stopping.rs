@@ -1,4 +1,5 @@
-//! `keelson down` ends pods as a deletion would, and `--purge` leaves nothing, whatever others have mounted.
+//! `keelson down` ends pods as a deletion would, and `--purge` leaves nothing, whatever others have
+//! mounted.
 
 use keelson_harness::Result;
 use serde_json::json;
@@ -11,19 +12,26 @@ pub fn in_order() -> Result<()> {
         load_image(machine)?;
         let notes = machine.cluster.root().join("notes");
         let container = |name: &str| {
-            let script = format!("trap 'echo {name} >>/notes; exit' TERM; echo up >>/notes; sleep 1d & wait");
+            let script = format!(
+                "trap 'echo {name} >>/notes; exit' TERM; echo up >>/notes; sleep 1d & wait"
+            );
             json!({ "name": name, "image": IMAGE, "imagePullPolicy": "Never", "command": ["sh", "-c", script],
                 "volumeMounts": [{ "name": "notes", "mountPath": "/notes" }] })
         };
         let (mut main, mut sidecar) = (container("main"), container("sidecar"));
-        main["lifecycle"] = json!({ "preStop": { "exec": { "command": ["sh", "-c", "echo hook >>/notes"] } } });
+        main["lifecycle"] =
+            json!({ "preStop": { "exec": { "command": ["sh", "-c", "echo hook >>/notes"] } } });
         sidecar["restartPolicy"] = "Always".into();
         let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "careful" }, "spec": {
             "containers": [main], "initContainers": [sidecar], "terminationGracePeriodSeconds": 600,
             "volumes": [{ "name": "notes", "hostPath": { "path": notes, "type": "FileOrCreate" } }] } });
         create(machine, &pod)?;
         let read = || Ok(std::fs::read_to_string(&notes)?);
-        let ready = || until(5, "\"True\"", || Ok(get(machine, "pod careful")?["status"]["conditions"].to_string()));
+        let ready = || {
+            until(5, "\"True\"", || {
+                Ok(get(machine, "pod careful")?["status"]["conditions"].to_string())
+            })
+        };
         until(2, "up", read)?;
         ready()?;
 
@@ -36,7 +44,10 @@ pub fn in_order() -> Result<()> {
         machine.shell("ip netns add foreign")?;
         machine.keelson("down", &["--purge", "--yes", "--grace-period=0"])?;
         assert_eq!(read()?.matches("hook").count(), 1);
-        assert_eq!(machine.shell("nsenter --net=/run/netns/foreign ls /run/netns")?, "foreign\n");
+        assert_eq!(
+            machine.shell("nsenter --net=/run/netns/foreign ls /run/netns")?,
+            "foreign\n"
+        );
         Ok(())
     })
 }

@@ -1,4 +1,5 @@
-//! The API's address and those of LoadBalancer Services move when their holder ends, hangs or is cut off.
+//! The API's address and those of LoadBalancer Services move when their holder ends, hangs or is
+//! cut off.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -18,11 +19,15 @@ const WITH_LONG_TIMEOUT: Attempt = Attempt::Connect(Duration::from_secs(10));
 const PROBING: Attempt = Attempt::Connect(Duration::from_millis(50));
 
 pub fn quick() -> Result<()> {
-    on_machines(["alpha", "beta", "gamma"], |fleet, machines| story(fleet, machines, 2))
+    on_machines(["alpha", "beta", "gamma"], |fleet, machines| {
+        story(fleet, machines, 2)
+    })
 }
 
 pub fn long() -> Result<()> {
-    on_machines(["alpha", "beta", "gamma"], |fleet, machines| story(fleet, machines, 21))
+    on_machines(["alpha", "beta", "gamma"], |fleet, machines| {
+        story(fleet, machines, 21)
+    })
 }
 
 /// Waits until exactly one machine has the address, and it is not `former`.
@@ -30,7 +35,9 @@ fn holder(machines: &[Machine], address: &str, former: Option<usize>) -> Result<
     eventually(&format!("one machine holds {address}"), || {
         let holds = |number: &usize| {
             let shown = machines[*number].shell("ip -brief address show up eth0");
-            shown.is_ok_and(|shown| shown.contains(&format!(" {address}/")) && shown.contains(" UP "))
+            shown.is_ok_and(|shown| {
+                shown.contains(&format!(" {address}/")) && shown.contains(" UP ")
+            })
         };
         match (0..machines.len()).filter(holds).collect::<Vec<_>>()[..] {
             [only] if Some(only) != former => Ok(only),
@@ -41,26 +48,44 @@ fn holder(machines: &[Machine], address: &str, former: Option<usize>) -> Result<
 
 fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result<()> {
     let first = &machines[0];
-    refused(first.start("up --virtual-ip=192.0.2.100"), "subnet of no connected Ethernet interface");
+    refused(
+        first.start("up --virtual-ip=192.0.2.100"),
+        "subnet of no connected Ethernet interface",
+    );
     first.start(&format!("up --virtual-ip={API}"))?;
-    machines[1..].iter().try_for_each(|machine| machine.join(first, "server").map(drop))?;
-    machines.iter().try_for_each(|machine| load_image(machine).map(drop))?;
+    machines[1..]
+        .iter()
+        .try_for_each(|machine| machine.join(first, "server").map(drop))?;
+    machines
+        .iter()
+        .try_for_each(|machine| load_image(machine).map(drop))?;
     let printed = machines[2].keelson("kubeconfig", &[])?;
-    assert!(printed.find(API) < printed.find(&format!("{}:", machines[2].address)) && printed.contains(API));
+    assert!(
+        printed.find(API) < printed.find(&format!("{}:", machines[2].address))
+            && printed.contains(API)
+    );
 
     // The pool has the API's address too, which no Service gets.
-    first
-        .kubectl(&format!("-n kube-system create configmap load-balancer-pools --from-literal=lan={API},{BALANCER}"))?;
+    first.kubectl(&format!(
+        "-n kube-system create configmap load-balancer-pools --from-literal=lan={API},{BALANCER}"
+    ))?;
     create(first, &probed_deployment(1))?;
     for (name, port) in [("web", 80), ("beside", 8080)] {
-        let metadata = json!({ "name": name, "annotations": { "keelson.dev/shared-address": "web" } });
+        let metadata =
+            json!({ "name": name, "annotations": { "keelson.dev/shared-address": "web" } });
         let spec = json!({ "type": "LoadBalancer", "selector": { "app": "web" }, "ports": [{ "port": port, "targetPort": 80 }] });
-        create(first, &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }))?;
+        create(
+            first,
+            &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }),
+        )?;
     }
     until(2, BALANCER, || first.kubectl("get services"))?;
     first.kubectl("create service loadbalancer third --tcp=80")?;
     until(1, "no free address", || first.kubectl("get events"))?;
-    let (api, balancer) = (SocketAddr::new(API.parse()?, 6443), SocketAddr::new(BALANCER.parse()?, 80));
+    let (api, balancer) = (
+        SocketAddr::new(API.parse()?, 6443),
+        SocketAddr::new(BALANCER.parse()?, 80),
+    );
     let beside = SocketAddr::new(balancer.ip(), 8080);
     fleet.on_the_wire(|| Load::start(&[balancer, beside], Attempt::Request)?.finish())?;
 
@@ -81,12 +106,16 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
     let mut gaps = Vec::new();
     for round in 0..failovers {
         let is_api = round > 0;
-        let (address, process, target) =
-            if is_api { (API, "apiserver", api) } else { (BALANCER, "nodeproxy", balancer) };
+        let (address, process, target) = if is_api {
+            (API, "apiserver", api)
+        } else {
+            (BALANCER, "nodeproxy", balancer)
+        };
         let former = holder(machines, address, None)?;
         let load = fleet.on_the_wire(|| Load::start(&[target], PROBING))?;
         machines[former].signal(process, Signal::SIGSTOP)?;
-        // The kernel of a machine whose process hangs goes on accepting connections. One that is cut off too is as good as dead.
+        // The kernel of a machine whose process hangs goes on accepting connections. One that is
+        // cut off too is as good as dead.
         let cut = format!("ip link set to-{} nomaster", machines[former].name);
         if is_api {
             on_the_wire(fleet, &cut)?;
@@ -95,27 +124,50 @@ fn story(fleet: &Fleet, machines: &mut [Machine; 3], failovers: usize) -> Result
         gaps.extend(is_api.then_some(load.finish()?.longest_gap));
         on_the_wire(fleet, &cut.replace("nomaster", "master wire"))?;
         machines[former].signal(process, Signal::SIGCONT)?;
-        eventually("the former holder is back", || machines[former].keelson("status", &[]))?;
-        // It may move once more, because an API server is not ready while the store elects a leader.
+        eventually("the former holder is back", || {
+            machines[former].keelson("status", &[])
+        })?;
+        // It may move once more, because an API server is not ready while the store elects a
+        // leader.
         holder(machines, address, None)?;
     }
     gaps.sort();
-    println!("{} failovers: median {:?}, worst {:?}", gaps.len(), gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
+    println!(
+        "{} failovers: median {:?}, worst {:?}",
+        gaps.len(),
+        gaps[gaps.len() / 2],
+        gaps[gaps.len() - 1]
+    );
 
     // A partition makes two holders, and its end one.
     let former = holder(machines, API, None)?;
-    on_the_wire(fleet, &format!("ip link set to-{} nomaster", machines[former].name))?;
-    until(2, API, || Ok(machines.iter().filter_map(|machine| machine.shell("ip address").ok()).collect()))?;
-    on_the_wire(fleet, &format!("ip link set to-{} master wire", machines[former].name))?;
+    on_the_wire(
+        fleet,
+        &format!("ip link set to-{} nomaster", machines[former].name),
+    )?;
+    until(2, API, || {
+        Ok(machines
+            .iter()
+            .filter_map(|machine| machine.shell("ip address").ok())
+            .collect())
+    })?;
+    on_the_wire(
+        fleet,
+        &format!("ip link set to-{} master wire", machines[former].name),
+    )?;
     holder(machines, API, None)?;
 
     // With the policy Local the address is where the pod is.
     eventually("the API is back", || {
-        first.kubectl(r#"patch service web beside --patch={"spec":{"externalTrafficPolicy":"Local"}}"#)
+        first.kubectl(
+            r#"patch service web beside --patch={"spec":{"externalTrafficPolicy":"Local"}}"#,
+        )
     })?;
     for _ in 0..2 {
         let node = only_pod(first)?.1;
-        until(1, &node, || Ok(nodes[holder(machines, BALANCER, None)?].to_owned()))?;
+        until(1, &node, || {
+            Ok(nodes[holder(machines, BALANCER, None)?].to_owned())
+        })?;
         fleet.on_the_wire(|| Load::start(&[balancer], Attempt::Request)?.finish())?;
         first.keelson("node", &["drain", &node])?;
     }
@@ -133,19 +185,26 @@ pub fn by_ndp() -> Result<()> {
         on_the_wire(fleet, "ip address add fd00:18::1/64 dev wire nodad")?;
         let mut speakers = Vec::new();
         for (number, machine) in machines.iter().enumerate() {
-            machine.shell(&format!("ip address add fd00:18::{}/64 dev eth0 nodad", number + 2))?;
+            machine.shell(&format!(
+                "ip address add fd00:18::{}/64 dev eth0 nodad",
+                number + 2
+            ))?;
             let speaker = machine.within(|| Ok(Speaker::start()?))?;
             speaker.want([(address, Fitness::Fit)].into());
             speakers.push(speaker);
         }
         let former = holder(machines, &address.to_string(), None)?;
         let listener = machines[former].within(|| Ok(std::net::TcpListener::bind("[::]:80")?))?;
-        fleet.on_the_wire(|| WITH_LONG_TIMEOUT.make(SocketAddr::new(address, listener.local_addr()?.port())))?;
+        fleet.on_the_wire(|| {
+            WITH_LONG_TIMEOUT.make(SocketAddr::new(address, listener.local_addr()?.port()))
+        })?;
 
         // The neighbour sends nothing, and learns the new holder all the same.
         speakers[former].want([(address, Fitness::Unfit)].into());
         let next = holder(machines, &address.to_string(), Some(former))?;
         let mac = machines[next].shell("ip -brief link show eth0 | awk '{ printf \"%s\", $3 }'")?;
-        until(1, &mac, || on_the_wire(fleet, &format!("ip neighbour show {address}")))
+        until(1, &mac, || {
+            on_the_wire(fleet, &format!("ip neighbour show {address}"))
+        })
     })
 }

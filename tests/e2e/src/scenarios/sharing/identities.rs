@@ -5,7 +5,10 @@ use keelson_harness::{Background, Machine, Result, Scenario};
 use crate::scenarios::World;
 use crate::scenarios::machines::{on_machines, refused, until};
 
-pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart("revoked-certificates", revoked_certificates)];
+pub const SCENARIOS: [Scenario<World>; 1] = [Scenario::apart(
+    "revoked-certificates",
+    revoked_certificates,
+)];
 
 /// On a cluster without anonymous requests, which `up` and `join` must not need.
 fn revoked_certificates() -> Result<()> {
@@ -13,12 +16,23 @@ fn revoked_certificates() -> Result<()> {
         server.start("up --flag=apiserver=--anonymous-auth=false --flag=apiserver=--enable-bootstrap-token-auth")?;
         let invitation = server.invitation("worker")?;
         worker.start(&invitation)?;
-        let oidc =
-            server.keelson("kubeconfig", &["--oidc-issuer-url=https://issuer.invalid", "--oidc-client-id=app"])?;
-        assert!(oidc.contains("- --oidc-client-id=app") && !oidc.contains("client-key"), "{oidc}");
+        let oidc = server.keelson(
+            "kubeconfig",
+            &[
+                "--oidc-issuer-url=https://issuer.invalid",
+                "--oidc-client-id=app",
+            ],
+        )?;
+        assert!(
+            oidc.contains("- --oidc-client-id=app") && !oidc.contains("client-key"),
+            "{oidc}"
+        );
         let anonymous = kubeconfig(server, "oidc", &oidc)?;
         let join_token = invitation.rsplit(' ').next().unwrap_or_default();
-        is_shut_out(server, &format!("--kubeconfig={anonymous} --token={join_token}"));
+        is_shut_out(
+            server,
+            &format!("--kubeconfig={anonymous} --token={join_token}"),
+        );
         of_users(server)?;
         of_a_node(server, worker)
     })
@@ -33,25 +47,40 @@ fn kubeconfig(server: &Machine, name: &str, text: &str) -> Result<String> {
 
 #[track_caller]
 fn is_shut_out(server: &Machine, flags: &str) {
-    let said = format!("{:?}", server.kubectl(&format!("get --raw=/api/v1/pods {flags}")));
+    let said = format!(
+        "{:?}",
+        server.kubectl(&format!("get --raw=/api/v1/pods {flags}"))
+    );
     assert!(said.contains("Unauthorized"), "{said}");
 }
 
 fn is_shut_out_of_the_agent(server: &Machine, kubeconfig: &str) -> Result<()> {
     let pods = format!("get --raw=/pods --server=https://{}:10250", server.address);
     server.kubectl(&pods)?;
-    let said = format!("{:?}", server.kubectl(&format!("{pods} --kubeconfig={kubeconfig}")));
+    let said = format!(
+        "{:?}",
+        server.kubectl(&format!("{pods} --kubeconfig={kubeconfig}"))
+    );
     assert!(said.contains("Forbidden (user=ada"), "{said}");
     Ok(())
 }
 
 fn of_users(server: &Machine) -> Result<()> {
-    let issue =
-        |name| kubeconfig(server, name, &server.keelson("kubeconfig", &["--user=ada", "--group=system:masters"])?);
+    let issue = |name| {
+        kubeconfig(
+            server,
+            name,
+            &server.keelson("kubeconfig", &["--user=ada", "--group=system:masters"])?,
+        )
+    };
     let works = |file: &str| server.kubectl(&format!("get nodes --kubeconfig={file}"));
     let (laptop, desktop) = (issue("laptop")?, issue("desktop")?);
-    let watch: Background =
-        server.within(|| server.cluster.kubectl()?.background(&format!("get nodes --watch --kubeconfig={laptop}")))?;
+    let watch: Background = server.within(|| {
+        server
+            .cluster
+            .kubectl()?
+            .background(&format!("get nodes --watch --kubeconfig={laptop}"))
+    })?;
     watch.until("beta")?;
     server.keelson("certs", &["revoke", "--file", &laptop])?;
     is_shut_out(server, &format!("--kubeconfig={laptop}"));
@@ -63,26 +92,46 @@ fn of_users(server: &Machine) -> Result<()> {
     // Ada makes a token, and with that another one.
     server.kubectl("create clusterrolebinding robot --clusterrole=cluster-admin --serviceaccount=default:default")?;
     let token = |credentials: &str| -> Result<String> {
-        let token = server.kubectl(&format!("create token default --duration=87600h {credentials}"))?;
+        let token = server.kubectl(&format!(
+            "create token default --duration=87600h {credentials}"
+        ))?;
         let ca = server.cluster.configuration().join("pki/ca.crt");
-        let place = format!("--server=https://{}:6443 --certificate-authority={}", server.address, ca.display());
-        Ok(format!("--kubeconfig=/dev/null {place} --token={}", token.trim()))
+        let place = format!(
+            "--server=https://{}:6443 --certificate-authority={}",
+            server.address,
+            ca.display()
+        );
+        Ok(format!(
+            "--kubeconfig=/dev/null {place} --token={}",
+            token.trim()
+        ))
     };
     let (adas, administrators) = (token(&format!("--kubeconfig={desktop}"))?, token("")?);
     let inherited = token(&adas)?;
     server.kubectl(&format!("get nodes {inherited}"))?;
 
-    refused(server.keelson("certs", &["revoke", "--user=Ada"]), r#"did you mean "ada""#);
-    refused(server.keelson("certs", &["revoke", "--node=betta"]), "nothing was revoked");
+    refused(
+        server.keelson("certs", &["revoke", "--user=Ada"]),
+        r#"did you mean "ada""#,
+    );
+    refused(
+        server.keelson("certs", &["revoke", "--node=betta"]),
+        "nothing was revoked",
+    );
     server.keelson("certs", &["revoke", "--user=ada"])?;
     for credentials in [&format!("--kubeconfig={desktop}"), &adas, &inherited] {
         is_shut_out(server, credentials);
     }
-    for credentials in [administrators, token(&format!("--kubeconfig={}", issue("new")?))?] {
+    for credentials in [
+        administrators,
+        token(&format!("--kubeconfig={}", issue("new")?))?,
+    ] {
         server.kubectl(&format!("get nodes {credentials}"))?;
     }
     // At the start of a line: a key's hash may have these letters too.
-    until(2, "\nada ", || server.keelson("certs", &["revoke", "--list"]))?;
+    until(2, "\nada ", || {
+        server.keelson("certs", &["revoke", "--list"])
+    })?;
     server.keelson("certs", &["revoke", "--undo", "--user=ada"])?;
     works(&laptop)?;
 
@@ -91,8 +140,17 @@ fn of_users(server: &Machine) -> Result<()> {
     server.resume()?;
     refused(unconfirmed, "its API server does not respond");
 
-    refused(server.keelson("certs", &["revoke", "--user=system:kube-scheduler", "--force"]), "own component");
-    refused(server.keelson("certs", &["revoke", "--user=kubernetes-admin"]), "lock out");
+    refused(
+        server.keelson(
+            "certs",
+            &["revoke", "--user=system:kube-scheduler", "--force"],
+        ),
+        "own component",
+    );
+    refused(
+        server.keelson("certs", &["revoke", "--user=kubernetes-admin"]),
+        "lock out",
+    );
     let old = kubeconfig(server, "old", &server.keelson("kubeconfig", &[])?)?;
     server.keelson("certs", &["revoke", "--user=kubernetes-admin", "--force"])?;
     is_shut_out(server, &format!("--kubeconfig={old}"));
@@ -129,7 +187,11 @@ fn of_a_node(server: &Machine, worker: &Machine) -> Result<()> {
 
     // A machine that runs on after a revocation comes back by a join.
     server.keelson("certs", &["revoke", "--node=beta"])?;
-    let renewed = || server.kubectl("get lease beta --namespace=kube-node-lease --output=jsonpath={.spec.renewTime}");
+    let renewed = || {
+        server.kubectl(
+            "get lease beta --namespace=kube-node-lease --output=jsonpath={.spec.renewTime}",
+        )
+    };
     let before = renewed()?;
     worker.join(server, "worker")?;
     until(0, &before, renewed)

@@ -16,8 +16,14 @@ use crate::scenarios::pods::{create, event, idle, phase, shell};
 use crate::scenarios::services::{service, text};
 
 pub const SCENARIOS: [Scenario<World>; 4] = [
-    Scenario::beside("neighbours-cve-2020-8554-services-capture-nothing", captured_addresses),
-    Scenario::beside("neighbours-cve-2021-25741-sub-paths-stay-in-their-volume", swapped_sub_path),
+    Scenario::beside(
+        "neighbours-cve-2020-8554-services-capture-nothing",
+        captured_addresses,
+    ),
+    Scenario::beside(
+        "neighbours-cve-2021-25741-sub-paths-stay-in-their-volume",
+        swapped_sub_path,
+    ),
     Scenario::beside("neighbours-odd-files-stop-nobody", odd_files),
     Scenario::beside("neighbours-followed-logs-have-a-limit", followed_logs),
 ];
@@ -29,71 +35,139 @@ fn on_first_node(world: &World) -> Result<Value> {
 }
 
 fn agent_directory(world: &World) -> PathBuf {
-    world.cluster.root().join("var/lib/keelson/nodes/node-1/agent")
+    world
+        .cluster
+        .root()
+        .join("var/lib/keelson/nodes/node-1/agent")
 }
 
 fn serve(world: &World, kubectl: &Kubectl, name: &str, host_port: Option<u16>) -> Result<()> {
     let ports = json!([{ "containerPort": 80, "hostPort": host_port }]);
     let container = json!({ "name": "main", "image": world.image("peer:1")?, "ports": ports });
-    create(kubectl, name, json!({ "nodeName": "node-1", "containers": [container] }))?;
+    create(
+        kubectl,
+        name,
+        json!({ "nodeName": "node-1", "containers": [container] }),
+    )?;
     phase(kubectl, name, "Running")
 }
 
 fn captured_addresses(world: &World) -> Result<()> {
-    let (victim, thief) = (world.namespace("capture-victim")?, world.namespace("capture-a-thief")?);
+    let (victim, thief) = (
+        world.namespace("capture-victim")?,
+        world.namespace("capture-a-thief")?,
+    );
     serve(world, &victim, "victim", Some(8555))?;
     serve(world, &thief, "thief", None)?;
     let node = nodes(&victim)?.remove(0);
     let to = |pod: &str, address: &str, port: u64| json!({ "selector": { "run": pod }, "externalIPs": [address], "ports": [{ "port": port, "targetPort": 80 }] });
-    let cluster_ip = text(&service(&victim, "victim", &to("victim", &node, 8554))?, "/spec/clusterIP")?;
+    let cluster_ip = text(
+        &service(&victim, "victim", &to("victim", &node, 8554))?,
+        "/spec/clusterIP",
+    )?;
     let only_victim = BTreeSet::from(["victim".to_owned()]);
-    world.served_by(&Asker::Outside, "tcp", &format!("{node}:8554"), &only_victim)?;
+    world.served_by(
+        &Asker::Outside,
+        "tcp",
+        &format!("{node}:8554"),
+        &only_victim,
+    )?;
 
     let pod_ip = text(&victim.get("pod victim")?, "/status/podIP")?;
-    let api = text(&victim.within("default").get("service kubernetes")?, "/spec/clusterIP")?;
-    let agent: u64 = text(&victim.get("node node-1")?, "/status/daemonEndpoints/kubeletEndpoint/Port")?.parse()?;
+    let api = text(
+        &victim.within("default").get("service kubernetes")?,
+        "/spec/clusterIP",
+    )?;
+    let agent: u64 = text(
+        &victim.get("node node-1")?,
+        "/status/daemonEndpoints/kubeletEndpoint/Port",
+    )?
+    .parse()?;
     let in_range = "lies in the range of the cluster's Services or pods";
     for (name, address, port, why) in [
         ("api", &api, 443, in_range),
         ("cluster-ip", &cluster_ip, 8554, in_range),
         ("pod", &pod_ip, 80, in_range),
-        ("older", &node, 8554, "another Service has this address and port"),
-        ("host-port", &node, 8555, "a pod of another namespace has this hostPort"),
+        (
+            "older",
+            &node,
+            8554,
+            "another Service has this address and port",
+        ),
+        (
+            "host-port",
+            &node,
+            8555,
+            "a pod of another namespace has this hostPort",
+        ),
         ("agent", &node, agent, "the cluster itself uses this port"),
     ] {
         service(&thief, name, &to("thief", address, port))?;
         event(&thief, name, "AddressNotServed", why)?;
     }
-    service(&thief, "balancer", &json!({ "type": "LoadBalancer", "ports": [{ "port": agent }] }))?;
-    event(&thief, "balancer", "SyncLoadBalancerFailed", "is in use by the cluster itself")?;
-    for (name, port, why) in [("host-agent", agent, "a process of the node"), ("host-older", 8554, "a Service")] {
+    service(
+        &thief,
+        "balancer",
+        &json!({ "type": "LoadBalancer", "ports": [{ "port": agent }] }),
+    )?;
+    event(
+        &thief,
+        "balancer",
+        "SyncLoadBalancerFailed",
+        "is in use by the cluster itself",
+    )?;
+    for (name, port, why) in [
+        ("host-agent", agent, "a process of the node"),
+        ("host-older", 8554, "a Service"),
+    ] {
         let mut spec = on_first_node(world)?;
         spec["containers"][0]["ports"] = json!([{ "containerPort": 80, "hostPort": port }]);
         create(&thief, name, spec)?;
-        event(&thief, name, "FailedCreatePodSandBox", &format!("is in use by {why}"))?;
+        event(
+            &thief,
+            name,
+            "FailedCreatePodSandBox",
+            &format!("is in use by {why}"),
+        )?;
     }
     // An exec into a pod passes through the agent's port.
-    for target in [format!("{node}:8554"), format!("{node}:8555"), format!("{cluster_ip}:8554"), format!("{pod_ip}:80")]
-    {
+    for target in [
+        format!("{node}:8554"),
+        format!("{node}:8555"),
+        format!("{cluster_ip}:8554"),
+        format!("{pod_ip}:80"),
+    ] {
         for asker in [Asker::Pod(&thief, "thief"), Asker::Node(2)] {
             world.served_by(&asker, "tcp", &target, &only_victim)?;
         }
     }
     thief.run("delete service,pod --all --wait=false")?;
-    victim.run("delete service,pod --all --wait=false").map(drop)
+    victim
+        .run("delete service,pod --all --wait=false")
+        .map(drop)
 }
 
-/// A directory of a volume keeps changing places with a symlink to the node's root while containers start with it as their subPath.
+/// A directory of a volume keeps changing places with a symlink to the node's root while containers
+/// start with it as their subPath.
 ///
-/// The exchange is atomic, as in the exploit. If the name were missing for a moment, the agent would create a directory there, whose
-/// removal fails a container's start and puts it in back-off for minutes.
+/// The exchange is atomic, as in the exploit. If the name were missing for a moment, the agent
+/// would create a directory there, whose removal fails a container's start and puts it in back-off
+/// for minutes.
 fn swapped_sub_path(world: &World) -> Result<()> {
     let kubectl = world.namespace("swapped-sub-path")?;
     let volume = world.cluster.root().join("swapped");
     let (sub_path, other) = (volume.join("d"), volume.join("other"));
     std::fs::create_dir_all(other.join("mine"))?;
     std::os::unix::fs::symlink("/", &sub_path)?;
-    let swap = || renameat2(AT_FDCWD, &sub_path, AT_FDCWD, &other, RenameFlags::RENAME_EXCHANGE);
+    let swap = || {
+        renameat2(
+            AT_FDCWD,
+            &sub_path,
+            AT_FDCWD,
+            &other,
+            RenameFlags::RENAME_EXCHANGE,
+        )
+    };
 
     let (names, image) = (["a", "b", "c", "d"], world.image("busybox:1")?);
     let reader = |name: &str| {
@@ -105,7 +179,11 @@ fn swapped_sub_path(world: &World) -> Result<()> {
     spec["containers"] = names.map(reader).into();
 
     create(&kubectl, "linked", spec.clone())?;
-    assert_eq!(running_once_all_were_tried(&kubectl, "linked")?, 0, "a container has started with the symlink");
+    assert_eq!(
+        running_once_all_were_tried(&kubectl, "linked")?,
+        0,
+        "a container has started with the symlink"
+    );
     kubectl.run("delete pod linked --wait=false")?;
 
     std::thread::scope(|scope| {
@@ -120,8 +198,14 @@ fn swapped_sub_path(world: &World) -> Result<()> {
         race.join().expect("nothing in there panics")
     })?;
     for name in names {
-        let seen = eventually("the container runs", || kubectl.run(&format!("exec race -c {name} -- ls /sub")))?;
-        assert_eq!(seen.trim(), "mine", "container {name} sees outside its volume");
+        let seen = eventually("the container runs", || {
+            kubectl.run(&format!("exec race -c {name} -- ls /sub"))
+        })?;
+        assert_eq!(
+            seen.trim(),
+            "mine",
+            "container {name} sees outside its volume"
+        );
     }
     kubectl.run("delete pod race --wait=false").map(drop)
 }
@@ -130,16 +214,27 @@ fn swapped_sub_path(world: &World) -> Result<()> {
 fn running_once_all_were_tried(kubectl: &Kubectl, pod: &str) -> Result<usize> {
     eventually("each container was tried", || {
         let status = kubectl.get(&format!("pod {pod}"))?["status"].take();
-        let containers = status["containerStatuses"].as_array().ok_or("no statuses")?;
-        let (running, others): (Vec<_>, Vec<_>) = containers.iter().partition(|it| it["state"]["running"].is_object());
-        let are_refused = others.iter().all(|it| it["state"]["waiting"]["reason"] == "CreateContainerConfigError");
-        if are_refused { Ok(running.len()) } else { Err(status.to_string().into()) }
+        let containers = status["containerStatuses"]
+            .as_array()
+            .ok_or("no statuses")?;
+        let (running, others): (Vec<_>, Vec<_>) = containers
+            .iter()
+            .partition(|it| it["state"]["running"].is_object());
+        let are_refused = others
+            .iter()
+            .all(|it| it["state"]["waiting"]["reason"] == "CreateContainerConfigError");
+        if are_refused {
+            Ok(running.len())
+        } else {
+            Err(status.to_string().into())
+        }
     })
 }
 
 fn odd_files(world: &World) -> Result<()> {
     let kubectl = world.namespace("odd-files")?;
-    // A subPath whose real name is not UTF-8 stands in the node's mount table, and the tree is deeper than any path is long.
+    // A subPath whose real name is not UTF-8 stands in the node's mount table, and the tree is
+    // deeper than any path is long.
     let script = r#"cd /v; odd=$(printf '\377'); mkdir $odd; ln -s $odd sub; mkfifo pipe
         chain=$(seq 700 | sed 's/.*/d/' | tr '\n' /); mkdir top
         for _ in 1 2 3 4 5; do mkdir -p new/$chain; mv top new/$chain; mv new top; done"#;
@@ -147,12 +242,12 @@ fn odd_files(world: &World) -> Result<()> {
     spec["volumes"] = json!([{ "name": "v", "emptyDir": {} }]);
     spec["initContainers"] = json!([{ "name": "make", "image": world.image("busybox:1")?,
         "command": ["sh", "-ec", script], "volumeMounts": [{ "name": "v", "mountPath": "/v" }] }]);
-    spec["containers"][0]["volumeMounts"] = json!([{ "name": "v", "mountPath": "/sub", "subPath": "sub" }]);
+    spec["containers"][0]["volumeMounts"] =
+        json!([{ "name": "v", "mountPath": "/sub", "subPath": "sub" }]);
     let mut from_pipe = idle(world)?["containers"][0].take();
     from_pipe["name"] = json!("from-pipe");
     let mut doubling = from_pipe.clone();
-    from_pipe["env"] =
-        json!([{ "name": "A", "valueFrom": { "fileKeyRef": { "volumeName": "v", "path": "pipe", "key": "A" } } }]);
+    from_pipe["env"] = json!([{ "name": "A", "valueFrom": { "fileKeyRef": { "volumeName": "v", "path": "pipe", "key": "A" } } }]);
     let mut variables = vec![json!({ "name": "A", "value": "x" })];
     variables.extend((0..50).map(|_| json!({ "name": "A", "value": "$(A)$(A)" })));
     (doubling["name"], doubling["env"]) = (json!("doubling"), variables.into());
@@ -160,14 +255,28 @@ fn odd_files(world: &World) -> Result<()> {
     create(&kubectl, "odd", spec)?;
     event(&kubectl, "odd", "Failed", "it is not a regular file")?;
     event(&kubectl, "odd", "Failed", "would be larger than 8 MiB")?;
-    eventually("the container with the subPath runs", || kubectl.run("exec odd -c main -- true"))?;
+    eventually("the container with the subPath runs", || {
+        kubectl.run("exec odd -c main -- true")
+    })?;
 
     create(&kubectl, "other", on_first_node(world)?)?;
     phase(&kubectl, "other", "Running")?;
-    assert_eq!(shell(&kubectl, "other", "head -c 10 /proc/interrupts | wc -c")?, "0");
+    assert_eq!(
+        shell(&kubectl, "other", "head -c 10 /proc/interrupts | wc -c")?,
+        "0"
+    );
     let root = world.cluster.root();
-    for directory in [agent_directory(world), root.join("var/log/pods"), root.join("run/keelson/node-1/shm")] {
-        assert_eq!(directory.metadata()?.permissions().mode() & 0o007, 0, "{} is open", directory.display());
+    for directory in [
+        agent_directory(world),
+        root.join("var/log/pods"),
+        root.join("run/keelson/node-1/shm"),
+    ] {
+        assert_eq!(
+            directory.metadata()?.permissions().mode() & 0o007,
+            0,
+            "{} is open",
+            directory.display()
+        );
     }
     for name in ["other", "odd"] {
         let uid = text(&kubectl.get(&format!("pod {name}"))?, "/metadata/uid")?;
@@ -179,7 +288,10 @@ fn odd_files(world: &World) -> Result<()> {
 
 fn followed_logs(world: &World) -> Result<()> {
     const LIMIT: usize = 256;
-    let (greedy, other) = (world.namespace("many-followers")?, world.namespace("one-follower")?);
+    let (greedy, other) = (
+        world.namespace("many-followers")?,
+        world.namespace("one-follower")?,
+    );
     let mut spec = on_first_node(world)?;
     spec["containers"][0]["command"] = json!(["sh", "-c", "echo hello; sleep 3600"]);
     for kubectl in [&greedy, &other] {
@@ -187,21 +299,33 @@ fn followed_logs(world: &World) -> Result<()> {
         phase(kubectl, "talker", "Running")?;
     }
     let follow = |namespace: &str| {
-        greedy.api.begin("GET", &format!("/api/v1/namespaces/{namespace}/pods/talker/log?follow=true"), &[], b"")
+        greedy.api.begin(
+            "GET",
+            &format!("/api/v1/namespaces/{namespace}/pods/talker/log?follow=true"),
+            &[],
+            b"",
+        )
     };
-    let held = (0..LIMIT).map(|_| follow("many-followers")).collect::<Result<Vec<_>>>()?;
+    let held = (0..LIMIT)
+        .map(|_| follow("many-followers"))
+        .collect::<Result<Vec<_>>>()?;
     assert!(held.iter().all(|(response, _)| response.code == 200));
     let (refused, mut body) = follow("many-followers")?;
     let mut status = String::new();
     body.read_to_string(&mut status)?;
-    assert!(refused.code == 429 && status.contains("256 followed logs"), "{status}");
+    assert!(
+        refused.code == 429 && status.contains("256 followed logs"),
+        "{status}"
+    );
     assert_eq!(follow("one-follower")?.0.code, 200);
     assert_eq!(greedy.run("logs talker")?.trim(), "hello");
     assert_eq!(shell(&greedy, "talker", "echo in")?, "in");
     drop(held);
-    eventually("followers that have gone count no more", || match follow("many-followers")?.0.code {
-        200 => Ok(()),
-        code => Err(code.to_string().into()),
+    eventually("followers that have gone count no more", || {
+        match follow("many-followers")?.0.code {
+            200 => Ok(()),
+            code => Err(code.to_string().into()),
+        }
     })?;
     greedy.run("delete pod talker --wait=false")?;
     other.run("delete pod talker --wait=false").map(drop)

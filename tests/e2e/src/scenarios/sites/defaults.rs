@@ -1,4 +1,5 @@
-//! Nobody asks for encryption. A new cluster has it from its first join, and an older one as soon as all of its nodes can.
+//! Nobody asks for encryption. A new cluster has it from its first join, and an older one as soon
+//! as all of its nodes can.
 
 use keelson_harness::{Fleet, Machine, Result, eventually};
 
@@ -11,15 +12,23 @@ const NO_UDP: &str = "iifname eth0 udp dport 4790 drop";
 
 pub fn of_a_new_cluster(fleet: &Fleet, [server, worker]: &mut [Machine; 2]) -> Result<()> {
     server.up()?;
-    assert!(!server.shell("ip link")?.contains("keelson-wg"), "one machine needs no tunnel");
+    assert!(
+        !server.shell("ip link")?.contains("keelson-wg"),
+        "one machine needs no tunnel"
+    );
     filter(server, "input", &format!("{NO_UDP}; tcp dport 6447 drop"))?;
     filter(worker, "input", NO_UDP)?;
     let invitation = server.invitation("worker")?;
     refused(worker.start(&invitation), "open UDP port 4790");
     server.shell("nft delete table inet test")?;
     filter(server, "input", NO_UDP)?;
-    assert!(worker.start(&invitation)?.contains("Open UDP port 4790"), "the relay's path gets no warning");
-    [&server, &worker].iter().try_for_each(|machine| machine.shell("nft delete table inet test").map(drop))?;
+    assert!(
+        worker.start(&invitation)?.contains("Open UDP port 4790"),
+        "the relay's path gets no warning"
+    );
+    [&server, &worker]
+        .iter()
+        .try_for_each(|machine| machine.shell("nft delete table inet test").map(drop))?;
     shows_path(worker, "node-1", "direct")?;
     assert!(!worker.start(&invitation)?.contains("Warning: the traffic"));
     is_unreadable(fleet, server)
@@ -34,18 +43,30 @@ pub fn of_an_upgraded_cluster(fleet: &Fleet, [server, worker]: &mut [Machine; 2]
     worker.join(server, "worker")?;
     until(1, "Encryption at rest: on", || server.keelson("keys", &[]))?;
     assert!(!store_holds(server, MARKED)?, "a plain Secret is left");
-    assert!(server.keelson("backup", &[])?.contains("Local backups: every"));
-    assert!(!server.shell("ip link")?.contains("keelson-wg"), "the configuration declines it");
+    assert!(
+        server
+            .keelson("backup", &[])?
+            .contains("Local backups: every")
+    );
+    assert!(
+        !server.shell("ip link")?.contains("keelson-wg"),
+        "the configuration declines it"
+    );
 
     filter(worker, "input", NO_UDP)?;
     std::fs::remove_file(config)?;
     server.up()?;
-    let obstacle = format!("not encrypted yet: open UDP port 4790 of worker to {}", server.address);
+    let obstacle = format!(
+        "not encrypted yet: open UDP port 4790 of worker to {}",
+        server.address
+    );
     let said = |outcome: Result<String>| Ok(outcome.unwrap_or_else(|error| error.to_string()));
     until(1, &obstacle, || said(server.keelson("status", &[])))?;
-    eventually("`why` has the finding", || match said(server.keelson("why", &["node/node-1"]))? {
-        why if why.contains(&obstacle) => Ok(()),
-        why => Err(why.into()),
+    eventually("`why` has the finding", || {
+        match said(server.keelson("why", &["node/node-1"]))? {
+            why if why.contains(&obstacle) => Ok(()),
+            why => Err(why.into()),
+        }
     })?;
     worker.shell("nft delete table inet test")?;
     shows_path(server, "worker", "direct")?;
@@ -55,9 +76,22 @@ pub fn of_an_upgraded_cluster(fleet: &Fleet, [server, worker]: &mut [Machine; 2]
 
 fn is_unreadable(fleet: &Fleet, server: &Machine) -> Result<()> {
     push_image(server)?;
-    start(server, &[web_server("near", "node-1"), web_server("far", "worker")])?;
+    start(
+        server,
+        &[web_server("near", "node-1"), web_server("far", "worker")],
+    )?;
     let capture = Capture::start(fleet, server)?;
-    reaches(server, "near", &[format!("{}:8080", field(server, "pod far", "/status/podIP")?)])?;
-    assert!(!capture.has_the_word(fleet, server)?, "the wire has carried plain text");
+    reaches(
+        server,
+        "near",
+        &[format!(
+            "{}:8080",
+            field(server, "pod far", "/status/podIP")?
+        )],
+    )?;
+    assert!(
+        !capture.has_the_word(fleet, server)?,
+        "the wire has carried plain text"
+    );
     Ok(())
 }

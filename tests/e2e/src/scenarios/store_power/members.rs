@@ -17,7 +17,12 @@ pub struct Members {
 impl Members {
     pub fn new(directory: &Path, count: usize, bug: Option<&str>) -> Self {
         let processes = (0..count).map(|_| None).collect();
-        Self { directory: directory.to_owned(), processes, bug: bug.map(str::to_owned), checkpoint_entries: 10_000 }
+        Self {
+            directory: directory.to_owned(),
+            processes,
+            bug: bug.map(str::to_owned),
+            checkpoint_entries: 10_000,
+        }
     }
 
     pub fn count(&self) -> usize {
@@ -30,10 +35,22 @@ impl Members {
 
     pub fn start(&mut self, member: usize) -> Result<()> {
         let peer_url = |member: usize| format!("http://127.0.0.1:{}", 2479 + member);
-        let founders: Vec<String> = (0..self.count()).map(|other| format!("m{other}={}", peer_url(other))).collect();
-        let mut words: Vec<String> = self.bug.iter().map(|bug| format!("RAFTSTORE_BUG={bug}")).collect();
+        let founders: Vec<String> = (0..self.count())
+            .map(|other| format!("m{other}={}", peer_url(other)))
+            .collect();
+        let mut words: Vec<String> = self
+            .bug
+            .iter()
+            .map(|bug| format!("RAFTSTORE_BUG={bug}"))
+            .collect();
         words.extend([
-            program(if self.bug.is_some() { "raftstore-failpoints" } else { "raftstore" })?.display().to_string(),
+            program(if self.bug.is_some() {
+                "raftstore-failpoints"
+            } else {
+                "raftstore"
+            })?
+            .display()
+            .to_string(),
             format!("--name=m{member}"),
             format!("--data-dir={}/m{member}", self.directory.display()),
             format!("--listen-client-urls={}", self.url(member)),
@@ -60,14 +77,24 @@ impl Members {
         self.processes.fill_with(|| None);
     }
 
-    /// The client URLs, when all members serve. One that repairs itself has found its data damaged, which no cut may bring about.
+    /// The client URLs, when all members serve. One that repairs itself has found its data damaged,
+    /// which no cut may bring about.
     pub async fn ready(&self) -> Result<Vec<String>> {
         let began = Instant::now();
         loop {
-            let logs: Vec<String> = self.processes.iter().flatten().map(Background::printed).collect();
-            let is_bad =
-                |line: &&str| line.contains("ERROR") && line.contains("raftstore") || line.contains("panicked");
-            if let Some(log) = logs.iter().find(|log| log.ends_with('\n') && log.lines().any(|line| is_bad(&line))) {
+            let logs: Vec<String> = self
+                .processes
+                .iter()
+                .flatten()
+                .map(Background::printed)
+                .collect();
+            let is_bad = |line: &&str| {
+                line.contains("ERROR") && line.contains("raftstore") || line.contains("panicked")
+            };
+            if let Some(log) = logs
+                .iter()
+                .find(|log| log.ends_with('\n') && log.lines().any(|line| is_bad(&line)))
+            {
                 return Err(format!("a member does not start as it was:\n{log}").into());
             }
             if logs.iter().all(|log| log.contains("ready for clients")) {

@@ -1,5 +1,6 @@
-//! The store alone, on a disk whose power is cut at seeded moments under writes, checkpoints, compactions, defragmentations and
-//! snapshot transfers. After each cut it must start without a repair, and have every acknowledged write.
+//! The store alone, on a disk whose power is cut at seeded moments under writes, checkpoints,
+//! compactions, defragmentations and snapshot transfers. After each cut it must start without a
+//! repair, and have every acknowledged write.
 
 mod members;
 mod writes;
@@ -9,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use keelson_harness::{
-    Disk, FileSystem, Result, Scenario, on_a_machine_of_its_own, run as run_command, scratch_directory,
+    Disk, FileSystem, Result, Scenario, on_a_machine_of_its_own, run as run_command,
+    scratch_directory,
 };
 use members::Members;
 use nix::mount::{MntFlags, MsFlags};
@@ -22,26 +24,34 @@ use super::World;
 
 pub const SCENARIOS: [Scenario<World>; 2] = [
     Scenario::apart("store-power-cuts", || on_a_machine_of_its_own(quick)),
-    Scenario::apart("store-power-cuts-find-a-planted-bug", || on_a_machine_of_its_own(planted)).slow(),
+    Scenario::apart("store-power-cuts-find-a-planted-bug", || {
+        on_a_machine_of_its_own(planted)
+    })
+    .slow(),
 ];
-pub const LONG: Scenario<World> = Scenario::apart("thousand-power-cuts", || on_a_machine_of_its_own(long));
+pub const LONG: Scenario<World> =
+    Scenario::apart("thousand-power-cuts", || on_a_machine_of_its_own(long));
 
 /// One disk takes so many, so that sled reuses its segments and the log its files.
 const CUTS_FOR_EACH_SEED: u32 = 10;
 const WRITERS: u64 = 4;
-/// sled's writes stay in the page cache until a checkpoint, as they did when `sync_file_range` was replaced by nothing.
+/// sled's writes stay in the page cache until a checkpoint, as they did when `sync_file_range` was
+/// replaced by nothing.
 const PLANTED: &str = "unsynced-state";
 
 fn quick() -> Result<()> {
     // Both file systems, and one member and three.
-    [0, 1, 2].into_iter().try_for_each(|seed| run(seed, 4, None))
+    [0, 1, 2]
+        .into_iter()
+        .try_for_each(|seed| run(seed, 4, None))
 }
 
-/// What a member says about the damage depends on which pages were lost. So the bug counts as found when a seed fails that passes
-/// both without the cuts and without the bug.
+/// What a member says about the damage depends on which pages were lost. So the bug counts as found
+/// when a seed fails that passes both without the cuts and without the bug.
 fn planted() -> Result<()> {
     let mut of_one_member = (0..200).filter(|seed| seed % 3 != 2);
-    let found = of_one_member.find_map(|seed| Some((seed, run(seed, CUTS_FOR_EACH_SEED, Some(PLANTED)).err()?)));
+    let found = of_one_member
+        .find_map(|seed| Some((seed, run(seed, CUTS_FOR_EACH_SEED, Some(PLANTED)).err()?)));
     let (seed, error) = found.ok_or("the planted bug was not found")?;
     println!("with the planted bug, {error}");
     run(seed, 0, Some(PLANTED))?;
@@ -63,23 +73,41 @@ fn long() -> Result<()> {
             }
         }
     }
-    if failed.is_empty() { Ok(()) } else { Err(format!("these seeds failed: {failed:?}").into()) }
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("these seeds failed: {failed:?}").into())
+    }
 }
 
 fn run(seed: u64, cuts: u32, bug: Option<&str>) -> Result<()> {
     // No other test's mount namespace shall keep this disk mounted.
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
-    nix::mount::mount::<str, _, str, str>(None, "/", None, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None)?;
+    nix::mount::mount::<str, _, str, str>(
+        None,
+        "/",
+        None,
+        MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+        None,
+    )?;
     let mut random = StdRng::seed_from_u64(seed);
-    let file_system = if seed.is_multiple_of(2) { FileSystem::Ext4 } else { FileSystem::Xfs };
+    let file_system = if seed.is_multiple_of(2) {
+        FileSystem::Ext4
+    } else {
+        FileSystem::Xfs
+    };
     let directory = scratch_directory()?;
     // A cut loses the same wherever the disk's file is, and in memory a sync costs nothing.
     let _memory = Tmpfs::mount(directory.path())?;
     let mount_point = directory.path().join("disk");
     let disk = Disk::format(file_system, 2 << 30, &mount_point)?;
     let mut members = Members::new(&mount_point, if seed % 3 == 2 { 3 } else { 1 }, bug);
-    let mut writers: Vec<Writer> = (0..WRITERS).map(|number| Writer::new(number, random.random())).collect();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut writers: Vec<Writer> = (0..WRITERS)
+        .map(|number| Writer::new(number, random.random()))
+        .collect();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     for cut in 0..=cuts {
         let mut life = async || {
             disk.mount()?;
@@ -111,9 +139,9 @@ fn run(seed: u64, cuts: u32, bug: Option<&str>) -> Result<()> {
             members.kill_all();
             disk.unmount()
         };
-        runtime
-            .block_on(life())
-            .map_err(|error| format!("seed {seed} on {file_system:?}, after {cut} cuts: {error}"))?;
+        runtime.block_on(life()).map_err(|error| {
+            format!("seed {seed} on {file_system:?}, after {cut} cuts: {error}")
+        })?;
     }
     Ok(())
 }
@@ -122,7 +150,13 @@ struct Tmpfs<'a>(&'a Path);
 
 impl<'a> Tmpfs<'a> {
     fn mount(path: &'a Path) -> Result<Self> {
-        nix::mount::mount(Some("none"), path, Some("tmpfs"), MsFlags::empty(), Some("size=2g"))?;
+        nix::mount::mount(
+            Some("none"),
+            path,
+            Some("tmpfs"),
+            MsFlags::empty(),
+            Some("size=2g"),
+        )?;
         Ok(Self(path))
     }
 }
@@ -151,23 +185,35 @@ async fn write_until_cut(
     writers: &mut [Writer],
     random: &mut StdRng,
 ) -> Result<()> {
-    let progress = Progress { acknowledged: AtomicU64::new(0), is_cut: AtomicBool::new(false) };
+    let progress = Progress {
+        acknowledged: AtomicU64::new(0),
+        is_cut: AtomicBool::new(false),
+    };
     let url = members.url(0);
     let writes = random.random_range(20..700);
     // It falls behind the log, and gets a snapshot around the time of the cut.
-    let away = (members.count() > 1 && random.random_bool(0.6)).then(|| random.random_range(1..members.count()));
-    let (returns_before, share_written_back) = (random.random_range(0..60), [0.0, 0.5, 1.0][random.random_range(0..3)]);
+    let away = (members.count() > 1 && random.random_bool(0.6))
+        .then(|| random.random_range(1..members.count()));
+    let (returns_before, share_written_back) = (
+        random.random_range(0..60),
+        [0.0, 0.5, 1.0][random.random_range(0..3)],
+    );
     let cut = async {
         away.into_iter().for_each(|member| members.kill(member));
         progress.reach(writes - returns_before.min(writes)).await?;
-        away.into_iter().try_for_each(|member| members.start(member))?;
+        away.into_iter()
+            .try_for_each(|member| members.start(member))?;
         progress.reach(writes).await?;
         disk.write_back(|_| random.random_bool(share_written_back))?;
         // A file system that is shut down may report success for a sync that it has abandoned.
         progress.is_cut.store(true, Ordering::Release);
         disk.cut()
     };
-    let writing = futures::future::join_all(writers.iter_mut().map(|writer| writer.write(&url, &progress)));
+    let writing = futures::future::join_all(
+        writers
+            .iter_mut()
+            .map(|writer| writer.write(&url, &progress)),
+    );
     tokio::select! {
         outcome = cut => outcome,
         _ = writing => Err("the writers have ended".into()),

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use keelson_grpc::etcdserverpb::kv_client::KvClient;
 use keelson_grpc::etcdserverpb::maintenance_client::MaintenanceClient;
-use keelson_grpc::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest};
+use keelson_grpc::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest,
+};
 use keelson_harness::Result;
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
@@ -37,7 +39,8 @@ impl Progress {
 pub struct Writer {
     prefix: String,
     random: StdRng,
-    /// The last acknowledged value, and those that were sent and got no response. None is a key that does not exist.
+    /// The last acknowledged value, and those that were sent and got no response. None is a key
+    /// that does not exist.
     possible: BTreeMap<Bytes, Vec<Option<Bytes>>>,
     /// The revision of the last acknowledged write.
     revision: i64,
@@ -46,8 +49,15 @@ pub struct Writer {
 impl Writer {
     pub fn new(number: u64, seed: u64) -> Self {
         let prefix = format!("/{number}/");
-        let possible = (0..KEYS).map(|key| (format!("{prefix}{key}").into(), vec![None])).collect();
-        Self { prefix, random: StdRng::seed_from_u64(seed), possible, revision: 0 }
+        let possible = (0..KEYS)
+            .map(|key| (format!("{prefix}{key}").into(), vec![None]))
+            .collect();
+        Self {
+            prefix,
+            random: StdRng::seed_from_u64(seed),
+            possible,
+            revision: 0,
+        }
     }
 
     /// Returns only if it cannot connect.
@@ -57,15 +67,29 @@ impl Writer {
         loop {
             // What these come to is seen in the keys.
             match self.random.random_range(0..400) {
-                0 => drop(MaintenanceClient::new(channel.clone()).defragment(DefragmentRequest {}).await),
-                1..6 => drop(kv.compact(CompactionRequest { revision: self.revision, physical: true }).await),
+                0 => drop(
+                    MaintenanceClient::new(channel.clone())
+                        .defragment(DefragmentRequest {})
+                        .await,
+                ),
+                1..6 => drop(
+                    kv.compact(CompactionRequest {
+                        revision: self.revision,
+                        physical: true,
+                    })
+                    .await,
+                ),
                 _ => self.change_a_key(&mut kv, progress).await,
             }
         }
     }
 
     async fn change_a_key(&mut self, kv: &mut KvClient<Channel>, progress: &Progress) {
-        let key = Bytes::from(format!("{}{}", self.prefix, self.random.random_range(0..KEYS)));
+        let key = Bytes::from(format!(
+            "{}{}",
+            self.prefix,
+            self.random.random_range(0..KEYS)
+        ));
         let largest = [200, 4_000, 60_000][self.random.random_range(0..3)];
         let mut bytes = vec![0; self.random.random_range(8..largest)];
         self.random.fill_bytes(&mut bytes);
@@ -73,12 +97,21 @@ impl Writer {
         let possible = self.possible.entry(key.clone()).or_default();
         possible.push(value.clone());
         let header = match value.clone() {
-            Some(value) => {
-                kv.put(PutRequest { key, value, ..Default::default() }).await.map(|it| it.into_inner().header)
-            }
-            None => {
-                kv.delete_range(DeleteRangeRequest { key, ..Default::default() }).await.map(|it| it.into_inner().header)
-            }
+            Some(value) => kv
+                .put(PutRequest {
+                    key,
+                    value,
+                    ..Default::default()
+                })
+                .await
+                .map(|it| it.into_inner().header),
+            None => kv
+                .delete_range(DeleteRangeRequest {
+                    key,
+                    ..Default::default()
+                })
+                .await
+                .map(|it| it.into_inner().header),
         };
         match header {
             Ok(Some(header)) if !progress.is_cut.load(Ordering::Acquire) => {
@@ -91,21 +124,36 @@ impl Writer {
 
     /// What a member has now is what the others and all later starts must have.
     pub async fn check(&mut self, url: &str) -> Result<()> {
-        let mut kv = KvClient::connect(url.to_owned()).await?.max_decoding_message_size(usize::MAX);
+        let mut kv = KvClient::connect(url.to_owned())
+            .await?
+            .max_decoding_message_size(usize::MAX);
         let range_end = format!("{}~", self.prefix).into();
-        let request = RangeRequest { key: self.prefix.clone().into(), range_end, ..Default::default() };
+        let request = RangeRequest {
+            key: self.prefix.clone().into(),
+            range_end,
+            ..Default::default()
+        };
         let began = Instant::now();
         let response = loop {
             match kv.range(request.clone()).await {
-                Err(status) if status.code() == tonic::Code::Unavailable && began.elapsed() < LIMIT => {}
+                Err(status)
+                    if status.code() == tonic::Code::Unavailable && began.elapsed() < LIMIT => {}
                 outcome => break outcome?.into_inner(),
             }
         };
         let revision = response.header.map_or(0, |header| header.revision);
         if revision < self.revision {
-            return Err(format!("{url} is at revision {revision}, and {} was acknowledged", self.revision).into());
+            return Err(format!(
+                "{url} is at revision {revision}, and {} was acknowledged",
+                self.revision
+            )
+            .into());
         }
-        let mut found: BTreeMap<Bytes, Bytes> = response.kvs.into_iter().map(|pair| (pair.key, pair.value)).collect();
+        let mut found: BTreeMap<Bytes, Bytes> = response
+            .kvs
+            .into_iter()
+            .map(|pair| (pair.key, pair.value))
+            .collect();
         for (key, possible) in &mut self.possible {
             let value = found.remove(key);
             if !possible.contains(&value) {

@@ -1,4 +1,5 @@
-//! The limits of CEL expressions and of webhooks. An administrator sets them up, and the tenant's requests make them work.
+//! The limits of CEL expressions and of webhooks. An administrator sets them up, and the tenant's
+//! requests make them work.
 
 use keelson_harness::{JsonServer, Result, eventually};
 use serde_json::{Value, json};
@@ -7,7 +8,8 @@ use super::{Limit, Rejection, Tenant};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 /// Costs [`COST_OF_A_ROUND`] for each round that the object asks for.
-const COSTLY: &str = "lists.range(int(object.data.rounds)).all(i, lists.range(1000).all(j, j >= 0))";
+const COSTLY: &str =
+    "lists.range(int(object.data.rounds)).all(i, lists.range(1000).all(j, j >= 0))";
 const COST_OF_A_ROUND: usize = 6020;
 
 pub const LIMITS: [Limit; 7] = [
@@ -15,13 +17,23 @@ pub const LIMITS: [Limit; 7] = [
         name: "CEL: characters",
         amount: 100_000,
         error: Some("exceeds limit"),
-        send: |tenant, length| compile(tenant, format!("[{}1] != []", "1,".repeat((length - 9) / 2))),
+        send: |tenant, length| {
+            compile(
+                tenant,
+                format!("[{}1] != []", "1,".repeat((length - 9) / 2)),
+            )
+        },
     },
     Limit {
         name: "CEL: levels",
         amount: 249,
         error: Some("recursion limit exceeded"),
-        send: |tenant, levels| compile(tenant, format!("{}true{}", "(".repeat(levels), ")".repeat(levels))),
+        send: |tenant, levels| {
+            compile(
+                tenant,
+                format!("{}true{}", "(".repeat(levels), ")".repeat(levels)),
+            )
+        },
     },
     Limit {
         name: "CEL: cost of one evaluation",
@@ -64,18 +76,28 @@ fn rules() -> Value {
 }
 
 fn policy(tenant: &Tenant, expression: String) -> Value {
-    let constraints = json!({ "namespaceSelector": own_namespace(tenant), "resourceRules": rules() });
-    let spec = json!({ "matchConstraints": constraints, "validations": [{ "expression": expression }] });
+    let constraints =
+        json!({ "namespaceSelector": own_namespace(tenant), "resourceRules": rules() });
+    let spec =
+        json!({ "matchConstraints": constraints, "validations": [{ "expression": expression }] });
     json!({ "metadata": { "name": tenant.name }, "spec": spec })
 }
 
 fn compile(tenant: &Tenant, expression: String) -> Result<Rejection> {
-    let created = register(tenant, "validatingadmissionpolicies", &policy(tenant, expression));
+    let created = register(
+        tenant,
+        "validatingadmissionpolicies",
+        &policy(tenant, expression),
+    );
     Ok(created.err().map(|error| error.to_string()))
 }
 
 fn register(tenant: &Tenant, resource: &str, object: &Value) -> Result<()> {
-    tenant.admin.api.call("POST", &format!("{GROUP}/{resource}"), Some(object)).map(drop)
+    tenant
+        .admin
+        .api
+        .call("POST", &format!("{GROUP}/{resource}"), Some(object))
+        .map(drop)
 }
 
 /// Waits until the ConfigMap `probe` is denied, and then creates another.
@@ -94,12 +116,17 @@ fn admit(tenant: &Tenant, rounds: usize) -> Result<Rejection> {
 /// So many expressions in this list of a policy share the cost.
 fn evaluate(tenant: &Tenant, list: &str, count: usize, cost: usize) -> Result<Rejection> {
     let mut policy = policy(tenant, "object.metadata.name != 'probe'".to_owned());
-    let costly = (0..count).map(|number| json!({ "name": format!("c{number}"), "expression": COSTLY }));
+    let costly =
+        (0..count).map(|number| json!({ "name": format!("c{number}"), "expression": COSTLY }));
     let given = policy["spec"][list].as_array().cloned().unwrap_or_default();
     policy["spec"][list] = given.into_iter().chain(costly).collect();
     register(tenant, "validatingadmissionpolicies", &policy)?;
     let spec = json!({ "policyName": tenant.name, "validationActions": ["Deny"] });
-    register(tenant, "validatingadmissionpolicybindings", &json!({ "metadata": policy["metadata"], "spec": spec }))?;
+    register(
+        tenant,
+        "validatingadmissionpolicybindings",
+        &json!({ "metadata": policy["metadata"], "spec": spec }),
+    )?;
     admit(tenant, cost / count / COST_OF_A_ROUND)
 }
 
@@ -107,8 +134,14 @@ fn call_webhook(tenant: &Tenant, padding: Value) -> Result<Rejection> {
     let server = JsonServer::start_at_address(move |_, review| {
         let request = &review["request"];
         let response = json!({ "uid": request["uid"], "allowed": request["name"] != "probe" });
-        let padding = if request["name"] == "a" { &padding } else { &Value::Null };
-        Ok(json!({ "apiVersion": review["apiVersion"], "kind": review["kind"], "response": response, "x": padding }))
+        let padding = if request["name"] == "a" {
+            &padding
+        } else {
+            &Value::Null
+        };
+        Ok(
+            json!({ "apiVersion": review["apiVersion"], "kind": review["kind"], "response": response, "x": padding }),
+        )
     })?;
     let webhook = json!({
         "name": "padded.example.test", "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,

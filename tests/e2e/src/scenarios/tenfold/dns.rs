@@ -1,4 +1,5 @@
-//! The limits of the node's DNS server. It tells pods apart by their addresses, so each is played by an address on loopback.
+//! The limits of the node's DNS server. It tells pods apart by their addresses, so each is played
+//! by an address on loopback.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream, UdpSocket};
@@ -30,7 +31,12 @@ pub const LIMITS: [Limit; 4] = [
         error: Some("REFUSED"),
         send: |tenant, count| waiting(tenant, count / 200, 200),
     },
-    Limit { name: "DNS: connections of a pod", amount: 32, error: Some("closed"), send: |_, count| connect(1, count) },
+    Limit {
+        name: "DNS: connections of a pod",
+        amount: 32,
+        error: Some("closed"),
+        send: |_, count| connect(1, count),
+    },
     Limit {
         name: "DNS: connections of all pods",
         amount: 512,
@@ -45,8 +51,14 @@ fn pod_address(number: usize) -> SocketAddr {
 
 /// For an address (RFC 1035, section 4.1).
 fn query(name: &str) -> Vec<u8> {
-    let labels = name.split('.').flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat());
-    [0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0].into_iter().chain(labels).chain([0, 0, 1, 0, 1]).collect()
+    let labels = name
+        .split('.')
+        .flat_map(|label| [&[label.len() as u8], label.as_bytes()].concat());
+    [0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
+        .into_iter()
+        .chain(labels)
+        .chain([0, 0, 1, 0, 1])
+        .collect()
 }
 
 struct Pod {
@@ -60,7 +72,10 @@ impl Pod {
         let socket = UdpSocket::bind(pod_address(number))?;
         socket.connect(SERVER)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
-        Ok(Pod { socket, codes: Vec::new() })
+        Ok(Pod {
+            socket,
+            codes: Vec::new(),
+        })
     }
 
     /// Whether the response was for the internal name.
@@ -72,7 +87,8 @@ impl Pod {
         Ok(code == 0)
     }
 
-    /// The response for an internal name shows that the server has read those before it, so none is lost in a full buffer.
+    /// The response for an internal name shows that the server has read those before it, so none is
+    /// lost in a full buffer.
     fn ask(&mut self, names: &[String]) -> Result<()> {
         for name in names.iter().map(String::as_str).chain([INTERNAL]) {
             self.socket.send(&query(name))?;
@@ -95,7 +111,10 @@ fn waiting(tenant: &Tenant, pods: usize, each: usize) -> Result<Rejection> {
     let upstream = UdpSocket::bind((UPSTREAM, 53))?;
     upstream.set_read_timeout(Some(Duration::from_millis(100)))?;
     // Each line is tried twice, for 1.5 s.
-    std::fs::write(&tenant.resolver, format!("nameserver {UPSTREAM}\n").repeat(10))?;
+    std::fs::write(
+        &tenant.resolver,
+        format!("nameserver {UPSTREAM}\n").repeat(10),
+    )?;
     let mut names = (0..).map(|number| format!("n{number}.{}.test", tenant.name));
     let mut probe = Pod::new(0)?;
     eventually("the node asks this server", || {
@@ -115,28 +134,48 @@ fn waiting(tenant: &Tenant, pods: usize, each: usize) -> Result<Rejection> {
                 let _ = deny(&upstream);
             }
         });
-        let received =
-            pods.iter_mut().try_for_each(|pod| (pod.codes.len()..each).try_for_each(|_| pod.receive().map(drop)));
+        let received = pods
+            .iter_mut()
+            .try_for_each(|pod| (pod.codes.len()..each).try_for_each(|_| pod.receive().map(drop)));
         is_over.store(true, Ordering::Relaxed);
         received
     })?;
-    let count = |wanted| pods.iter().flat_map(|pod| &pod.codes).filter(|code| **code == wanted).count();
+    let count = |wanted| {
+        pods.iter()
+            .flat_map(|pod| &pod.codes)
+            .filter(|code| **code == wanted)
+            .count()
+    };
     match (count(NXDOMAIN), count(REFUSED)) {
-        (served, refused) if served + refused < pods.len() * each => Err(format!("only {served} were served").into()),
-        (served, refused) => Ok((refused > 0).then(|| format!("{served} served, and {refused} got REFUSED"))),
+        (served, refused) if served + refused < pods.len() * each => {
+            Err(format!("only {served} were served").into())
+        }
+        (served, refused) => {
+            Ok((refused > 0).then(|| format!("{served} served, and {refused} got REFUSED")))
+        }
     }
 }
 
 fn connect(pods: usize, each: usize) -> Result<Rejection> {
-    let (runtime, query, mut open) = (tokio::runtime::Runtime::new()?, query(INTERNAL), Vec::<TcpStream>::new());
+    let (runtime, query, mut open) = (
+        tokio::runtime::Runtime::new()?,
+        query(INTERNAL),
+        Vec::<TcpStream>::new(),
+    );
     let query = [&(query.len() as u16).to_be_bytes()[..], &query].concat();
     for number in 0..pods * each {
         let socket = tokio::net::TcpSocket::new_v4()?;
         socket.bind(pod_address(number / each))?;
-        let mut stream = runtime.block_on(socket.connect(SERVER.into()))?.into_std()?;
+        let mut stream = runtime
+            .block_on(socket.connect(SERVER.into()))?
+            .into_std()?;
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
-        if stream.write_all(&query).and_then(|()| stream.read_exact(&mut [0; 2])).is_ok() {
+        if stream
+            .write_all(&query)
+            .and_then(|()| stream.read_exact(&mut [0; 2]))
+            .is_ok()
+        {
             open.push(stream);
         }
     }

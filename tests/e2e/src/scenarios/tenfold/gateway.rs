@@ -12,7 +12,14 @@ pub const LIMITS: [Limit; 5] = [
         name: "gateway: paths of an Ingress",
         amount: 5000,
         error: Some("too large"),
-        send: |tenant, count| serve(tenant, false, (0..count).map(|number| format!("/{number}")), "/0"),
+        send: |tenant, count| {
+            serve(
+                tenant,
+                false,
+                (0..count).map(|number| format!("/{number}")),
+                "/0",
+            )
+        },
     },
     Limit {
         name: "gateway: regular expressions of an Ingress",
@@ -50,7 +57,12 @@ pub const LIMITS: [Limit; 5] = [
 ];
 
 fn costly_rules(tenant: &Tenant, count: usize) -> Result<Rejection> {
-    serve(tenant, true, (0..count).map(|number| format!("/.*[a-m].{{500}}/v{number}$")), &matching(510))
+    serve(
+        tenant,
+        true,
+        (0..count).map(|number| format!("/.*[a-m].{{500}}/v{number}$")),
+        &matching(510),
+    )
 }
 
 fn matching(bytes: usize) -> String {
@@ -58,19 +70,31 @@ fn matching(bytes: usize) -> String {
 }
 
 /// Waits until a request for `probe` finds a rule, or an event tells of a limit.
-fn serve(tenant: &Tenant, is_regex: bool, paths: impl IntoIterator<Item = String>, probe: &str) -> Result<Rejection> {
+fn serve(
+    tenant: &Tenant,
+    is_regex: bool,
+    paths: impl IntoIterator<Item = String>,
+    probe: &str,
+) -> Result<Rejection> {
     let backend = json!({ "service": { "name": "none", "port": { "number": 80 } } });
-    let rule = |path| json!({ "path": path, "pathType": "ImplementationSpecific", "backend": backend });
+    let rule =
+        |path| json!({ "path": path, "pathType": "ImplementationSpecific", "backend": backend });
     let rules = json!([{ "host": host(tenant), "http": { "paths": Value::from_iter(paths.into_iter().map(rule)) } }]);
     let annotations = json!({ "nginx.ingress.kubernetes.io/use-regex": is_regex.to_string() });
     let ingress = json!({ "metadata": { "name": "a", "annotations": annotations }, "spec": { "rules": rules } });
-    if let Some(rejection) = tenant.post(&tenant.path("/apis/networking.k8s.io/v1", "ingresses"), &ingress)? {
+    if let Some(rejection) = tenant.post(
+        &tenant.path("/apis/networking.k8s.io/v1", "ingresses"),
+        &ingress,
+    )? {
         return Ok(Some(rejection));
     }
     eventually("the gateway has the Ingress", || {
         let events = tenant.admin.get("events")?;
-        let mut messages =
-            events["items"].as_array().into_iter().flatten().filter_map(|event| event["message"].as_str());
+        let mut messages = events["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|event| event["message"].as_str());
         match messages.find(|message| message.contains("regular expressions")) {
             Some(message) => Ok(Some(message.to_owned())),
             None => get(tenant, probe, "")?.map_or(Ok(None), |rejection| Err(rejection.into())),
@@ -84,10 +108,18 @@ fn host(tenant: &Tenant) -> String {
 
 fn get(tenant: &Tenant, path: &str, cookie: &str) -> Result<Rejection> {
     let stream = TcpStream::connect((MACHINE, 80))?;
-    Ok(match exchange(stream, "GET", path, &[("Host", &host(tenant)), ("Cookie", cookie)], b"") {
-        Ok(response) if response.code == 503 => None,
-        Ok(response) if response.code == 431 => Some("431 too large".to_owned()),
-        Ok(response) => Some(response.code.to_string()),
-        Err(error) => Some(format!("too large, and closed: {error}")),
-    })
+    Ok(
+        match exchange(
+            stream,
+            "GET",
+            path,
+            &[("Host", &host(tenant)), ("Cookie", cookie)],
+            b"",
+        ) {
+            Ok(response) if response.code == 503 => None,
+            Ok(response) if response.code == 431 => Some("431 too large".to_owned()),
+            Ok(response) => Some(response.code.to_string()),
+            Err(error) => Some(format!("too large, and closed: {error}")),
+        },
+    )
 }

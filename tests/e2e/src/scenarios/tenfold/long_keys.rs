@@ -11,9 +11,19 @@ pub const LIMITS: [Limit; 3] = [
         amount: 100,
         error: None,
         send: |tenant, count| {
-            let fields = Vec::from_iter((0..count).map(|number| format!(r#""{number}":0,"{number}":0"#))).join(",");
-            let body = format!(r#"{{"metadata":{{"name":"a"}},"{}":{{{fields}}}}}"#, long_key());
-            tenant.send("POST", &tenant.path("/api/v1", "configmaps"), &[("Content-Type", "application/json")], body)
+            let fields =
+                Vec::from_iter((0..count).map(|number| format!(r#""{number}":0,"{number}":0"#)))
+                    .join(",");
+            let body = format!(
+                r#"{{"metadata":{{"name":"a"}},"{}":{{{fields}}}}}"#,
+                long_key()
+            );
+            tenant.send(
+                "POST",
+                &tenant.path("/api/v1", "configmaps"),
+                &[("Content-Type", "application/json")],
+                body,
+            )
         },
     },
     Limit {
@@ -29,7 +39,12 @@ pub const LIMITS: [Limit; 3] = [
         name: "long keys: unknown fields",
         amount: 100,
         error: None,
-        send: |tenant, count| create(tenant, (0..count).map(|number| (number.to_string(), 0)).collect()),
+        send: |tenant, count| {
+            create(
+                tenant,
+                (0..count).map(|number| (number.to_string(), 0)).collect(),
+            )
+        },
     },
 ];
 
@@ -41,16 +56,21 @@ fn long_key() -> String {
 fn create(tenant: &Tenant, value: Value) -> Result<Rejection> {
     let group = format!("{}.test", tenant.name);
     let words = json!({ "type": "array", "items": { "type": "string" } });
-    let spec =
-        json!({ "type": "object", "additionalProperties": { "type": "object", "properties": { "words": words } } });
+    let spec = json!({ "type": "object", "additionalProperties": { "type": "object", "properties": { "words": words } } });
     let schema = json!({ "openAPIV3Schema": { "type": "object", "properties": { "spec": spec } } });
     let definition = json!({ "metadata": { "name": format!("things.{group}") }, "spec": {
         "group": group, "scope": "Namespaced", "names": { "plural": "things", "kind": "Thing" },
         "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
     } });
-    tenant.admin.api.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", Some(&definition))?;
+    tenant.admin.api.call(
+        "POST",
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+        Some(&definition),
+    )?;
     let path = tenant.path(&format!("/apis/{group}/v1"), "things");
-    eventually("the kind is served", || tenant.admin.api.call("GET", &path, None))?;
+    eventually("the kind is served", || {
+        tenant.admin.api.call("GET", &path, None)
+    })?;
     tenant.grant("create", "*", "things")?;
     let thing = json!({ "apiVersion": format!("{group}/v1"), "kind": "Thing", "metadata": { "name": "a" }, "spec": { long_key(): value } });
     tenant.post(&format!("{path}?dryRun=All"), &thing)

@@ -6,22 +6,48 @@ use serde_json::{Value, json};
 use super::{Limit, Rejection, Tenant, at_once, config_map};
 
 pub const LIMITS: [Limit; 10] = [
-    Limit { name: "requests to forget", amount: 200, error: Some("too many objects were forgotten"), send: forget },
+    Limit {
+        name: "requests to forget",
+        amount: 200,
+        error: Some("too many objects were forgotten"),
+        send: forget,
+    },
     Limit {
         name: "requests of why at once",
         amount: 4,
         error: None,
-        send: |tenant, count| at_once(count, || tenant.send("GET", &about(tenant, "why", ""), &[], "")),
+        send: |tenant, count| {
+            at_once(count, || {
+                tenant.send("GET", &about(tenant, "why", ""), &[], "")
+            })
+        },
     },
-    Limit { name: "causes of why", amount: 200, error: None, send: causes },
-    Limit { name: "pods that why follows", amount: 200, error: None, send: waiting_pods },
+    Limit {
+        name: "causes of why",
+        amount: 200,
+        error: None,
+        send: causes,
+    },
+    Limit {
+        name: "pods that why follows",
+        amount: 200,
+        error: None,
+        send: waiting_pods,
+    },
     Limit {
         name: "requests of trace at once",
         amount: 2,
         error: None,
         send: |tenant, count| {
             tenant.admin.run("create service clusterip a --tcp=80")?;
-            at_once(count, || tenant.send("GET", &about(tenant, "trace", "&resource=services&name=a"), &[], ""))
+            at_once(count, || {
+                tenant.send(
+                    "GET",
+                    &about(tenant, "trace", "&resource=services&name=a"),
+                    &[],
+                    "",
+                )
+            })
         },
     },
     Limit {
@@ -45,14 +71,21 @@ pub const LIMITS: [Limit; 10] = [
         error: Some("than"),
         send: |tenant, count| plan(tenant, vec![deployment(count)]),
     },
-    Limit { name: "MiB of changes in the history", amount: 16, error: None, send: changes },
+    Limit {
+        name: "MiB of changes in the history",
+        amount: 16,
+        error: None,
+        send: changes,
+    },
     Limit {
         name: "queries of the history at once",
         amount: 4,
         error: None,
         send: |tenant, count| {
             write_changes(tenant, 4)?;
-            at_once(count, || tenant.send("GET", &about(tenant, "history", ""), &[], ""))
+            at_once(count, || {
+                tenant.send("GET", &about(tenant, "history", ""), &[], "")
+            })
         },
     },
 ];
@@ -62,7 +95,15 @@ pub fn about(tenant: &Tenant, route: &str, more: &str) -> String {
 }
 
 fn write(tenant: &Tenant, method: &str, name: &str, map: &Value) -> Result<()> {
-    tenant.admin.api.call(method, &tenant.path("/api/v1", &format!("configmaps{name}")), Some(map)).map(drop)
+    tenant
+        .admin
+        .api
+        .call(
+            method,
+            &tenant.path("/api/v1", &format!("configmaps{name}")),
+            Some(map),
+        )
+        .map(drop)
 }
 
 fn plan(tenant: &Tenant, objects: Vec<Value>) -> Result<Rejection> {
@@ -74,8 +115,7 @@ fn plan(tenant: &Tenant, objects: Vec<Value>) -> Result<Rejection> {
 
 fn deployment(replicas: usize) -> Value {
     let labels = json!({ "a": "b" });
-    let template =
-        json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
+    let template = json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
     let spec = json!({ "replicas": replicas, "selector": { "matchLabels": labels }, "template": template });
     json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "a" }, "spec": spec })
 }
@@ -85,11 +125,21 @@ fn causes(tenant: &Tenant, count: usize) -> Result<Rejection> {
     for name in (0..count).map(|number| format!("c{number}")) {
         let spec = json!({ "storageClassName": name, "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1" } } });
         let claim = json!({ "metadata": { "name": name }, "spec": spec });
-        tenant.admin.api.call("POST", &tenant.path("/api/v1", "persistentvolumeclaims"), Some(&claim))?;
+        tenant.admin.api.call(
+            "POST",
+            &tenant.path("/api/v1", "persistentvolumeclaims"),
+            Some(&claim),
+        )?;
     }
     eventually("the report is full", || {
-        let causes = tenant.get(&about(tenant, "why", ""))?["causes"].as_array().map_or(0, Vec::len);
-        if causes == 200 { Ok(None) } else { Err(format!("{causes} causes").into()) }
+        let causes = tenant.get(&about(tenant, "why", ""))?["causes"]
+            .as_array()
+            .map_or(0, Vec::len);
+        if causes == 200 {
+            Ok(None)
+        } else {
+            Err(format!("{causes} causes").into())
+        }
     })
 }
 
@@ -101,21 +151,41 @@ fn waiting_pods(tenant: &Tenant, count: usize) -> Result<Rejection> {
     tenant.admin.api.call("POST", &path, Some(&object))?;
     eventually("the pods are there", || {
         let replicas = tenant.get(&format!("{path}/a"))?["status"]["replicas"].take();
-        if replicas == count { Ok(()) } else { Err(format!("{replicas} pods").into()) }
+        if replicas == count {
+            Ok(())
+        } else {
+            Err(format!("{replicas} pods").into())
+        }
     })?;
-    let report = tenant.get(&about(tenant, "why", "&group=apps&resource=deployments&name=a"))?;
-    if report["causes"][0].is_object() { Ok(None) } else { Err(report.to_string().into()) }
+    let report = tenant.get(&about(
+        tenant,
+        "why",
+        "&group=apps&resource=deployments&name=a",
+    ))?;
+    if report["causes"][0].is_object() {
+        Ok(None)
+    } else {
+        Err(report.to_string().into())
+    }
 }
 
 fn forget(tenant: &Tenant, count: usize) -> Result<Rejection> {
     tenant.grant("forget", "", "podtemplates")?;
     let mut first = None;
     for number in 0..count {
-        let path = about(tenant, "history/forget", &format!("&resource=podtemplates&name=t{number}"));
+        let path = about(
+            tenant,
+            "history/forget",
+            &format!("&resource=podtemplates&name=t{number}"),
+        );
         first = first.or(tenant.send("POST", &path, &[], "")?);
     }
     // The remedy that the error names.
-    tenant.admin.api.call("POST", "/keelson/v1/history/forget?resource=podtemplates", None)?;
+    tenant.admin.api.call(
+        "POST",
+        "/keelson/v1/history/forget?resource=podtemplates",
+        None,
+    )?;
     Ok(first)
 }
 
@@ -127,6 +197,17 @@ fn write_changes(tenant: &Tenant, count: usize) -> Result<()> {
 
 fn changes(tenant: &Tenant, mebibytes: usize) -> Result<Rejection> {
     write_changes(tenant, mebibytes)?;
-    let bytes = tenant.get(&about(tenant, "history", "&resource=configmaps&name=a&limit=10000"))?.to_string().len();
-    if bytes <= 17 << 20 { Ok(None) } else { Err(format!("a response of {bytes} bytes").into()) }
+    let bytes = tenant
+        .get(&about(
+            tenant,
+            "history",
+            "&resource=configmaps&name=a&limit=10000",
+        ))?
+        .to_string()
+        .len();
+    if bytes <= 17 << 20 {
+        Ok(None)
+    } else {
+        Err(format!("a response of {bytes} bytes").into())
+    }
 }

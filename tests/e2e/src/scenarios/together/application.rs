@@ -1,4 +1,5 @@
-//! PostgreSQL behind a web front, a page on each node's own network, and an intruder that a policy may keep from the database.
+//! PostgreSQL behind a web front, a page on each node's own network, and an intruder that a policy
+//! may keep from the database.
 
 use keelson_harness::{Image, Machine, Result, eventually, postgres, self_checking};
 use serde_json::{Value, json};
@@ -25,20 +26,47 @@ pub fn deploy(server: &Machine, features: &Features) -> Result<()> {
         ))?;
     }
     let policy = features.policies.then(policy);
-    for object in policy.into_iter().chain(database(features)).chain(web(features)) {
+    for object in policy
+        .into_iter()
+        .chain(database(features))
+        .chain(web(features))
+    {
         create(server, &object)?;
     }
     server.kubectl("create ingress shop --rule=/cgi-bin*=front:8080 --rule=/*=page:8080")?;
-    eventually("the table exists", || sql(server, "create table if not exists rows (id text primary key)"))?;
+    eventually("the table exists", || {
+        sql(
+            server,
+            "create table if not exists rows (id text primary key)",
+        )
+    })?;
     if features.schedules {
-        let directory = server.cluster.root().join("scheduled").display().to_string();
-        server.keelson("backup", &[&directory, "--volumes", "--every=1m", "--keep=2", "--unencrypted"])?;
+        let directory = server
+            .cluster
+            .root()
+            .join("scheduled")
+            .display()
+            .to_string();
+        server.keelson(
+            "backup",
+            &[
+                &directory,
+                "--volumes",
+                "--every=1m",
+                "--keep=2",
+                "--unencrypted",
+            ],
+        )?;
     }
     Ok(())
 }
 
 pub fn sql(server: &Machine, statement: &str) -> Result<String> {
-    Database { server, pod: "db-0" }.sql(statement)
+    Database {
+        server,
+        pod: "db-0",
+    }
+    .sql(statement)
 }
 
 /// Pushes the page's image. Its pods serve the version from their next start.
@@ -49,7 +77,9 @@ pub fn push_page(server: &Machine, version: &str) -> Result<()> {
 fn push(server: &Machine, image: &Image, name: &str) -> Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(&file, image.as_docker_saves_it(name)?)?;
-    server.keelson("images", &["push", &file.path().to_string_lossy()]).map(drop)
+    server
+        .keelson("images", &["push", &file.path().to_string_lossy()])
+        .map(drop)
 }
 
 fn object(version: &str, kind: &str, name: &str, spec: Value) -> Value {
@@ -68,31 +98,51 @@ fn service(name: &str, kind: &str, [port, target]: [u16; 2]) -> Value {
 
 fn workload(kind: &str, name: &str, mut pod: Value) -> Value {
     pod["containers"][0]["name"] = name.into();
-    pod["containers"][0]["env"] =
-        json!([{ "name": "PGPASSWORD", "value": "unused" }, { "name": "PGCONNECT_TIMEOUT", "value": "2" }]);
+    pod["containers"][0]["env"] = json!([{ "name": "PGPASSWORD", "value": "unused" }, { "name": "PGCONNECT_TIMEOUT", "value": "2" }]);
     let labels = json!({ "app": name });
     let template = json!({ "metadata": { "labels": labels }, "spec": pod });
-    object("apps/v1", kind, name, json!({ "selector": { "matchLabels": labels }, "template": template }))
+    object(
+        "apps/v1",
+        kind,
+        name,
+        json!({ "selector": { "matchLabels": labels }, "template": template }),
+    )
 }
 
 /// Runs a script on each node.
 fn daemons(name: &str, image: &str, script: &str) -> Value {
     let command = ["sh", "-c", &format!("trap exit TERM; ({script}) & wait")];
-    workload("DaemonSet", name, json!({ "containers": [{ "image": image, "command": command }] }))
+    workload(
+        "DaemonSet",
+        name,
+        json!({ "containers": [{ "image": image, "command": command }] }),
+    )
 }
 
 fn database(features: &Features) -> [Value; 3] {
     let mut annotations = json!({});
     for (is_on, key, value) in [
         (features.standby, "standby", "true".to_owned()),
-        (features.fails_over(), "max-data-loss", format!("{STATED_LOSS_SECONDS}s")),
-        (features.standby && features.schedules, "snapshot-every", "1m".to_owned()),
+        (
+            features.fails_over(),
+            "max-data-loss",
+            format!("{STATED_LOSS_SECONDS}s"),
+        ),
+        (
+            features.standby && features.schedules,
+            "snapshot-every",
+            "1m".to_owned(),
+        ),
     ] {
         if is_on {
             annotations[format!("keelson.dev/{key}")] = value.into();
         }
     }
-    let class = if features.standby { "sized" } else { "standard" };
+    let class = if features.standby {
+        "sized"
+    } else {
+        "standard"
+    };
     let spec = json!({ "storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "300Mi" } } });
     let mut claim = object("v1", "PersistentVolumeClaim", "db", spec);
     claim["metadata"]["annotations"] = annotations;
@@ -110,8 +160,13 @@ fn database(features: &Features) -> [Value; 3] {
 }
 
 fn web(features: &Features) -> [Value; 5] {
-    let insert = |id: &str| format!(r#"psql -h db -qc "insert into rows values ('{id}') on conflict do nothing""#);
-    let write = format!("#!/bin/sh\n{} && printf 'Content-Length: 6\\r\\n\\r\\nstored'", insert("$QUERY_STRING"));
+    let insert = |id: &str| {
+        format!(r#"psql -h db -qc "insert into rows values ('{id}') on conflict do nothing""#)
+    };
+    let write = format!(
+        "#!/bin/sh\n{} && printf 'Content-Length: 6\\r\\n\\r\\nstored'",
+        insert("$QUERY_STRING")
+    );
     let front = format!(
         "mkdir -p /tmp/cgi-bin; cd /tmp; cat >cgi-bin/write <<'END'\n{write}\nEND\nchmod +x cgi-bin/write; httpd -f -p 8080"
     );
@@ -123,17 +178,38 @@ fn web(features: &Features) -> [Value; 5] {
     page["spec"]["template"]["spec"]["hostNetwork"] = true.into();
     [
         daemons("front", POSTGRES, &front),
-        service("front", if features.virtual_ips { "LoadBalancer" } else { "ClusterIP" }, [8080, 8080]),
+        service(
+            "front",
+            if features.virtual_ips {
+                "LoadBalancer"
+            } else {
+                "ClusterIP"
+            },
+            [8080, 8080],
+        ),
         page,
         service("page", "ClusterIP", [8080, PAGE_PORT]),
-        daemons("intruder", POSTGRES, &format!("while :; do {}; sleep 3; done", insert(INTRUSION))),
+        daemons(
+            "intruder",
+            POSTGRES,
+            &format!("while :; do {}; sleep 3; done", insert(INTRUSION)),
+        ),
     ]
 }
 
 /// Returns a pod that looks a name up all the time.
 pub fn lookups(name: &str) -> Value {
-    let command = ["sh", "-c", &format!("while :; do busybox nslookup {name}; sleep 2; done")];
-    object("v1", "Pod", "lookup", json!({ "containers": [{ "name": "lookup", "image": PAGE, "command": command }] }))
+    let command = [
+        "sh",
+        "-c",
+        &format!("while :; do busybox nslookup {name}; sleep 2; done"),
+    ];
+    object(
+        "v1",
+        "Pod",
+        "lookup",
+        json!({ "containers": [{ "name": "lookup", "image": PAGE, "command": command }] }),
+    )
 }
 
 fn policy() -> Value {

@@ -1,4 +1,5 @@
-//! Clients outside the cluster, which write rows and read the page all the time, and remember what was acknowledged.
+//! Clients outside the cluster, which write rows and read the page all the time, and remember what
+//! was acknowledged.
 
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -59,9 +60,13 @@ impl Clients {
     /// Waits until each address has taken a new row.
     pub fn are_served(&self) -> Result<()> {
         let since = Some(Instant::now());
-        eventually("the clients are served", || match lock(&self.0).entrances.iter().find(|it| it.served < since) {
-            Some(entrance) => Err(format!("{}: {}", entrance.address, entrance.last_error).into()),
-            None => Ok(()),
+        eventually("the clients are served", || {
+            match lock(&self.0).entrances.iter().find(|it| it.served < since) {
+                Some(entrance) => {
+                    Err(format!("{}: {}", entrance.address, entrance.last_error).into())
+                }
+                None => Ok(()),
+            }
         })
     }
 
@@ -79,7 +84,9 @@ impl Clients {
 
     /// Later checks no longer ask for these rows.
     pub fn forget(&self, lost: &[Row]) {
-        lock(&self.0).rows.retain(|row| lost.iter().all(|other| other.id != row.id));
+        lock(&self.0)
+            .rows
+            .retain(|row| lost.iter().all(|other| other.id != row.id));
     }
 }
 
@@ -87,11 +94,19 @@ fn keep_writing(record: &Weak<Mutex<Record>>, index: usize, address: &str) {
     for number in 0.. {
         let (id, sent) = (format!("{WORD}-{index}-{number}-"), Instant::now());
         let written = request(address, &format!("/cgi-bin/write?{id}"), "stored");
-        let row = written.is_ok().then(|| Row { id, acknowledged: Instant::now() });
+        let row = written.is_ok().then(|| Row {
+            id,
+            acknowledged: Instant::now(),
+        });
         // Only the gateways serve the page.
-        let outcome =
-            written.and(if address.ends_with(":80") { request(address, &format!("/?{WORD}"), WORD) } else { Ok(()) });
-        let Some(record) = record.upgrade() else { return };
+        let outcome = written.and(if address.ends_with(":80") {
+            request(address, &format!("/?{WORD}"), WORD)
+        } else {
+            Ok(())
+        });
+        let Some(record) = record.upgrade() else {
+            return;
+        };
         let mut record = lock(&record);
         record.rows.extend(row);
         match outcome {

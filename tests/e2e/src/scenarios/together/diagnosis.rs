@@ -19,7 +19,8 @@ pub struct Diagnosis {
     pub has_misled: bool,
 }
 
-/// Asks until it names the fault, and prints what it has said. Returns `None` if there is nothing to name, or no server to ask.
+/// Asks until it names the fault, and prints what it has said. Returns `None` if there is nothing
+/// to name, or no server to ask.
 pub fn ask_why(site: &Site, fault: &Fault) -> Option<Diagnosis> {
     let is_the_only_server = site.features.servers() == Vec::from_iter(site.victim);
     if fault.causes.is_empty() || (fault.silences_its_machine && is_the_only_server) {
@@ -37,15 +38,28 @@ pub fn ask_why(site: &Site, fault: &Fault) -> Option<Diagnosis> {
         let report: Value = serde_json::from_str(&printed)?;
         // The policy keeps the intruder out all the time, and `why` is right to say so.
         let is_news = |cause: &&Value| {
-            cause["reason"] != "IngressDenied" || !cause["message"].to_string().contains("from pod/intruder")
+            cause["reason"] != "IngressDenied"
+                || !cause["message"].to_string().contains("from pod/intruder")
         };
-        let first = report["causes"].as_array().into_iter().flatten().find(is_news).unwrap_or(&Value::Null);
-        let (reason, is_symptom) = (first["reason"].as_str().unwrap_or("nothing"), first["symptom"] == true);
+        let first = report["causes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(is_news)
+            .unwrap_or(&Value::Null);
+        let (reason, is_symptom) = (
+            first["reason"].as_str().unwrap_or("nothing"),
+            first["symptom"] == true,
+        );
         diagnosis.is_right = fault.causes.contains(&reason);
         diagnosis.has_misled |= !diagnosis.is_right && !is_symptom && !first.is_null();
         if said != reason {
             let kind = if is_symptom { "symptom" } else { "cause" };
-            println!("    why, after {:.0?}: {kind} {reason}: {}", began.elapsed(), first["message"]);
+            println!(
+                "    why, after {:.0?}: {kind} {reason}: {}",
+                began.elapsed(),
+                first["message"]
+            );
             reason.clone_into(&mut said);
         }
         require(diagnosis.is_right, "it does not")

@@ -45,8 +45,19 @@ const SILENCE: Fault = Fault {
 };
 
 pub const FAULTS: &[Fault] = &[
-    Fault { name: "a power cut", begin: pull_the_plug, end: boot, ..SILENCE },
-    Fault { name: "a short power cut", begin: pull_the_plug, end: boot, causes: &[], ..SILENCE },
+    Fault {
+        name: "a power cut",
+        begin: pull_the_plug,
+        end: boot,
+        ..SILENCE
+    },
+    Fault {
+        name: "a short power cut",
+        begin: pull_the_plug,
+        end: boot,
+        causes: &[],
+        ..SILENCE
+    },
     Fault {
         name: "a partition",
         begin: |site, victim| cut_off(&site.machines[victim], true),
@@ -55,7 +66,13 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a boot without an uplink",
-        victims: |features| if features.autonomy { features.workers() } else { Vec::new() },
+        victims: |features| {
+            if features.autonomy {
+                features.workers()
+            } else {
+                Vec::new()
+            }
+        },
         begin: boot_offline,
         end: |site, victim| {
             site.booting = None;
@@ -65,41 +82,85 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "the death of the database's machine",
-        victims: |features| if features.fails_over() { vec![LEFT, RIGHT] } else { Vec::new() },
+        victims: |features| {
+            if features.fails_over() {
+                vec![LEFT, RIGHT]
+            } else {
+                Vec::new()
+            }
+        },
         begin: |site, victim| lose_the_database(site, victim, false),
         end: boot,
         ..SILENCE
     },
     Fault {
         name: "the death of the database's machine, and a forced deletion of its pod",
-        victims: |features| if features.fails_over() { vec![LEFT, RIGHT] } else { Vec::new() },
+        victims: |features| {
+            if features.fails_over() {
+                vec![LEFT, RIGHT]
+            } else {
+                Vec::new()
+            }
+        },
         begin: |site, victim| lose_the_database(site, victim, true),
         end: boot,
         ..SILENCE
     },
     Fault {
         name: "the death of the database's disk",
-        victims: |features| if features.fails_over() { vec![LEFT, RIGHT] } else { Vec::new() },
+        victims: |features| {
+            if features.fails_over() {
+                vec![LEFT, RIGHT]
+            } else {
+                Vec::new()
+            }
+        },
         begin: |site, victim| {
             bring_the_database(site, victim)?;
             site.break_disk(victim)?;
             site.database_leaves(victim)
         },
-        end: |site, victim| site.machines[victim].power_cut().and_then(|()| boot(site, victim)),
+        end: |site, victim| {
+            site.machines[victim]
+                .power_cut()
+                .and_then(|()| boot(site, victim))
+        },
         causes: &["VolumeFailed"],
         ..PASSING
     },
     Fault {
         name: "an older disk under the database",
-        victims: |features| if features.standby { features.workers() } else { Vec::new() },
+        victims: |features| {
+            if features.standby {
+                features.workers()
+            } else {
+                Vec::new()
+            }
+        },
         begin: go_back_in_time,
         end: take_the_newer_copy,
         ..PASSING
     },
-    Fault { name: "a killed agent", begin: |site, victim| kill(site, victim, "nodeagent"), ..PASSING },
-    Fault { name: "a killed containerd", begin: |site, victim| kill(site, victim, "containerd"), ..PASSING },
-    Fault { name: "a killed node proxy", begin: |site, victim| kill(site, victim, "nodeproxy"), ..PASSING },
-    Fault { name: "a killed gateway", begin: |site, victim| kill(site, victim, "gateway"), ..PASSING },
+    Fault {
+        name: "a killed agent",
+        begin: |site, victim| kill(site, victim, "nodeagent"),
+        ..PASSING
+    },
+    Fault {
+        name: "a killed containerd",
+        begin: |site, victim| kill(site, victim, "containerd"),
+        ..PASSING
+    },
+    Fault {
+        name: "a killed node proxy",
+        begin: |site, victim| kill(site, victim, "nodeproxy"),
+        ..PASSING
+    },
+    Fault {
+        name: "a killed gateway",
+        begin: |site, victim| kill(site, victim, "gateway"),
+        ..PASSING
+    },
     Fault {
         name: "a killed tunnel",
         victims: encrypted,
@@ -110,7 +171,9 @@ pub const FAULTS: &[Fault] = &[
         name: "a killed control plane",
         victims: Features::servers,
         begin: |site, victim| {
-            ["raftstore", "apiserver", "controllers"].iter().try_for_each(|it| kill(site, victim, it))
+            ["raftstore", "apiserver", "controllers"]
+                .iter()
+                .try_for_each(|it| kill(site, victim, it))
         },
         ..PASSING
     },
@@ -123,7 +186,13 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a blocked tunnel",
-        victims: |features| if features.encryption { features.workers() } else { Vec::new() },
+        victims: |features| {
+            if features.encryption {
+                features.workers()
+            } else {
+                Vec::new()
+            }
+        },
         begin: |site, victim| block(site, victim, "udp dport 4790 drop; tcp sport 6447 drop"),
         end: unblock,
         causes: &["PathTunnelBlocked"],
@@ -139,7 +208,9 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a firewall that forwards nothing",
-        begin: |site, victim| filter(&site.machines[victim], "forward", "iifname != lo drop").map(drop),
+        begin: |site, victim| {
+            filter(&site.machines[victim], "forward", "iifname != lo drop").map(drop)
+        },
         end: unblock,
         causes: &["PathNotForwarded"],
         ..PASSING
@@ -173,14 +244,24 @@ pub const FAULTS: &[Fault] = &[
     },
     Fault {
         name: "a new public address",
-        victims: |features| if features.nat { features.workers() } else { Vec::new() },
+        victims: |features| {
+            if features.nat {
+                features.workers()
+            } else {
+                Vec::new()
+            }
+        },
         begin: Site::change_public_address,
         ..PASSING
     },
 ];
 
 fn encrypted(features: &Features) -> Vec<usize> {
-    if features.encryption { NODES.into() } else { Vec::new() }
+    if features.encryption {
+        NODES.into()
+    } else {
+        Vec::new()
+    }
 }
 
 fn kill(site: &Site, victim: usize, process: &str) -> Result<()> {
@@ -189,8 +270,11 @@ fn kill(site: &Site, victim: usize, process: &str) -> Result<()> {
 }
 
 fn allow_port(site: &Site, port: u16) -> Result<()> {
-    let patch = json!([{ "op": "add", "path": "/spec/ingress/0/ports", "value": [{ "port": port }] }]);
-    site.insist(&format!("patch networkpolicy db --type=json --patch={patch}"))
+    let patch =
+        json!([{ "op": "add", "path": "/spec/ingress/0/ports", "value": [{ "port": port }] }]);
+    site.insist(&format!(
+        "patch networkpolicy db --type=json --patch={patch}"
+    ))
 }
 
 fn block(site: &Site, victim: usize, rules: &str) -> Result<()> {
@@ -198,7 +282,9 @@ fn block(site: &Site, victim: usize, rules: &str) -> Result<()> {
 }
 
 fn unblock(site: &mut Site, victim: usize) -> Result<()> {
-    site.machines[victim].shell("nft delete table inet test").map(drop)
+    site.machines[victim]
+        .shell("nft delete table inet test")
+        .map(drop)
 }
 
 /// The cable goes first, since a dying process would close its connections.
@@ -216,7 +302,8 @@ fn bring_the_database(site: &Site, victim: usize) -> Result<()> {
     if site.home()? == victim {
         return Ok(());
     }
-    site.server().keelson("volume", &["move", "db", "--to", NAMES[victim]])?;
+    site.server()
+        .keelson("volume", &["move", "db", "--to", NAMES[victim]])?;
     checks::everything_runs(site)
 }
 
@@ -237,19 +324,35 @@ fn boot_offline(site: &mut Site, victim: usize) -> Result<()> {
     let up = format!("exec {}", machine.starting("up")?);
     site.booting = Some(machine.within(|| Background::start("sh", &["-c", &up]))?);
     let page = format!("timeout 2 busybox wget -Y off -qO- http://127.0.0.1:{PAGE_PORT}/");
-    eventually("the autonomous node starts its pods", || machine.shell(&page)).map(drop)
+    eventually("the autonomous node starts its pods", || {
+        machine.shell(&page)
+    })
+    .map(drop)
 }
 
-/// The machine returns from a hypervisor's snapshot. Only the rows that its standby had not got may be lost.
+/// The machine returns from a hypervisor's snapshot. Only the rows that its standby had not got may
+/// be lost.
 fn go_back_in_time(site: &mut Site, victim: usize) -> Result<()> {
     bring_the_database(site, victim)?;
-    sql(site.server(), &format!("insert into rows values ($${ONLY_ON_OLDER_DISK}$$)"))?;
+    sql(
+        site.server(),
+        &format!("insert into rows values ($${ONLY_ON_OLDER_DISK}$$)"),
+    )?;
     let snapshot = site.copy_disk(victim)?;
     site.clients.are_served()?;
-    let (replicated, mark) = (Instant::now(), format!("replicated-{}", site.clients.acknowledged().len()));
-    sql(site.server(), &format!("update rows set id = $${mark}$$ where id = $${ONLY_ON_OLDER_DISK}$$"))?;
+    let (replicated, mark) = (
+        Instant::now(),
+        format!("replicated-{}", site.clients.acknowledged().len()),
+    );
+    sql(
+        site.server(),
+        &format!("update rows set id = $${mark}$$ where id = $${ONLY_ON_OLDER_DISK}$$"),
+    )?;
     let standby = &site.machines[LEFT + RIGHT - victim];
-    let search = format!("grep -qzF {mark} {}/*/.standby/*/filesystem", images_of(standby));
+    let search = format!(
+        "grep -qzF {mark} {}/*/.standby/*/filesystem",
+        images_of(standby)
+    );
     eventually("the standby has the row", || standby.shell(&search))?;
     site.clients.announce_loss_from(replicated);
     pull_the_plug(site, victim)?;
@@ -257,20 +360,33 @@ fn go_back_in_time(site: &mut Site, victim: usize) -> Result<()> {
     boot(site, victim)
 }
 
-/// Types the command that `why` advises, unless the volume fails over by itself. The step's command may have moved it back since.
+/// Types the command that `why` advises, unless the volume fails over by itself. The step's command
+/// may have moved it back since.
 fn take_the_newer_copy(site: &mut Site, _: usize) -> Result<()> {
     eventually("the database runs on the newer copy", || {
         if site.keelson("volumes")?.contains("newer than the volume") {
             site.keelson("volume failover db --yes")?;
         }
-        require(!sql(site.server(), "select id from rows")?.contains(ONLY_ON_OLDER_DISK), "it has the older disk's row")
+        require(
+            !sql(site.server(), "select id from rows")?.contains(ONLY_ON_OLDER_DISK),
+            "it has the older disk's row",
+        )
     })
 }
 
 /// Nothing listens on that port of the nodes' loopback interfaces.
 fn forward_to_nowhere(site: &mut Site, _: usize) -> Result<()> {
-    let (server, rule) = (site.server(), "--from-literal=corp.override=forward corp.test 127.0.0.1:9");
-    let words = ["create", "configmap", "coredns-custom", "--namespace=kube-system", rule];
+    let (server, rule) = (
+        site.server(),
+        "--from-literal=corp.override=forward corp.test 127.0.0.1:9",
+    );
+    let words = [
+        "create",
+        "configmap",
+        "coredns-custom",
+        "--namespace=kube-system",
+        rule,
+    ];
     server.within(|| server.cluster.kubectl()?.run_words(&words))?;
     create(site.server(), &application::lookups("db.corp.test.")).map(drop)
 }

@@ -45,22 +45,34 @@ impl Features {
     }
 
     pub fn machines(&self) -> Vec<usize> {
-        NODES.into_iter().chain(self.witness.then_some(WITNESS)).collect()
+        NODES
+            .into_iter()
+            .chain(self.witness.then_some(WITNESS))
+            .collect()
     }
 
     pub fn servers(&self) -> Vec<usize> {
-        if self.witness { vec![FIRST, LEFT] } else { vec![FIRST] }
+        if self.witness {
+            vec![FIRST, LEFT]
+        } else {
+            vec![FIRST]
+        }
     }
 
     pub fn workers(&self) -> Vec<usize> {
-        if self.witness { vec![RIGHT] } else { vec![LEFT, RIGHT] }
+        if self.witness {
+            vec![RIGHT]
+        } else {
+            vec![LEFT, RIGHT]
+        }
     }
 
     pub fn is_behind_nat(&self, machine: usize) -> bool {
         self.nat && self.workers().contains(&machine)
     }
 
-    /// Returns true if the standby takes over by itself. That needs three voters, and excludes autonomy.
+    /// Returns true if the standby takes over by itself. That needs three voters, and excludes
+    /// autonomy.
     pub fn fails_over(&self) -> bool {
         self.standby && self.witness && !self.autonomy
     }

@@ -1,7 +1,9 @@
-//! All features at once, under an application: the [sequences](super::incarnations) of the store, one level higher.
+//! All features at once, under an application: the [sequences](super::incarnations) of the store,
+//! one level higher.
 //!
-//! A seed chooses the [`features`], and then for each step one of the [`commands`], one of the [`faults`], or a command during a fault.
-//! [`clients`] write to the [`application`] all the time. After each step, the [`checks`] compare what is there with what was promised.
+//! A seed chooses the [`features`], and then for each step one of the [`commands`], one of the
+//! [`faults`], or a command during a fault. [`clients`] write to the [`application`] all the time.
+//! After each step, the [`checks`] compare what is there with what was promised.
 
 mod application;
 mod checks;
@@ -39,24 +41,44 @@ struct Step {
 }
 
 impl Step {
-    /// Draws until the step has only entries that `ONLY` names, if that is set: parts of names, with commas between them.
+    /// Draws until the step has only entries that `ONLY` names, if that is set: parts of names,
+    /// with commas between them.
     fn choose(features: &Features, chance: &mut StdRng) -> Result<Step> {
         let only = std::env::var("ONLY").unwrap_or_default();
         let is_wanted = |step: &Step| {
-            let mut names = step.fault.map(|(fault, _)| fault.name).into_iter().chain(step.command.map(|it| it.name));
+            let mut names = step
+                .fault
+                .map(|(fault, _)| fault.name)
+                .into_iter()
+                .chain(step.command.map(|it| it.name));
             names.all(|name| only.split(',').any(|part| name.contains(part)))
         };
-        let step = std::iter::repeat_with(|| Step::draw(features, chance)).take(10_000).find(is_wanted);
+        let step = std::iter::repeat_with(|| Step::draw(features, chance))
+            .take(10_000)
+            .find(is_wanted);
         Ok(step.ok_or("ONLY names nothing that is possible with these features")?)
     }
 
     fn draw(features: &Features, chance: &mut StdRng) -> Step {
-        let possible = Vec::from_iter(FAULTS.iter().filter(|fault| !(fault.victims)(features).is_empty()));
-        let fault = possible.choose(chance).filter(|_| chance.random_ratio(3, 5));
-        let fault = fault.and_then(|fault| Some((*fault, *(fault.victims)(features).choose(chance)?)));
-        let possible =
-            Vec::from_iter(COMMANDS.iter().filter(|command| (command.is_possible)(features, fault.is_some())));
-        let command = possible.choose(chance).copied().filter(|_| fault.is_none() || chance.random());
+        let possible = Vec::from_iter(
+            FAULTS
+                .iter()
+                .filter(|fault| !(fault.victims)(features).is_empty()),
+        );
+        let fault = possible
+            .choose(chance)
+            .filter(|_| chance.random_ratio(3, 5));
+        let fault =
+            fault.and_then(|fault| Some((*fault, *(fault.victims)(features).choose(chance)?)));
+        let possible = Vec::from_iter(
+            COMMANDS
+                .iter()
+                .filter(|command| (command.is_possible)(features, fault.is_some())),
+        );
+        let command = possible
+            .choose(chance)
+            .copied()
+            .filter(|_| fault.is_none() || chance.random());
         Step { fault, command }
     }
 
@@ -68,9 +90,15 @@ impl Step {
             (fault.begin)(site, victim)?;
             diagnosis = diagnosis::ask_why(site, fault);
         }
-        let claim = match self.command.map(|command| (command.run)(site, chance.random())) {
+        let claim = match self
+            .command
+            .map(|command| (command.run)(site, chance.random()))
+        {
             Some(Err(error)) if self.fault.is_some() => {
-                println!("    the command fails: {}", error.to_string().lines().last().unwrap_or_default());
+                println!(
+                    "    the command fails: {}",
+                    error.to_string().lines().last().unwrap_or_default()
+                );
                 None
             }
             outcome => outcome.transpose()?,
@@ -90,8 +118,14 @@ impl Step {
 
 impl std::fmt::Display for Step {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let fault = self.fault.map(|(fault, victim)| format!("{} ({})", fault.name, features::NAMES[victim]));
-        let parts = self.command.map(|command| command.name.to_owned()).into_iter().chain(fault);
+        let fault = self
+            .fault
+            .map(|(fault, victim)| format!("{} ({})", fault.name, features::NAMES[victim]));
+        let parts = self
+            .command
+            .map(|command| command.name.to_owned())
+            .into_iter()
+            .chain(fault);
         formatter.write_str(&Vec::from_iter(parts).join(", during "))
     }
 }
@@ -99,11 +133,16 @@ impl std::fmt::Display for Step {
 fn seeded() -> Result<()> {
     let (steps, mut diagnoses) = (steps()?, Vec::new());
     for seed in seeds("0..3")? {
-        diagnoses.extend(run(seed, steps).map_err(|error| format!("SEEDS={seed}..{}: {error}", seed + 1))?);
+        diagnoses.extend(
+            run(seed, steps).map_err(|error| format!("SEEDS={seed}..{}: {error}", seed + 1))?,
+        );
     }
     let count = |is_so: fn(&&Diagnosis) -> bool| diagnoses.iter().filter(is_so).count();
     let (right, misleading) = (count(|it| it.is_right), count(|it| it.has_misled));
-    println!("Of {} faults, `why` has named {right}, and misled in {misleading}.", diagnoses.len());
+    println!(
+        "Of {} faults, `why` has named {right}, and misled in {misleading}.",
+        diagnoses.len()
+    );
     Ok(())
 }
 

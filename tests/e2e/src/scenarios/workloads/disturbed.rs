@@ -1,5 +1,6 @@
-//! A random workload runs twice: in peace, and while controllers, scheduler and agents are killed. After each round both
-//! must have the same objects, the same number of processes, and have run each Job's command equally often.
+//! A random workload runs twice: in peace, and while controllers, scheduler and agents are killed.
+//! After each round both must have the same objects, the same number of processes, and have run
+//! each Job's command equally often.
 //!
 //! `WORKLOAD_SEED` and `WORKLOAD_ROUNDS` choose the workload and its length.
 
@@ -26,32 +27,61 @@ type Census = BTreeMap<String, usize>;
 pub fn same_end(world: &mut World) -> Result<()> {
     let setting = |name, default: u64| std::env::var(name).map_or(Ok(default), |text| text.parse());
     let (seed, rounds) = (setting("WORKLOAD_SEED", 1)?, setting("WORKLOAD_ROUNDS", 3)?);
-    let (mut calm, mut rough) = (Run::new(world, "calm", seed)?, Run::new(world, "rough", seed)?);
+    let (mut calm, mut rough) = (
+        Run::new(world, "calm", seed)?,
+        Run::new(world, "rough", seed)?,
+    );
     let mut fate = StdRng::seed_from_u64(!seed);
     for round in 0..rounds {
         calm.change(round)?;
-        eventually(&format!("round {round} of seed {seed} ends in peace"), || calm.is_at_rest())?;
+        eventually(
+            &format!("round {round} of seed {seed} ends in peace"),
+            || calm.is_at_rest(),
+        )?;
         rough.change(round)?;
-        let killed = (0..3).map(|_| kill_one(world, &mut fate)).collect::<Result<Vec<_>>>()?;
-        eventually(&format!("round {round} of seed {seed} ends alike after {killed:?} were killed"), || {
-            rough.is_at_rest()?;
-            let (expected, found) = (calm.census()?, rough.census()?);
-            if found == expected { Ok(()) } else { Err(format!("{found:#?}, and in peace {expected:#?}").into()) }
-        })?;
+        let killed = (0..3)
+            .map(|_| kill_one(world, &mut fate))
+            .collect::<Result<Vec<_>>>()?;
+        eventually(
+            &format!("round {round} of seed {seed} ends alike after {killed:?} were killed"),
+            || {
+                rough.is_at_rest()?;
+                let (expected, found) = (calm.census()?, rough.census()?);
+                if found == expected {
+                    Ok(())
+                } else {
+                    Err(format!("{found:#?}, and in peace {expected:#?}").into())
+                }
+            },
+        )?;
     }
     calm.here.delete()?;
     rough.here.delete()?;
     kill_one(world, &mut fate)?;
     eventually("nothing is left", || {
-        let left: Vec<_> = calm.census()?.into_keys().chain(rough.census()?.into_keys()).collect();
-        if left.iter().all(|thing| thing.starts_with("run of")) { Ok(()) } else { Err(format!("{left:?}").into()) }
+        let left: Vec<_> = calm
+            .census()?
+            .into_keys()
+            .chain(rough.census()?.into_keys())
+            .collect();
+        if left.iter().all(|thing| thing.starts_with("run of")) {
+            Ok(())
+        } else {
+            Err(format!("{left:?}").into())
+        }
     })
 }
 
 fn kill_one(world: &World, fate: &mut StdRng) -> Result<String> {
-    let agent = format!("nodeagent-node-{}", fate.random_range(1..=world.shape.nodes));
-    let victims =
-        [("controllers", Some("kube-controller-manager")), ("scheduler", Some("kube-scheduler")), (&agent, None)];
+    let agent = format!(
+        "nodeagent-node-{}",
+        fate.random_range(1..=world.shape.nodes)
+    );
+    let victims = [
+        ("controllers", Some("kube-controller-manager")),
+        ("scheduler", Some("kube-scheduler")),
+        (&agent, None),
+    ];
     let (victim, lease) = *victims.choose(fate).ok_or("there are victims")?;
     // The moment of the fault: controllers act within milliseconds, agents within a second.
     std::thread::sleep(Duration::from_secs_f64(fate.random::<f64>().powi(3)));
@@ -61,12 +91,17 @@ fn kill_one(world: &World, fate: &mut StdRng) -> Result<String> {
         Ok(pid)
     })?;
     if let Some(lease) = lease {
-        // Spares the successor fifteen seconds. There is no Lease if the victim had not become leader yet.
+        // Spares the successor fifteen seconds. There is no Lease if the victim had not become
+        // leader yet.
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{lease}");
         world.kubectl()?.api.call("DELETE", &path, None).ok();
     }
     eventually(&format!("{victim} is started again"), || {
-        if world.cluster.pid_of(victim)? == pid { Err("not yet".into()) } else { Ok(victim.to_owned()) }
+        if world.cluster.pid_of(victim)? == pid {
+            Err("not yet".into())
+        } else {
+            Ok(victim.to_owned())
+        }
     })
 }
 
@@ -81,16 +116,25 @@ impl Run {
     fn new(world: &World, name: &'static str, seed: u64) -> Result<Self> {
         let journal = world.cluster.root().join(format!("{name}.runs"));
         std::fs::write(&journal, "")?;
-        Ok(Self { here: Namespace::new(world, name)?, chance: StdRng::seed_from_u64(seed), journal })
+        Ok(Self {
+            here: Namespace::new(world, name)?,
+            chance: StdRng::seed_from_u64(seed),
+            journal,
+        })
     }
 
     /// Scales and rolls what lasts, starts a Job and deletes the one before.
     fn change(&mut self, round: u64) -> Result<()> {
-        let Self { here, chance, journal } = self;
+        let Self {
+            here,
+            chance,
+            journal,
+        } = self;
         for kind in LASTING {
             let name = kind.to_lowercase();
             let mut spec = here.lasting(&name);
-            spec["template"]["metadata"]["labels"]["version"] = chance.random_range(0..3).to_string().into();
+            spec["template"]["metadata"]["labels"]["version"] =
+                chance.random_range(0..3).to_string().into();
             if kind != "DaemonSet" {
                 spec["replicas"] = chance.random_range(1..=3).into();
             }
@@ -105,16 +149,31 @@ impl Run {
             here.create(kind, &name, &spec)?;
         }
         let name = format!("job-{round}");
-        let mut job = here.job(&name, &format!("echo {name} $JOB_COMPLETION_INDEX >> /journal"));
+        let mut job = here.job(
+            &name,
+            &format!("echo {name} $JOB_COMPLETION_INDEX >> /journal"),
+        );
         job["completions"] = chance.random_range(2..=5).into();
         job["parallelism"] = chance.random_range(1..=3).into();
-        job["completionMode"] = if chance.random() { "Indexed" } else { "NonIndexed" }.into();
+        job["completionMode"] = if chance.random() {
+            "Indexed"
+        } else {
+            "NonIndexed"
+        }
+        .into();
         let pod = &mut job["template"]["spec"];
-        pod["volumes"] = json!([{ "name": "journal", "hostPath": { "path": journal, "type": "File" } }]);
-        pod["containers"][0]["volumeMounts"] = json!([{ "name": "journal", "mountPath": "/journal" }]);
+        pod["volumes"] =
+            json!([{ "name": "journal", "hostPath": { "path": journal, "type": "File" } }]);
+        pod["containers"][0]["volumeMounts"] =
+            json!([{ "name": "journal", "mountPath": "/journal" }]);
         here.create("Job", &name, &job)?;
         if let Some(before) = round.checked_sub(1) {
-            here.call("DELETE", "Job", &format!("job-{before}?propagationPolicy=Background"), None)?;
+            here.call(
+                "DELETE",
+                "Job",
+                &format!("job-{before}?propagationPolicy=Background"),
+                None,
+            )?;
         }
         Ok(())
     }
@@ -125,10 +184,17 @@ impl Run {
                 let (spec, status) = (&object["spec"], &object["status"]);
                 let (wanted, counts): (_, &[&str]) = match kind {
                     "Job" => (&spec["completions"], &["succeeded"]),
-                    "DaemonSet" => (&status["desiredNumberScheduled"], &["updatedNumberScheduled", "numberReady"]),
-                    _ => (&spec["replicas"], &["replicas", "updatedReplicas", "readyReplicas"]),
+                    "DaemonSet" => (
+                        &status["desiredNumberScheduled"],
+                        &["updatedNumberScheduled", "numberReady"],
+                    ),
+                    _ => (
+                        &spec["replicas"],
+                        &["replicas", "updatedReplicas", "readyReplicas"],
+                    ),
                 };
-                let is_seen = kind == "Job" || status["observedGeneration"] == object["metadata"]["generation"];
+                let is_seen = kind == "Job"
+                    || status["observedGeneration"] == object["metadata"]["generation"];
                 if !is_seen || counts.iter().any(|count| status[count] != *wanted) {
                     return Err(format!("{kind} of {wanted}: {status}").into());
                 }
@@ -139,22 +205,45 @@ impl Run {
 
     fn census(&self) -> Result<Census> {
         let mut things = Vec::new();
-        for kind in ["Pod", "ReplicaSet", "ControllerRevision", "Job", "PersistentVolumeClaim"] {
-            things.extend(self.here.list(kind)?.iter().map(|object| describe(kind, object)));
+        for kind in [
+            "Pod",
+            "ReplicaSet",
+            "ControllerRevision",
+            "Job",
+            "PersistentVolumeClaim",
+        ] {
+            things.extend(
+                self.here
+                    .list(kind)?
+                    .iter()
+                    .map(|object| describe(kind, object)),
+            );
         }
         let volumes = self.here.api.get("", "persistentvolumes")?;
-        let claims = volumes["items"].as_array().into_iter().flatten().map(|volume| &volume["spec"]["claimRef"]);
+        let claims = volumes["items"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|volume| &volume["spec"]["claimRef"]);
         things.extend(
             claims
                 .filter(|claim| claim["namespace"] == self.here.name)
                 .map(|claim| format!("volume of {}", claim["name"])),
         );
-        things.extend(std::fs::read_to_string(&self.journal)?.lines().map(|line| format!("run of {line}")));
+        things.extend(
+            std::fs::read_to_string(&self.journal)?
+                .lines()
+                .map(|line| format!("run of {line}")),
+        );
         let mark = self.here.mark();
         let commands = std::fs::read_dir("/proc")?
             .flatten()
             .flat_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")));
-        things.extend(commands.filter(|command| command.contains(&mark)).map(|_| "process".to_owned()));
+        things.extend(
+            commands
+                .filter(|command| command.contains(&mark))
+                .map(|_| "process".to_owned()),
+        );
         let mut census = Census::new();
         for thing in things {
             *census.entry(thing).or_default() += 1;
@@ -175,6 +264,10 @@ fn describe(kind: &str, object: &Value) -> String {
         "/status/failed",
         "/status/containerStatuses/0/restartCount",
     ];
-    let facts: Value = FACTS.iter().filter_map(|pointer| object.pointer(pointer)).cloned().collect();
+    let facts: Value = FACTS
+        .iter()
+        .filter_map(|pointer| object.pointer(pointer))
+        .cloned()
+        .collect();
     format!("{kind} {facts}").replace('"', "")
 }

@@ -13,39 +13,70 @@ pub struct Namespace {
 
 impl Namespace {
     pub fn new(world: &World, name: &'static str) -> Result<Self> {
-        Ok(Self { api: world.namespace(name)?.api, name, image: world.image("busybox:1")? })
+        Ok(Self {
+            api: world.namespace(name)?.api,
+            name,
+            image: world.image("busybox:1")?,
+        })
     }
 
     fn path(&self, kind: &str) -> String {
-        let root = if version_of(kind) == "v1" { "api" } else { "apis" };
-        format!("/{root}/{}/namespaces/{}/{}s", version_of(kind), self.name, kind.to_lowercase())
+        let root = if version_of(kind) == "v1" {
+            "api"
+        } else {
+            "apis"
+        };
+        format!(
+            "/{root}/{}/namespaces/{}/{}s",
+            version_of(kind),
+            self.name,
+            kind.to_lowercase()
+        )
     }
 
     pub fn create(&self, kind: &str, name: &str, spec: &Value) -> Result<()> {
-        let object =
-            json!({ "apiVersion": version_of(kind), "kind": kind, "metadata": { "name": name }, "spec": spec });
-        self.api.call("POST", &self.path(kind), Some(&object)).map(drop)
+        let object = json!({ "apiVersion": version_of(kind), "kind": kind, "metadata": { "name": name }, "spec": spec });
+        self.api
+            .call("POST", &self.path(kind), Some(&object))
+            .map(drop)
     }
 
-    pub fn call(&self, method: &str, kind: &str, name: &str, body: Option<&Value>) -> Result<Value> {
-        self.api.call(method, &format!("{}/{name}", self.path(kind)), body)
+    pub fn call(
+        &self,
+        method: &str,
+        kind: &str,
+        name: &str,
+        body: Option<&Value>,
+    ) -> Result<Value> {
+        self.api
+            .call(method, &format!("{}/{name}", self.path(kind)), body)
     }
 
     pub fn list(&self, kind: &str) -> Result<Vec<Value>> {
-        Ok(serde_json::from_value(self.api.call("GET", &self.path(kind), None)?["items"].take())?)
+        Ok(serde_json::from_value(
+            self.api.call("GET", &self.path(kind), None)?["items"].take(),
+        )?)
     }
 
     /// Waits until an object of the kind, whose name starts so, has the text in its JSON.
     pub fn shows(&self, kind: &str, name: &str, text: &str) -> Result<()> {
         eventually(&format!("{kind} {name} shows {text}"), || {
             let found = Value::from(self.named(kind, name)?).to_string();
-            if found.contains(text) { Ok(()) } else { Err(found.into()) }
+            if found.contains(text) {
+                Ok(())
+            } else {
+                Err(found.into())
+            }
         })
     }
 
     pub fn named(&self, kind: &str, start: &str) -> Result<Vec<Value>> {
         let mut objects = self.list(kind)?;
-        objects.retain(|object| object["metadata"]["name"].as_str().is_some_and(|name| name.starts_with(start)));
+        objects.retain(|object| {
+            object["metadata"]["name"]
+                .as_str()
+                .is_some_and(|name| name.starts_with(start))
+        });
         Ok(objects)
     }
 
@@ -72,13 +103,17 @@ impl Namespace {
     }
 
     pub fn delete(&self) -> Result<()> {
-        self.api.call("DELETE", &format!("/api/v1/namespaces/{}", self.name), None).map(drop)
+        self.api
+            .call("DELETE", &format!("/api/v1/namespaces/{}", self.name), None)
+            .map(drop)
     }
 }
 
 fn version_of(kind: &str) -> &'static str {
     match kind {
-        "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" | "ControllerRevision" => "apps/v1",
+        "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" | "ControllerRevision" => {
+            "apps/v1"
+        }
         "Job" | "CronJob" => "batch/v1",
         _ => "v1",
     }

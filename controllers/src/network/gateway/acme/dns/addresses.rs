@@ -32,11 +32,23 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    pub async fn find(&mut self, host: &str, provider: &Provider, domain: &str, pace: &Pace) -> Address {
+    pub async fn find(
+        &mut self,
+        host: &str,
+        provider: &Provider,
+        domain: &str,
+        pace: &Pace,
+    ) -> Address {
         if !self.servers.contains_key(domain) {
-            // A provider's error is reported when DNS-01 is needed, and does not stand in the way of HTTP-01.
-            let servers = name_servers(provider, domain, pace).await.unwrap_or_default();
-            self.servers.insert(domain.to_owned(), servers.into_iter().take(MAX_SERVERS).collect());
+            // A provider's error is reported when DNS-01 is needed, and does not stand in the way
+            // of HTTP-01.
+            let servers = name_servers(provider, domain, pace)
+                .await
+                .unwrap_or_default();
+            self.servers.insert(
+                domain.to_owned(),
+                servers.into_iter().take(MAX_SERVERS).collect(),
+            );
         }
         let servers = self.servers.entry(domain.to_owned()).or_default();
         while let Some(server) = servers.last() {
@@ -49,9 +61,17 @@ impl Addresses {
     }
 }
 
-async fn name_servers(provider: &Provider, domain: &str, pace: &Pace) -> Result<Vec<String>, BoxError> {
+async fn name_servers(
+    provider: &Provider,
+    domain: &str,
+    pace: &Pace,
+) -> Result<Vec<String>, BoxError> {
     let (zone, named) = Zone::at(provider, domain, pace).await?;
-    if named.is_empty() { zone.name_servers().await } else { Ok(named.to_vec()) }
+    if named.is_empty() {
+        zone.name_servers().await
+    } else {
+        Ok(named.to_vec())
+    }
 }
 
 async fn ask(server: &str, host: &str) -> Option<Address> {
@@ -59,20 +79,31 @@ async fn ask(server: &str, host: &str) -> Option<Address> {
     if found.is_empty() {
         return Some(Address::Missing);
     }
-    // A wildcard that matches the host matches the names below it too, and a record of the host's own ends that.
-    if records(server, &format!("{PROBE}.{host}")).await?.is_empty() {
+    // A wildcard that matches the host matches the names below it too, and a record of the host's
+    // own ends that.
+    if records(server, &format!("{PROBE}.{host}"))
+        .await?
+        .is_empty()
+    {
         return Some(Address::OwnRecord);
     }
-    Some(Address::Wildcard { is_private: found.iter().all(is_private) })
+    Some(Address::Wildcard {
+        is_private: found.iter().all(is_private),
+    })
 }
 
 /// Returns the addresses and CNAMEs of the name, or `None` without an authoritative response.
 async fn records(server: &str, name: &str) -> Option<Vec<RData>> {
     let mut found = Vec::new();
     for kind in [RecordType::A, RecordType::AAAA] {
-        let request = query::new_query(query::absolute(name).ok()?, kind).to_vec().ok()?;
+        let request = query::new_query(query::absolute(name).ok()?, kind)
+            .to_vec()
+            .ok()?;
         let response = Message::from_vec(&query::exchange(server, &request).await.ok()?).ok()?;
-        let is_definite = matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let is_definite = matches!(
+            response.metadata.response_code,
+            ResponseCode::NoError | ResponseCode::NXDomain
+        );
         if !response.metadata.authoritative || !is_definite {
             return None;
         }
@@ -84,7 +115,9 @@ async fn records(server: &str, name: &str) -> Option<Vec<RData>> {
 fn is_private(data: &RData) -> bool {
     match data {
         // VPNs use the shared address space of RFC 6598.
-        RData::A(it) => it.is_private() || it.is_loopback() || matches!(it.octets(), [100, 64..128, ..]),
+        RData::A(it) => {
+            it.is_private() || it.is_loopback() || matches!(it.octets(), [100, 64..128, ..])
+        }
         RData::AAAA(it) => it.is_unique_local() || it.is_loopback(),
         _ => false,
     }

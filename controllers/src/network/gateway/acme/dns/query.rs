@@ -1,4 +1,5 @@
-//! One DNS message and its response, over TCP: nothing is truncated, and nothing has to be repeated.
+//! One DNS message and its response, over TCP: nothing is truncated, and nothing has to be
+//! repeated.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -23,14 +24,20 @@ pub fn with_port(server: &str) -> Option<String> {
     if server.parse::<SocketAddr>().is_ok() {
         return Some(server.to_owned());
     }
-    let (host, port) =
-        server.split_once(':').map_or(Some((server, PORT)), |(host, port)| Some((host, port.parse().ok()?)))?;
+    let (host, port) = server
+        .split_once(':')
+        .map_or(Some((server, PORT)), |(host, port)| {
+            Some((host, port.parse().ok()?))
+        })?;
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     (is_host(&host) && !host.starts_with('*')).then(|| format!("{host}:{port}"))
 }
 
 pub fn absolute(name: &str) -> Result<Name, BoxError> {
-    Ok(Name::from_ascii(format!("{}.", name.trim_end_matches('.')))?)
+    Ok(Name::from_ascii(format!(
+        "{}.",
+        name.trim_end_matches('.')
+    ))?)
 }
 
 pub fn new_query(name: Name, kind: RecordType) -> Message {
@@ -44,20 +51,30 @@ pub fn new_query(name: Name, kind: RecordType) -> Message {
 pub async fn exchange(server: &str, request: &[u8]) -> Result<Vec<u8>, BoxError> {
     let exchange = async {
         let mut stream = keelson_process::dial(server, TIMEOUT).await?;
-        stream.write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat()).await?;
+        stream
+            .write_all(&[&u16::try_from(request.len())?.to_be_bytes(), request].concat())
+            .await?;
         let mut response = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut response).await?;
         Ok(response)
     };
-    tokio::time::timeout(TIMEOUT, exchange).await.map_err(|_| "no response within 10 s")?
+    tokio::time::timeout(TIMEOUT, exchange)
+        .await
+        .map_err(|_| "no response within 10 s")?
 }
 
-/// None without an authoritative response: a resolver that intercepts the query would cache that there is no record.
+/// None without an authoritative response: a resolver that intercepts the query would cache that
+/// there is no record.
 pub async fn has_txt(server: &str, txt: &Txt) -> Option<bool> {
-    let request = new_query(absolute(&txt.name).ok()?, RecordType::TXT).to_vec().ok()?;
+    let request = new_query(absolute(&txt.name).ok()?, RecordType::TXT)
+        .to_vec()
+        .ok()?;
     let response = Message::from_vec(&exchange(server, &request).await.ok()?).ok()?;
     let is_it = |data: &RData| matches!(data, RData::TXT(it) if it.txt_data.concat() == txt.value.as_bytes());
-    response.metadata.authoritative.then(|| response.answers.iter().any(|record| is_it(&record.data)))
+    response
+        .metadata
+        .authoritative
+        .then(|| response.answers.iter().any(|record| is_it(&record.data)))
 }
 
 #[cfg(test)]

@@ -12,7 +12,14 @@ use super::*;
 /// One gateway and one nginx serve so many hosts, each of which is one combination.
 const HOSTS: usize = 50;
 const REQUESTS: usize = 20;
-const PATHS: [&str; 6] = ["/", "/page?a=b", "/admin", "/admin/x", "/%61dmin/y", "/oauth2/start"];
+const PATHS: [&str; 6] = [
+    "/",
+    "/page?a=b",
+    "/admin",
+    "/admin/x",
+    "/%61dmin/y",
+    "/oauth2/start",
+];
 const CLIENTS: [&str; 14] = [
     "ann",
     "old",
@@ -30,9 +37,26 @@ const CLIENTS: [&str; 14] = [
     "own",
 ];
 const CREDENTIALS: [(&str, &[&str]); 2] = [
-    ("cookie", &["session=ok", "session=ok", "session=ok", "session=banned", "session=odd"]),
+    (
+        "cookie",
+        &[
+            "session=ok",
+            "session=ok",
+            "session=ok",
+            "session=banned",
+            "session=odd",
+        ],
+    ),
     // These are ann's password, a wrong one of admin, and a token that the sign-on server takes.
-    ("authorization", &["Basic YW5uOnNlY3JldA==", "Basic YW5uOnNlY3JldA==", "Basic YWRtaW46eA==", "Bearer ok"]),
+    (
+        "authorization",
+        &[
+            "Basic YW5uOnNlY3JldA==",
+            "Basic YW5uOnNlY3JldA==",
+            "Basic YWRtaW46eA==",
+            "Bearer ok",
+        ],
+    ),
 ];
 const FORGED: [&str; 14] = [
     "remote-user",
@@ -51,21 +75,44 @@ const FORGED: [&str; 14] = [
     "proxy",
 ];
 
-/// nginx repeats OpenSSL's reason after `FAILED`, and leaves `NONE` out in plain HTTP. Encodings of one URL are the same.
+/// nginx repeats OpenSSL's reason after `FAILED`, and leaves `NONE` out in plain HTTP. Encodings of
+/// one URL are the same.
 fn outcome(got: &Got) -> Value {
     let mut seen = got.seen();
-    let verified = seen["headers"].as_object_mut().and_then(|all| all.remove("ssl-client-verify"));
-    let verified = verified.as_ref().and_then(|it| it.as_str()?.split(':').next()).filter(|it| *it != "NONE");
-    let location = got.header("location").map(|url| percent_encoding::percent_decode_str(url).decode_utf8_lossy());
-    json!([got.status.as_u16(), location, seen["service"], verified, seen["headers"]])
+    let verified = seen["headers"]
+        .as_object_mut()
+        .and_then(|all| all.remove("ssl-client-verify"));
+    let verified = verified
+        .as_ref()
+        .and_then(|it| it.as_str()?.split(':').next())
+        .filter(|it| *it != "NONE");
+    let location = got
+        .header("location")
+        .map(|url| percent_encoding::percent_decode_str(url).decode_utf8_lossy());
+    json!([
+        got.status.as_u16(),
+        location,
+        seen["service"],
+        verified,
+        seen["headers"]
+    ])
 }
 
 fn headers<'a>(host: &'a str, random: &mut StdRng) -> Vec<(&'a str, &'a str)> {
     let mut all = vec![("host", host)];
     for (name, values) in CREDENTIALS {
-        all.extend(random.random_ratio(3, 4).then(|| (name, *values.choose(random).expect("some"))));
+        all.extend(
+            random
+                .random_ratio(3, 4)
+                .then(|| (name, *values.choose(random).expect("some"))),
+        );
     }
-    all.extend(FORGED.into_iter().filter(|_| random.random()).map(|name| (name, "eve")));
+    all.extend(
+        FORGED
+            .into_iter()
+            .filter(|_| random.random())
+            .map(|name| (name, "eve")),
+    );
     all
 }
 
@@ -78,12 +125,21 @@ struct Tally {
 
 async fn compare(certificates: &Certificates, random: &mut StdRng, tally: &mut Tally) {
     let hosts = Vec::from_iter((0..HOSTS).map(|number| Host::new(number, random)));
-    let site = Site::of("", &objects(&Vec::from_iter(hosts.iter().flat_map(Host::ingresses)))).await;
-    let authorities = HashMap::from(AUTHORITIES.map(|name| (name, Arc::new(certificates.authority(name)))));
+    let site = Site::of(
+        "",
+        &objects(&Vec::from_iter(hosts.iter().flat_map(Host::ingresses))),
+    )
+    .await;
+    let authorities =
+        HashMap::from(AUTHORITIES.map(|name| (name, Arc::new(certificates.authority(name)))));
     site.trust_by_name(|secret| authorities.get(secret).cloned());
     let [(_plain, http), (_secure, https)] = [reserve_port(), reserve_port()];
     let mut addresses = HashMap::from([("http".to_owned(), http), ("https".to_owned(), https)]);
-    for name in hosts.iter().flat_map(Host::services).chain(["sso".to_owned()]) {
+    for name in hosts
+        .iter()
+        .flat_map(Host::services)
+        .chain(["sso".to_owned()])
+    {
         addresses.insert(name.clone(), site.backends.address(&name, false).await);
     }
     let frame = format!(
@@ -91,21 +147,41 @@ async fn compare(certificates: &Certificates, random: &mut StdRng, tally: &mut T
         server {{ listen {http}; listen {https} ssl; }}"
     );
     let servers = String::from_iter(hosts.iter().map(|host| host.server(&addresses)));
-    let _nginx = Nginx::start(certificates.directory(), &(frame + &servers), &[http, https]).await;
+    let _nginx = Nginx::start(
+        certificates.directory(),
+        &(frame + &servers),
+        &[http, https],
+    )
+    .await;
 
     for host in &hosts {
         for _ in 0..REQUESTS {
-            let (line, headers) = (format!("GET {}", PATHS.choose(random).expect("some")), headers(&host.name, random));
+            let (line, headers) = (
+                format!("GET {}", PATHS.choose(random).expect("some")),
+                headers(&host.name, random),
+            );
             let (tls, is_old) = (random.random_ratio(3, 4), random.random());
-            let client =
-                *[None, Some(&"ann"), CLIENTS.choose(random), CLIENTS.choose(random)].choose(random).expect("some");
+            let client = *[
+                None,
+                Some(&"ann"),
+                CLIENTS.choose(random),
+                CLIENTS.choose(random),
+            ]
+            .choose(random)
+            .expect("some");
             let send = async |address| {
                 let socket = TcpStream::connect(address).await.expect("it listens");
                 // The request would else wait for a delayed acknowledgement of the handshake.
                 socket.set_nodelay(true).expect("an option");
                 let mut stream: Box<dyn dial::Stream> = Box::new(socket);
                 if tls {
-                    stream = handshake(stream, client.map(|name| certificates.pair(name)), &host.name, is_old).await;
+                    stream = handshake(
+                        stream,
+                        client.map(|name| certificates.pair(name)),
+                        &host.name,
+                        is_old,
+                    )
+                    .await;
                 }
                 exchange(stream, request(&line, &headers)).await
             };
@@ -129,14 +205,24 @@ fn compare_combinations(count: usize) {
     let (certificates, mut random, mut tally) = (Certificates::new(), seeded(), Tally::default());
     for _ in 0..count / HOSTS {
         // The backends and their connections end with their runtime.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
         runtime.block_on(compare(&certificates, &mut random, &mut tally));
     }
     assert_none_differs(&tally.differences);
     let statuses = tally.statuses;
     println!("{statuses:?}");
-    assert!([200, 302, 308, 400, 401, 403, 500, 503].iter().all(|status| statuses.contains_key(status)));
-    assert!(statuses[&503] < count * REQUESTS / 3, "a gateway that closes everything would pass too");
+    assert!(
+        [200, 302, 308, 400, 401, 403, 500, 503]
+            .iter()
+            .all(|status| statuses.contains_key(status))
+    );
+    assert!(
+        statuses[&503] < count * REQUESTS / 3,
+        "a gateway that closes everything would pass too"
+    );
 }
 
 #[test]

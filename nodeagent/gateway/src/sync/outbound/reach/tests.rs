@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// The namespace `sso` has the pod 10.244.0.5 behind the Service `auth`. The node is 192.0.2.1, and serves port 443.
+/// The namespace `sso` has the pod 10.244.0.5 behind the Service `auth`. The node is 192.0.2.1, and
+/// serves port 443.
 struct World {
     services: Vec<Service>,
     policies: Vec<(&'static str, Rules)>,
@@ -20,22 +21,34 @@ fn ip(text: &str) -> IpAddr {
 impl World {
     fn new(policies: &[(&'static str, Value)]) -> World {
         let service = |namespace: &str, name: &str, spec: Value, status: Value| {
-            let object =
-                json!({ "metadata": { "namespace": namespace, "name": name }, "spec": spec, "status": status });
+            let object = json!({ "metadata": { "namespace": namespace, "name": name }, "spec": spec, "status": status });
             serde_json::from_value(object).expect("a Service")
         };
         let auth = json!({ "clusterIPs": ["10.96.0.5"], "externalIPs": ["198.51.100.6"], "ports": [{ "port": 80 }] });
         let alias = |name: &str, to: &str| {
-            service("shop", name, json!({ "type": "ExternalName", "externalName": to }), Value::Null)
+            service(
+                "shop",
+                name,
+                json!({ "type": "ExternalName", "externalName": to }),
+                Value::Null,
+            )
         };
         let label = |key: &str, value: &str| Labels::from([(key.to_owned(), value.to_owned())]);
         World {
             services: vec![
-                service("sso", "auth", auth, json!({ "loadBalancer": { "ingress": [{ "ip": "198.51.100.5" }] } })),
+                service(
+                    "sso",
+                    "auth",
+                    auth,
+                    json!({ "loadBalancer": { "ingress": [{ "ip": "198.51.100.5" }] } }),
+                ),
                 alias("alias", "Auth.sso.svc.cluster.local."),
                 alias("circle", "circle"),
             ],
-            policies: policies.iter().map(|(namespace, spec)| (*namespace, Rules::new(namespace, spec))).collect(),
+            policies: policies
+                .iter()
+                .map(|(namespace, spec)| (*namespace, Rules::new(namespace, spec)))
+                .collect(),
             labels: [
                 ("shop", label("team", "shop")),
                 ("sso", label("team", "sso")),
@@ -50,9 +63,20 @@ impl World {
     }
 
     fn reach(&self, host: &str, port: u16) -> Result<String, Rejection> {
-        let caller = Identity { namespace: "shop", labels: &self.labels["web"], named_ports: &[] };
-        let Reached { addresses, are_own } = Search { cluster: self, caller }.reach(host, port)?;
-        Ok(format!("{}{addresses:?}", if are_own { "own " } else { "" }))
+        let caller = Identity {
+            namespace: "shop",
+            labels: &self.labels["web"],
+            named_ports: &[],
+        };
+        let Reached { addresses, are_own } = Search {
+            cluster: self,
+            caller,
+        }
+        .reach(host, port)?;
+        Ok(format!(
+            "{}{addresses:?}",
+            if are_own { "own " } else { "" }
+        ))
     }
 }
 
@@ -66,11 +90,16 @@ impl Cluster for World {
     }
 
     fn service(&self, key: &ObjectKey) -> Option<&Service> {
-        self.services.iter().find(|service| service.meta.key == *key)
+        self.services
+            .iter()
+            .find(|service| service.meta.key == *key)
     }
 
     fn services_at(&self, address: IpAddr) -> Vec<&Service> {
-        self.services.iter().filter(|it| it.cluster_ips.contains(&address) || it.external.contains(&address)).collect()
+        self.services
+            .iter()
+            .filter(|it| it.cluster_ips.contains(&address) || it.external.contains(&address))
+            .collect()
     }
 
     fn endpoints(&self, _: &ObjectKey, _: &str) -> Vec<SocketAddr> {
@@ -78,8 +107,13 @@ impl Cluster for World {
     }
 
     fn pods_at(&self, address: IpAddr) -> Option<Vec<Identity<'_>>> {
-        let pod = Identity { namespace: "sso", labels: &self.labels["auth"], named_ports: &self.named_ports };
-        (!self.policies.is_empty()).then(|| Vec::from_iter((address == ip("10.244.0.5")).then_some(pod)))
+        let pod = Identity {
+            namespace: "sso",
+            labels: &self.labels["auth"],
+            named_ports: &self.named_ports,
+        };
+        (!self.policies.is_empty())
+            .then(|| Vec::from_iter((address == ip("10.244.0.5")).then_some(pod)))
     }
 
     fn namespace_labels(&self, namespace: &str) -> Option<&Labels> {
@@ -87,7 +121,11 @@ impl Cluster for World {
     }
 
     fn policies<'a>(&'a self, namespace: &'a str) -> Vec<&'a Rules> {
-        self.policies.iter().filter(|(own, _)| *own == namespace).map(|(_, rules)| rules).collect()
+        self.policies
+            .iter()
+            .filter(|(own, _)| *own == namespace)
+            .map(|(_, rules)| rules)
+            .collect()
     }
 
     fn is_of_node(&self, address: IpAddr) -> bool {
@@ -104,7 +142,12 @@ impl Cluster for World {
 
     /// A name's owner can give it any addresses: `a.b.c.d+e.f.g.h.test` has those two.
     fn resolve(&self, _: &str, name: &str) -> Result<Vec<IpAddr>, Rejection> {
-        Ok(name.strip_suffix(".test").ok_or(Rejection::Unresolved)?.split('+').map(ip).collect())
+        Ok(name
+            .strip_suffix(".test")
+            .ok_or(Rejection::Unresolved)?
+            .split('+')
+            .map(ip)
+            .collect())
     }
 }
 
@@ -139,7 +182,11 @@ fn nothing_of_a_node_is_reached_but_the_gateway_itself() {
         ("auth.sso", 80, Err(Rejection::Unresolved)),
         ("circle", 80, Err(Rejection::Unresolved)),
     ] {
-        assert_eq!(world.reach(host, port), expected.map(str::to_owned), "{host}");
+        assert_eq!(
+            world.reach(host, port),
+            expected.map(str::to_owned),
+            "{host}"
+        );
     }
 }
 
@@ -148,13 +195,26 @@ fn policies_hold_by_whichever_name_a_pod_is_reached() {
     let team = |name: &str| json!({ "matchLabels": { "team": name } });
     let gateway = json!({ "namespaceSelector": team("system") });
     let from = |peer: Value| ("sso", json!({ "ingress": [{ "from": [peer, gateway] }] }));
-    let to = |rules: Value| ("shop", json!({ "policyTypes": ["Egress"], "egress": rules }));
+    let to = |rules: Value| {
+        (
+            "shop",
+            json!({ "policyTypes": ["Egress"], "egress": rules }),
+        )
+    };
     for (policy, expected) in [
-        (from(json!({ "namespaceSelector": team("shop"), "podSelector": { "matchLabels": { "app": "web" } } })), None),
+        (
+            from(
+                json!({ "namespaceSelector": team("shop"), "podSelector": { "matchLabels": { "app": "web" } } }),
+            ),
+            None,
+        ),
         (from(json!({ "ipBlock": { "cidr": "10.0.0.0/8" } })), None),
         (from(json!({ "podSelector": {} })), Some(Rejection::Ingress)),
         (
-            ("sso", json!({ "ingress": [{ "from": [{ "namespaceSelector": team("shop") }] }] })),
+            (
+                "sso",
+                json!({ "ingress": [{ "from": [{ "namespaceSelector": team("shop") }] }] }),
+            ),
             Some(Rejection::Gateway),
         ),
         (
@@ -163,20 +223,44 @@ fn policies_hold_by_whichever_name_a_pod_is_reached() {
             ),
             Some(Rejection::Ingress),
         ),
-        (from(json!({ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.244.3.0/24"] } })), Some(Rejection::Ingress)),
-        (to(json!([{ "to": [{ "namespaceSelector": team("sso") }], "ports": [{ "port": "http" }] }])), None),
-        (to(json!([])), Some(Rejection::Egress)),
-        (to(json!([{ "ports": [{ "port": 80 }, { "port": 9091, "protocol": "UDP" }] }])), Some(Rejection::Egress)),
         (
-            to(json!([{ "to": [{ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"] } }] }])),
+            from(json!({ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.244.3.0/24"] } })),
+            Some(Rejection::Ingress),
+        ),
+        (
+            to(
+                json!([{ "to": [{ "namespaceSelector": team("sso") }], "ports": [{ "port": "http" }] }]),
+            ),
+            None,
+        ),
+        (to(json!([])), Some(Rejection::Egress)),
+        (
+            to(json!([{ "ports": [{ "port": 80 }, { "port": 9091, "protocol": "UDP" }] }])),
             Some(Rejection::Egress),
         ),
-        (("shop", json!({ "podSelector": { "matchLabels": { "app": "db" } }, "policyTypes": ["Egress"] })), None),
+        (
+            to(
+                json!([{ "to": [{ "ipBlock": { "cidr": "0.0.0.0/0", "except": ["10.0.0.0/8"] } }] }]),
+            ),
+            Some(Rejection::Egress),
+        ),
+        (
+            (
+                "shop",
+                json!({ "podSelector": { "matchLabels": { "app": "db" } }, "policyTypes": ["Egress"] }),
+            ),
+            None,
+        ),
     ] {
         let world = World::new(std::slice::from_ref(&policy));
         for (host, port) in NAMES {
-            let reached =
-                world.reach(host, port).map_err(|why| if why == Rejection::Special { expected } else { Some(why) });
+            let reached = world.reach(host, port).map_err(|why| {
+                if why == Rejection::Special {
+                    expected
+                } else {
+                    Some(why)
+                }
+            });
             assert_eq!(
                 reached,
                 expected.map_or(Ok("[10.244.0.5:9091]".to_owned()), |it| Err(Some(it))),
@@ -186,5 +270,8 @@ fn policies_hold_by_whichever_name_a_pod_is_reached() {
         assert_eq!(world.reach("10.244.0.6", 80), Err(Rejection::NoPod));
     }
     let closed = World::new(&[to(json!([{ "to": [{ "namespaceSelector": {} }] }]))]);
-    assert_eq!(["203.0.113.1", "192.0.2.1"].map(|host| closed.reach(host, 443)), [const { Err(Rejection::Egress) }; 2]);
+    assert_eq!(
+        ["203.0.113.1", "192.0.2.1"].map(|host| closed.reach(host, 443)),
+        [const { Err(Rejection::Egress) }; 2]
+    );
 }

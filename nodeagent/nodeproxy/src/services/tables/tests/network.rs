@@ -1,4 +1,5 @@
-//! A node with two pods on a bridge, and a machine outside: each a thread in a network namespace of its own.
+//! A node with two pods on a bridge, and a machine outside: each a thread in a network namespace of
+//! its own.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -28,10 +29,16 @@ impl Host {
         thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a new network namespace (is this root?)");
             twins::skip_duplicate_address_detection();
-            sender.send(nix::unistd::gettid().as_raw()).expect("the test waits");
+            sender
+                .send(nix::unistd::gettid().as_raw())
+                .expect("the test waits");
             inbox.into_iter().for_each(|job| job());
         });
-        let host = Host { name, jobs, thread: thread.recv().expect("the thread has started") };
+        let host = Host {
+            name,
+            jobs,
+            thread: thread.recv().expect("the thread has started"),
+        };
         host.ip("link set lo up");
         host
     }
@@ -46,14 +53,23 @@ impl Host {
 
     pub fn ip(&self, arguments: &str) {
         let list: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
-        let output = self.run(move || Command::new("ip").args(list).output()).expect("ip is installed");
-        assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = self
+            .run(move || Command::new("ip").args(list).output())
+            .expect("ip is installed");
+        assert!(
+            output.status.success(),
+            "ip {arguments}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 
     /// With its twin of IPv6.
     pub fn add_address(&self, address: &str, link: &str) {
         for version in IpVersion::BOTH {
-            self.ip(&format!("address add {} dev {link}", version.network(address)));
+            self.ip(&format!(
+                "address add {} dev {link}",
+                version.network(address)
+            ));
         }
     }
 
@@ -66,8 +82,12 @@ impl Host {
     /// Tells everybody who asks at port 8080 who responds to whom.
     pub fn serve(&self) {
         let name = self.name;
-        let (listener, socket) = self
-            .run(|| (TcpListener::bind("[::]:8080").expect("a port"), UdpSocket::bind("[::]:8080").expect("a port")));
+        let (listener, socket) = self.run(|| {
+            (
+                TcpListener::bind("[::]:8080").expect("a port"),
+                UdpSocket::bind("[::]:8080").expect("a port"),
+            )
+        });
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 thread::spawn(move || converse(stream, name));
@@ -105,15 +125,23 @@ impl Network {
         node.add_address("10.244.0.1/24", "cni0");
         node.ip("link set cni0 up");
         for (pod, number) in [(&a, 5), (&b, 6)] {
-            node.ip(&format!("link add pod{number} type veth peer name eth0 netns {}", pod.thread));
+            node.ip(&format!(
+                "link add pod{number} type veth peer name eth0 netns {}",
+                pod.thread
+            ));
             node.ip(&format!("link set pod{number} master cni0 up"));
-            node.ip(&format!("link set pod{number} type bridge_slave hairpin on"));
+            node.ip(&format!(
+                "link set pod{number} type bridge_slave hairpin on"
+            ));
             pod.add_address(&format!("10.244.0.{number}/24"), "eth0");
             pod.ip("link set eth0 up");
             pod.add_default_route("10.244.0.1");
             pod.serve();
         }
-        node.ip(&format!("link add eth0 type veth peer name eth0 netns {}", outside.thread));
+        node.ip(&format!(
+            "link add eth0 type veth peer name eth0 netns {}",
+            outside.thread
+        ));
         for (host, number) in [(&node, 2), (&outside, 1)] {
             host.add_address(&format!("172.30.0.{number}/24"), "eth0");
             host.ip("link set eth0 up");
@@ -126,7 +154,12 @@ impl Network {
             // A kernel without br_netfilter shows none.
             let _ = IpVersion::BOTH.map(|version| std::fs::write(version.bridge_sysctl(), switch));
         });
-        Network { node, a, b, outside }
+        Network {
+            node,
+            a,
+            b,
+            outside,
+        }
     }
 }
 

@@ -9,9 +9,16 @@ const HEADER: usize = 12;
 
 /// Sends whole packets and gets every packet of SCTP, its IP header before it.
 pub fn raw() -> UdpSocket {
-    let socket = socket(AddressFamily::Inet, SockType::Raw, SockFlag::empty(), SockProtocol::Sctp);
+    let socket = socket(
+        AddressFamily::Inet,
+        SockType::Raw,
+        SockFlag::empty(),
+        SockProtocol::Sctp,
+    );
     let socket = UdpSocket::from(socket.expect("a raw socket"));
-    socket.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
+    socket
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .expect("a timeout");
     socket
 }
 
@@ -37,6 +44,14 @@ pub fn ports(socket: &UdpSocket) -> (u16, u16) {
 
 /// CRC32c.
 fn checksum(bytes: &[u8]) -> u32 {
-    let bit = |sum: u32, _| if sum & 1 == 1 { sum >> 1 ^ 0x82f6_3b78 } else { sum >> 1 };
-    !bytes.iter().fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), bit))
+    let bit = |sum: u32, _| {
+        if sum & 1 == 1 {
+            sum >> 1 ^ 0x82f6_3b78
+        } else {
+            sum >> 1
+        }
+    };
+    !bytes
+        .iter()
+        .fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(*byte), bit))
 }

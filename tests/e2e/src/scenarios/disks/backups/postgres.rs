@@ -1,4 +1,5 @@
-//! PostgreSQL under pgbench goes through backups and a restore, each with seeded faults, and loses no acknowledged row.
+//! PostgreSQL under pgbench goes through backups and a restore, each with seeded faults, and loses
+//! no acknowledged row.
 
 use std::time::{Duration, Instant};
 
@@ -20,19 +21,31 @@ enum Fault {
     FullTarget,
 }
 
-const FAULTS: [Fault; 5] =
-    [Fault::KillCommand, Fault::KillCopier, Fault::KillAgent, Fault::PowerCut, Fault::FullTarget];
+const FAULTS: [Fault; 5] = [
+    Fault::KillCommand,
+    Fault::KillCopier,
+    Fault::KillAgent,
+    Fault::PowerCut,
+    Fault::FullTarget,
+];
 
 pub fn seeded() -> Result<()> {
     let site = Site::new()?;
-    let image = site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
-    seeds()?.try_for_each(|seed| one(&site, &image, seed).map_err(|error| format!("seed {seed}: {error}").into()))
+    let image = site
+        .fleet
+        .on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
+    seeds()?.try_for_each(|seed| {
+        one(&site, &image, seed).map_err(|error| format!("seed {seed}: {error}").into())
+    })
 }
 
-/// With the manual's hooks and a checkpoint twice a second, each backup is restored beside the database, and is consistent.
+/// With the manual's hooks and a checkpoint twice a second, each backup is restored beside the
+/// database, and is consistent.
 pub fn with_hooks() -> Result<()> {
     let site = Site::new()?;
-    let image = site.fleet.on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
+    let image = site
+        .fleet
+        .on_the_wire(|| site.registry.push(&postgres()?, "postgres", "1"))?;
     let server = site.fleet.machine("server")?;
     let original = start_database(&server, &image)?;
     let hooks = json!({
@@ -47,10 +60,21 @@ pub fn with_hooks() -> Result<()> {
     pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] = "copy".into();
     for round in seeds()? {
         let rows = original.rows_under_load()?;
-        let said = keelson(&site, &server, &format!("backup $SAFE/{round} --volumes --max-pause=1m --unencrypted"))?;
-        keelson(&site, &server, &format!("restore $SAFE/{round} --claim=default/db --as=copy"))?;
+        let said = keelson(
+            &site,
+            &server,
+            &format!("backup $SAFE/{round} --volumes --max-pause=1m --unencrypted"),
+        )?;
+        keelson(
+            &site,
+            &server,
+            &format!("restore $SAFE/{round} --claim=default/db --as=copy"),
+        )?;
         create(&server, "pods", &pod)?;
-        let copy = Database { server: &server, pod: "copy" };
+        let copy = Database {
+            server: &server,
+            pod: "copy",
+        };
         copy.check(&rows)?;
         copy.run("grep -q 'cluster dump complete' /var/lib/postgresql/data/dump.sql")?;
         server.kubectl("annotate pvc copy keelson.dev/keep-deleted=0")?;
@@ -59,7 +83,9 @@ pub fn with_hooks() -> Result<()> {
         println!(
             "round {round}: {} rows; {}",
             rows.len(),
-            said.lines().find(|line| line.contains("instant")).unwrap_or_default()
+            said.lines()
+                .find(|line| line.contains("instant"))
+                .unwrap_or_default()
         );
     }
     Ok(())
@@ -93,15 +119,25 @@ fn one(site: &Site, image: &str, seed: u64) -> Result<()> {
     // The newest whole backup, and the rows that were acknowledged before it began.
     let mut rows = server.database().rows_under_load()?;
     let started = Instant::now();
-    let first =
-        keelson(site, &server.machine, "backup $SAFE --every=24h --keep=2 --volumes --max-pause=1m --unencrypted")?;
+    let first = keelson(
+        site,
+        &server.machine,
+        "backup $SAFE --every=24h --keep=2 --volumes --max-pause=1m --unencrypted",
+    )?;
     let (mut newest, usual) = (server.newest_whole()?, started.elapsed());
-    let mut faults = vec![Some(FAULTS[seed as usize % 5]), Some(FAULTS[random.random_range(0..5)])];
+    let mut faults = vec![
+        Some(FAULTS[seed as usize % 5]),
+        Some(FAULTS[random.random_range(0..5)]),
+    ];
     faults.insert(random.random_range(1..3), None);
     for fault in &faults {
         let acknowledged = server.database().rows_under_load()?;
         match fault {
-            Some(fault) => server.disturb("backup --now", *fault, usual.mul_f64(random.random_range(0.0..0.5)))?,
+            Some(fault) => server.disturb(
+                "backup --now",
+                *fault,
+                usual.mul_f64(random.random_range(0.0..0.5)),
+            )?,
             None => drop(keelson(site, &server.machine, "backup --now")?),
         }
         if newest != server.newest_whole()? {
@@ -112,21 +148,40 @@ fn one(site: &Site, image: &str, seed: u64) -> Result<()> {
     drop(server);
 
     let mut server = Server::new(site, file_system, &target)?;
-    let (restore, last_fault) = (format!("restore {newest}"), FAULTS[random.random_range(0..4)]);
-    server.disturb(&restore, last_fault, Duration::from_millis(random.random_range(0..1000)))?;
-    eventually("the restore is finished", || match keelson(site, &server.machine, &restore) {
-        Err(error) if !error.to_string().contains("there is a cluster below") => Err(error),
-        _ => Ok(()),
+    let (restore, last_fault) = (
+        format!("restore {newest}"),
+        FAULTS[random.random_range(0..4)],
+    );
+    server.disturb(
+        &restore,
+        last_fault,
+        Duration::from_millis(random.random_range(0..1000)),
+    )?;
+    eventually("the restore is finished", || {
+        match keelson(site, &server.machine, &restore) {
+            Err(error) if !error.to_string().contains("there is a cluster below") => Err(error),
+            _ => Ok(()),
+        }
     })?;
     server.database().check(&rows)?;
-    let password = server.machine.cluster.configuration().join("volume-backups.secret");
+    let password = server
+        .machine
+        .cluster
+        .configuration()
+        .join("volume-backups.secret");
     let check = format!(
         "restic --no-cache --password-file {} --repo $SAFE/keelson-volumes/*/* check --read-data",
         password.display()
     );
     server.machine.shell(&in_safe(site, &check))?;
-    let first = first.lines().find(|line| line.contains("instant")).unwrap_or_default();
-    println!("seed {seed} on {file_system:?}: {faults:?}, then {last_fault:?}; {} rows; {first}", rows.len());
+    let first = first
+        .lines()
+        .find(|line| line.contains("instant"))
+        .unwrap_or_default();
+    println!(
+        "seed {seed} on {file_system:?}: {faults:?}, then {last_fault:?}; {} rows; {first}",
+        rows.len()
+    );
     Ok(())
 }
 
@@ -135,19 +190,32 @@ impl<'a> Server<'a> {
         let machine = site.fleet.machine("server")?;
         let disk = new_disk(&machine, file_system, true)?;
         machine.within(|| target.mount())?;
-        Ok(Server { site, machine, disk, target })
+        Ok(Server {
+            site,
+            machine,
+            disk,
+            target,
+        })
     }
 
     fn database(&self) -> Database<'_> {
-        Database { server: &self.machine, pod: "db" }
+        Database {
+            server: &self.machine,
+            pod: "db",
+        }
     }
 
     fn newest_whole(&self) -> Result<String> {
-        Ok(self.machine.shell(&in_safe(self.site, "ls $SAFE/*.volumes.backup | tail -n 1"))?.trim().to_owned())
+        Ok(self
+            .machine
+            .shell(&in_safe(self.site, "ls $SAFE/*.volumes.backup | tail -n 1"))?
+            .trim()
+            .to_owned())
     }
 
     fn cut(&mut self) -> Result<()> {
-        self.machine.within(|| self.disk.cut().and(self.target.cut()))?;
+        self.machine
+            .within(|| self.disk.cut().and(self.target.cut()))?;
         self.machine.power_cut()
     }
 
@@ -155,17 +223,30 @@ impl<'a> Server<'a> {
     fn disturb(&mut self, words: &str, fault: Fault, delay: Duration) -> Result<()> {
         let shell = |line: &str| self.machine.shell(&in_safe(self.site, line));
         if fault == Fault::FullTarget {
-            shell(&format!("cat /dev/zero >$SAFE/filler || truncate -s -{}K $SAFE/filler", delay.as_millis() % 1000))?;
-            assert!(keelson(self.site, &self.machine, words).is_err(), "a backup has fitted on a full disk");
+            shell(&format!(
+                "cat /dev/zero >$SAFE/filler || truncate -s -{}K $SAFE/filler",
+                delay.as_millis() % 1000
+            ))?;
+            assert!(
+                keelson(self.site, &self.machine, words).is_err(),
+                "a backup has fitted on a full disk"
+            );
             return shell("rm $SAFE/filler; sync -f $SAFE").map(drop);
         }
         let line = format!("exec {}", command(self.site, &self.machine, words)?);
-        let running = self.machine.within(|| Background::start("sh", &["-c", &line]))?;
+        let running = self
+            .machine
+            .within(|| Background::start("sh", &["-c", &line]))?;
         let has_ended = || shell(&format!("test ! -e /proc/{}/exe", running.pid()));
-        eventually("the node copies", || has_ended().or_else(|_| shell(&find_copier(&self.machine)?)))?;
+        eventually("the node copies", || {
+            has_ended().or_else(|_| shell(&find_copier(&self.machine)?))
+        })?;
         std::thread::sleep(delay);
         match fault {
-            Fault::KillCopier => shell(&format!("{} | xargs -r kill -KILL || true", find_copier(&self.machine)?))?,
+            Fault::KillCopier => shell(&format!(
+                "{} | xargs -r kill -KILL || true",
+                find_copier(&self.machine)?
+            ))?,
             Fault::KillAgent => shell(&format!("kill -KILL {}", agent(&self.machine)?))?,
             Fault::PowerCut => {
                 self.cut()?;

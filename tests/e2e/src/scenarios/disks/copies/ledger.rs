@@ -1,4 +1,5 @@
-//! Knows which rows were acknowledged, and nothing of Keelson's records. It finds rows by searching the machines' files.
+//! Knows which rows were acknowledged, and nothing of Keelson's records. It finds rows by searching
+//! the machines' files.
 
 use std::collections::BTreeSet;
 
@@ -16,13 +17,18 @@ pub struct Ledger {
     count: usize,
     /// The acknowledged rows that some disk must have.
     kept: Rows,
-    /// The rows that a pod must find. They are the kept ones, except those that a person has chosen to do without.
+    /// The rows that a pod must find. They are the kept ones, except those that a person has chosen
+    /// to do without.
     served: Rows,
 }
 
-/// Returns the rows in all images of a machine. The file behind a pool also has freed blocks, so only what is in the pool counts.
+/// Returns the rows in all images of a machine. The file behind a pool also has freed blocks, so
+/// only what is in the pool counts.
 pub fn rows_on(machine: &Machine) -> Result<Rows> {
-    let images = format!("find {} -name mounts -prune -o -type f -name filesystem -print", images_of(machine));
+    let images = format!(
+        "find {} -name mounts -prune -o -type f -name filesystem -print",
+        images_of(machine)
+    );
     let found = machine.shell(&format!(
         "{images} 2>/dev/null | LC_ALL=C xargs -r grep -zaoh '{PATTERN}' | tr '\\0' '\\n' | sort -u"
     ))?;
@@ -45,12 +51,14 @@ impl Ledger {
         self.served.remove(row);
     }
 
-    /// Notes that a person has wiped a machine, which may have had the rows that they had chosen to do without.
+    /// Notes that a person has wiped a machine, which may have had the rows that they had chosen to
+    /// do without.
     pub fn forget_discarded(&mut self) {
         self.kept.clone_from(&self.served);
     }
 
-    /// Notes that a disk which had this row was destroyed. The row is lost with it, unless the other machine has it.
+    /// Notes that a disk which had this row was destroyed. The row is lost with it, unless the
+    /// other machine has it.
     pub fn lose_unless_on(&mut self, row: &str, other: &Machine) -> Result<()> {
         if !rows_on(other)?.contains(row) {
             self.kept.remove(row);
@@ -61,9 +69,19 @@ impl Ledger {
 
     /// Checks the text that a pod finds in its volume.
     pub fn check_start(&self, found: &str) -> Result<()> {
-        let missing = Vec::from_iter(self.served.iter().filter(|row| !found.lines().any(|line| line == *row)));
-        require(missing.is_empty(), format!("a pod has started without {missing:?}"))?;
-        require(!found.contains(char::is_uppercase), format!("a pod has read damaged rows: {found}"))
+        let missing = Vec::from_iter(
+            self.served
+                .iter()
+                .filter(|row| !found.lines().any(|line| line == *row)),
+        );
+        require(
+            missing.is_empty(),
+            format!("a pod has started without {missing:?}"),
+        )?;
+        require(
+            !found.contains(char::is_uppercase),
+            format!("a pod has read damaged rows: {found}"),
+        )
     }
 
     pub fn check_disks(&self, on_disks: &Rows) -> Result<()> {

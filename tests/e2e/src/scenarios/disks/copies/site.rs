@@ -6,7 +6,9 @@ use tempfile::{NamedTempFile, TempPath};
 
 use super::super::backups::{in_safe, keelson};
 use super::super::volume_moves::{create_stateful_set, volume};
-use super::super::{claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, start, warnings};
+use super::super::{
+    claim, create, get, images_of, in_pod, mount, new_disk, pod, prepare, start, warnings,
+};
 use super::ledger::{Ledger, Rows, rows_on};
 
 pub const NODES: [&str; 2] = ["left", "right"];
@@ -37,17 +39,26 @@ impl Site {
         let workers = [worker(0, FileSystem::Ext4)?, worker(1, FileSystem::Xfs)?];
         prepare(&server)?;
         let mut claim = claim("db");
-        claim["metadata"]["annotations"] = json!({ "volume.kubernetes.io/selected-node": NODES[0] });
+        claim["metadata"]["annotations"] =
+            json!({ "volume.kubernetes.io/selected-node": NODES[0] });
         claim["spec"]["storageClassName"] = "sized".into();
         claim["spec"]["resources"]["requests"]["storage"] = "1Mi".into();
         create(&server, "persistentvolumeclaims", &claim)?;
         let mut pod = pod("db", &image, "");
         pod["spec"]["nodeSelector"] = json!({});
-        pod["spec"]["containers"][0]["command"][2] = "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
+        pod["spec"]["containers"][0]["command"][2] =
+            "trap exit TERM; touch /data/rows; sleep 1d & wait".into();
         create_stateful_set(&server, &pod)?;
         server.shell(&in_safe(&wire, "mkdir $SAFE"))?;
-        let mut site =
-            Site { server, server_disk, workers, ledger: Ledger::default(), backups: 0, added_servers: 0, wire };
+        let mut site = Site {
+            server,
+            server_disk,
+            workers,
+            ledger: Ledger::default(),
+            backups: 0,
+            added_servers: 0,
+            wire,
+        };
         site.write_row()?;
         site.back_up("--no-volumes").map(|()| site)
     }
@@ -81,26 +92,40 @@ impl Site {
 
     /// Fails unless the newest scheduled backup has the rows that the pod has.
     pub fn check_newest_backup(&self) -> Result<()> {
-        self.server.shell(&in_safe(&self.wire, "rm -rf $SAFE/files"))?;
+        self.server
+            .shell(&in_safe(&self.wire, "rm -rf $SAFE/files"))?;
         self.keelson("restore $SAFE/scheduled --at=now --claim=default/db --to=$SAFE/files")?;
-        let saved = self.server.shell(&in_safe(&self.wire, "cat $SAFE/files/volume/rows"))?;
-        require(saved.trim() == self.in_pod("cat /data/rows")?, format!("the backup has {saved}"))
+        let saved = self
+            .server
+            .shell(&in_safe(&self.wire, "cat $SAFE/files/volume/rows"))?;
+        require(
+            saved.trim() == self.in_pod("cat /data/rows")?,
+            format!("the backup has {saved}"),
+        )
     }
 
     /// Returns what `keelson why` says about the claim, as one line.
     pub fn why(&self) -> String {
-        let said = self.keelson("why pvc/db").unwrap_or_else(|error| error.to_string());
+        let said = self
+            .keelson("why pvc/db")
+            .unwrap_or_else(|error| error.to_string());
         Vec::from_iter(said.split_whitespace()).join(" ")
     }
 
     /// Returns the index of the worker that has the volume.
     pub fn home(&self) -> Result<usize> {
         let node = volume(&self.server)?["metadata"]["labels"]["keelson.dev/node"].take();
-        Ok(NODES.iter().position(|name| node == *name).ok_or("the volume is on no worker")?)
+        Ok(NODES
+            .iter()
+            .position(|name| node == *name)
+            .ok_or("the volume is on no worker")?)
     }
 
     pub fn has_standby(&self) -> Result<bool> {
-        Ok(get(&self.server, "persistentvolumeclaims/db")?["metadata"]["annotations"]["keelson.dev/standby"] == "true")
+        Ok(
+            get(&self.server, "persistentvolumeclaims/db")?["metadata"]["annotations"]["keelson.dev/standby"]
+                == "true",
+        )
     }
 
     pub fn in_pod(&self, line: &str) -> Result<String> {
@@ -109,7 +134,9 @@ impl Site {
 
     pub fn write_row(&mut self) -> Result<String> {
         let row = self.ledger.next_row();
-        eventually("the pod takes a row", || self.in_pod(&format!("echo {row} >>/data/rows; sync /data/rows")))?;
+        eventually("the pod takes a row", || {
+            self.in_pod(&format!("echo {row} >>/data/rows; sync /data/rows"))
+        })?;
         self.ledger.acknowledge(&row);
         Ok(row)
     }
@@ -117,19 +144,26 @@ impl Site {
     /// Writes a row, and waits until the standby has it.
     pub fn replicate_row(&mut self) -> Result<String> {
         let (row, standby) = (self.write_row()?, &self.workers[1 - self.home()?].0);
-        let search = format!("grep -qzF {row} {}/*/.standby/*/filesystem", images_of(standby));
+        let search = format!(
+            "grep -qzF {row} {}/*/.standby/*/filesystem",
+            images_of(standby)
+        );
         eventually("the standby has the row", || standby.shell(&search))?;
         self.wait_for_standby().map(|()| row)
     }
 
     pub fn wait_for_standby(&self) -> Result<()> {
         eventually("the standby is current", || {
-            self.keelson("volumes").and_then(|listed| require(listed.contains("(<15s behind)"), listed))
+            self.keelson("volumes")
+                .and_then(|listed| require(listed.contains("(<15s behind)"), listed))
         })
     }
 
     pub fn back_up(&mut self, options: &str) -> Result<()> {
-        self.keelson(&format!("backup $SAFE/{} {options} --unencrypted", self.backups))?;
+        self.keelson(&format!(
+            "backup $SAFE/{} {options} --unencrypted",
+            self.backups
+        ))?;
         self.backups += 1;
         Ok(())
     }
@@ -164,7 +198,8 @@ impl Site {
     /// Puts the server's disk back to what it was before `meanwhile`.
     pub fn rewind_server(&mut self, meanwhile: impl FnOnce(&mut Site) -> Result<()>) -> Result<()> {
         let copy = NamedTempFile::new()?.into_temp_path();
-        self.server.while_frozen(|| self.server_disk.copy_to(&copy))?;
+        self.server
+            .while_frozen(|| self.server_disk.copy_to(&copy))?;
         meanwhile(self)?;
         self.server.within(|| self.server_disk.cut())?;
         self.server.power_cut()?;
@@ -180,8 +215,14 @@ impl Site {
 
     /// Returns what helps to understand a failure.
     pub fn report(&self) -> String {
-        let said = [self.keelson("volumes"), self.keelson("why pod/db-0"), self.server.kubectl("get pv --output=yaml")];
-        let said = said.into_iter().chain([warnings(&self.server).map(|all| all.join("\n"))]);
+        let said = [
+            self.keelson("volumes"),
+            self.keelson("why pod/db-0"),
+            self.server.kubectl("get pv --output=yaml"),
+        ];
+        let said = said
+            .into_iter()
+            .chain([warnings(&self.server).map(|all| all.join("\n"))]);
         Vec::from_iter(said.map(|said| said.unwrap_or_else(|error| error.to_string()))).join("\n")
     }
 }

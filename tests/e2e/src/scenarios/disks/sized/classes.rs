@@ -12,13 +12,24 @@ pub fn are_obeyed() -> Result<()> {
     let server = Server::start(FileSystem::Xfs)?;
     let class = json!({ "metadata": { "name": "early" }, "provisioner": "keelson.dev/sized", "volumeBindingMode": "Immediate",
         "mountOptions": ["noexec", "discard"] });
-    call(&server.machine, "POST", "/apis/storage.k8s.io/v1/storageclasses", Some(class))?;
-    server.claim("first", "208Mi", json!({ "storageClassName": "early", "accessModes": ["ReadWriteOncePod"] }))?;
+    call(
+        &server.machine,
+        "POST",
+        "/apis/storage.k8s.io/v1/storageclasses",
+        Some(class),
+    )?;
+    server.claim(
+        "first",
+        "208Mi",
+        json!({ "storageClassName": "early", "accessModes": ["ReadWriteOncePod"] }),
+    )?;
     let volume = eventually("the claim is bound without a pod", || {
-        Ok(get(&server.machine, "persistentvolumeclaims/first")?["spec"]["volumeName"]
-            .as_str()
-            .ok_or("it is not")?
-            .to_owned())
+        Ok(
+            get(&server.machine, "persistentvolumeclaims/first")?["spec"]["volumeName"]
+                .as_str()
+                .ok_or("it is not")?
+                .to_owned(),
+        )
     })?;
     server.wait_for_warning("no effect on this volume: discard")?;
     server.pod("first")?;
@@ -31,8 +42,15 @@ pub fn are_obeyed() -> Result<()> {
     server.machine.kubectl("delete pod first")?;
     server.run("second", "true")?;
 
-    let annotate = |annotation: &str| server.machine.kubectl(&format!("annotate pv {volume} {annotation}"));
+    let annotate = |annotation: &str| {
+        server
+            .machine
+            .kubectl(&format!("annotate pv {volume} {annotation}"))
+    };
     annotate("keelson.dev/operation=garbled")?;
-    assert_fails(annotate(r#"keelson.dev/move={"id":"1","to":"b"}"#), "in an unknown state");
+    assert_fails(
+        annotate(r#"keelson.dev/move={"id":"1","to":"b"}"#),
+        "in an unknown state",
+    );
     Ok(())
 }

@@ -26,9 +26,16 @@ impl Server {
         let machine = site.fleet.machine("server")?;
         let disk = new_disk(&machine, file_system, true)?;
         // On this disk, the node can have the default threshold.
-        machine.shell(&starting(&machine, "up")?.replace("nodefs.available<1Mi", "nodefs.available<10%"))?;
+        machine.shell(
+            &starting(&machine, "up")?.replace("nodefs.available<1Mi", "nodefs.available<10%"),
+        )?;
         prepare(&machine)?;
-        Ok(Server { machine, image: site.push("1")?, _disk: disk, site })
+        Ok(Server {
+            machine,
+            image: site.push("1")?,
+            _disk: disk,
+            site,
+        })
     }
 
     fn keelson(&self, words: &str) -> Result<String> {
@@ -38,7 +45,10 @@ impl Server {
     /// Creates a claim of the class `sized`, with these further fields in its spec.
     fn claim(&self, name: &str, size: &str, more: Value) -> Result<()> {
         let mut claim = claim(name);
-        for patch in [json!({ "storageClassName": "sized", "resources": { "requests": { "storage": size } } }), more] {
+        for patch in [
+            json!({ "storageClassName": "sized", "resources": { "requests": { "storage": size } } }),
+            more,
+        ] {
             keelson_objects::value::merge_patch(&mut claim["spec"], &patch);
         }
         create(&self.machine, "persistentvolumeclaims", &claim)
@@ -51,13 +61,19 @@ impl Server {
 
     /// Runs a line of shell in a pod until it succeeds.
     fn run(&self, pod: &str, line: &str) -> Result<String> {
-        eventually(&format!("{pod} runs `{line}`"), || in_pod(&self.machine, pod, line))
+        eventually(&format!("{pod} runs `{line}`"), || {
+            in_pod(&self.machine, pod, line)
+        })
     }
 
     fn wait_for_warning(&self, text: &str) -> Result<()> {
         eventually(&format!("an event says {text:?}"), || {
             let all = warnings(&self.machine)?.join("\n");
-            if all.contains(text) { Ok(()) } else { Err(all.into()) }
+            if all.contains(text) {
+                Ok(())
+            } else {
+                Err(all.into())
+            }
         })
     }
 }
@@ -68,7 +84,9 @@ fn from_snapshot(name: &str) -> Value {
 
 pub(super) fn request(server: &Machine, claim: &str, size: &str) -> Result<()> {
     let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
-    server.kubectl(&format!("patch pvc {claim} --patch={patch}")).map(drop)
+    server
+        .kubectl(&format!("patch pvc {claim} --patch={patch}"))
+        .map(drop)
 }
 
 /// Raises a claim's request, and waits until it has that capacity.
@@ -86,10 +104,18 @@ pub(super) fn grow(server: &Machine, claim: &str, size: &str) -> Result<()> {
 
 pub fn grow_and_have_snapshots() -> Result<()> {
     let server = Server::start(FileSystem::Ext4)?;
-    ["db", "log"].iter().try_for_each(|name| server.claim(name, "250Mi", json!({})))?;
+    ["db", "log"]
+        .iter()
+        .try_for_each(|name| server.claim(name, "250Mi", json!({})))?;
     create_stateful_set(&server.machine, &counting_pod(&server.image, "true"))?;
     server.run("db-0", "test -s /log/count; echo before >/data/mark")?;
-    let available = || Result::Ok(server.run("db-0", "df -Pm /data | awk 'NR == 2 { print $4 }'")?.parse::<u32>()?);
+    let available = || {
+        Result::Ok(
+            server
+                .run("db-0", "df -Pm /data | awk 'NR == 2 { print $4 }'")?
+                .parse::<u32>()?,
+        )
+    };
     assert!((248..275).contains(&available()?));
     grow(&server.machine, "db", "300Mi")?;
     assert!((298..325).contains(&available()?));
@@ -101,11 +127,19 @@ pub fn grow_and_have_snapshots() -> Result<()> {
         server.pod(name)?;
     }
     let count = |pod| Result::Ok(server.run(pod, "wc -c </data/count")?.parse::<i64>()?);
-    assert!(matches!(count("s-db")? - count("s-log")?, 0 | 1), "the snapshots are not of one instant");
+    assert!(
+        matches!(count("s-db")? - count("s-log")?, 0 | 1),
+        "the snapshots are not of one instant"
+    );
 
-    // A snapshot that is taken while a budget holds a rollback up has the writes that the rollback discards.
-    server.machine.kubectl("create poddisruptionbudget db --selector=app=db --min-available=1")?;
-    server.machine.kubectl("annotate pvc db keelson.dev/roll-back-to=s-db")?;
+    // A snapshot that is taken while a budget holds a rollback up has the writes that the rollback
+    // discards.
+    server
+        .machine
+        .kubectl("create poddisruptionbudget db --selector=app=db --min-available=1")?;
+    server
+        .machine
+        .kubectl("annotate pvc db keelson.dev/roll-back-to=s-db")?;
     server.wait_for_warning("VolumeOperationWaits")?;
     server.keelson("volume snapshot db --name=safe")?;
     server.machine.kubectl("delete poddisruptionbudget db")?;
@@ -114,12 +148,18 @@ pub fn grow_and_have_snapshots() -> Result<()> {
     assert_eq!(server.run("db-0", "cat /data/mark")?, "after");
     server.machine.kubectl("delete volumesnapshots --all")?;
     let none_is_left = format!("! ls {}/pool/.snapshots | grep .", home(&server.machine));
-    eventually("the snapshots' data is removed", || server.machine.shell(&none_is_left)).map(drop)
+    eventually("the snapshots' data is removed", || {
+        server.machine.shell(&none_is_left)
+    })
+    .map(drop)
 }
 
 /// Returns a pattern for the directory that has all of a machine's sized volumes.
 fn home(machine: &Machine) -> String {
-    format!("{}/var/lib/keelson/nodes/*/agent/volumes/.sized", machine.cluster.root().display())
+    format!(
+        "{}/var/lib/keelson/nodes/*/agent/volumes/.sized",
+        machine.cluster.root().display()
+    )
 }
 
 pub fn are_converted_moved_and_restored() -> Result<()> {
@@ -133,16 +173,34 @@ pub fn are_converted_moved_and_restored() -> Result<()> {
         &format!("cd /data; head -c 9000000 /dev/urandom >large; chown 7 large; ln -f large link; {facts}"),
     )?;
     server.wait_for_warning("The volume holds 9 MiB, more than its claim asks for")?;
-    assert_fails(server.keelson("volume snapshot db"), "keelson volume convert");
+    assert_fails(
+        server.keelson("volume snapshot db"),
+        "keelson volume convert",
+    );
     server.keelson("volume convert db")?;
-    assert_eq!(get(&server.machine, "persistentvolumeclaims/db")?["spec"]["storageClassName"], "sized");
-    assert_eq!(server.run("db-0", &format!("df -Pm /data | grep -q ' 2[0-9][0-9] '; {facts}"))?, before);
+    assert_eq!(
+        get(&server.machine, "persistentvolumeclaims/db")?["spec"]["storageClassName"],
+        "sized"
+    );
+    assert_eq!(
+        server.run(
+            "db-0",
+            &format!("df -Pm /data | grep -q ' 2[0-9][0-9] '; {facts}")
+        )?,
+        before
+    );
 
-    server.claim("clone", "300Mi", json!({ "dataSource": { "kind": "PersistentVolumeClaim", "name": "db" } }))?;
+    server.claim(
+        "clone",
+        "300Mi",
+        json!({ "dataSource": { "kind": "PersistentVolumeClaim", "name": "db" } }),
+    )?;
     server.pod("clone")?;
     assert_eq!(server.run("clone", facts)?, before);
 
-    server.machine.shell(&in_safe(&server.site, "mkdir $SAFE"))?;
+    server
+        .machine
+        .shell(&in_safe(&server.site, "mkdir $SAFE"))?;
     assert_says(
         &server.keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?,
         "of one instant, with a pause",
@@ -154,10 +212,16 @@ pub fn are_converted_moved_and_restored() -> Result<()> {
     let worker = server.site.fleet.machine("worker")?;
     let _disk = new_disk(&worker, FileSystem::Ext4, true)?;
     start(&worker, &server.machine.invitation("worker")?)?;
-    eventually("the volumes move", || server.keelson("volume move db --to=worker"))?;
-    assert_eq!(server.run("db-0", &format!("echo newer >/data/mark; {facts}"))?, before);
+    eventually("the volumes move", || {
+        server.keelson("volume move db --to=worker")
+    })?;
+    assert_eq!(
+        server.run("db-0", &format!("echo newer >/data/mark; {facts}"))?,
+        before
+    );
 
-    // The backup has the objects and the data from before the move, and knows no worker. The newer data must win.
+    // The backup has the objects and the data from before the move, and knows no worker. The newer
+    // data must win.
     server.keelson("down")?;
     server.keelson("restore $SAFE/one --replace")?;
     assert_eq!(server.run("db-0", "cat /data/mark")?, "newer");
@@ -167,11 +231,15 @@ pub fn are_converted_moved_and_restored() -> Result<()> {
 
 pub fn are_block_devices() -> Result<()> {
     let server = Server::start(FileSystem::Ext4)?;
-    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| use_block_devices(&server)));
+    let outcome =
+        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| use_block_devices(&server)));
     // The devices of block volumes would outlive the machine's namespaces.
     server.keelson("down")?;
     outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    let is_free = format!("! losetup --associated {}/pool.xfs | grep .", home(&server.machine));
+    let is_free = format!(
+        "! losetup --associated {}/pool.xfs | grep .",
+        home(&server.machine)
+    );
     eventually("the pool has no device", || server.machine.shell(&is_free)).map(drop)
 }
 
@@ -183,7 +251,12 @@ fn use_block_devices(server: &Server) -> Result<()> {
         container["volumeDevices"] = json!([{ "name": "data", "devicePath": "/dev/data" }]);
         create(&server.machine, "pods", &pod)
     };
-    let read = |pod| server.run(pod, "echo $(head -c 3 /dev/data) $(($(blockdev --getsize64 /dev/data) >> 20))");
+    let read = |pod| {
+        server.run(
+            pod,
+            "echo $(head -c 3 /dev/data) $(($(blockdev --getsize64 /dev/data) >> 20))",
+        )
+    };
     server.claim("raw", "8Mi", json!({ "volumeMode": "Block" }))?;
     create_pod("raw")?;
     server.run("raw", "echo one >/dev/data")?;
@@ -194,16 +267,25 @@ fn use_block_devices(server: &Server) -> Result<()> {
     server.claim("mounted", "300Mi", from_snapshot("s"))?;
     server.pod("mounted")?;
     server.wait_for_warning("volumeMode")?;
-    server.claim("copy", "8Mi", json!({ "volumeMode": "Block", "dataSource": from_snapshot("s")["dataSource"] }))?;
+    server.claim(
+        "copy",
+        "8Mi",
+        json!({ "volumeMode": "Block", "dataSource": from_snapshot("s")["dataSource"] }),
+    )?;
     create_pod("copy")?;
     assert_eq!([read("raw")?, read("copy")?], ["two 16", "one 8"]);
 
-    server.machine.shell(&in_safe(&server.site, "mkdir $SAFE"))?;
+    server
+        .machine
+        .shell(&in_safe(&server.site, "mkdir $SAFE"))?;
     server.keelson("backup $SAFE/one --volumes --max-pause=5m --unencrypted")?;
     server.keelson("restore $SAFE/one --claim=default/raw --as=restored")?;
     create_pod("restored")?;
     server.keelson("down")?;
     start(&server.machine, "up")?;
-    assert_eq!([read("raw")?, read("copy")?, read("restored")?], ["two 16", "one 8", "two 16"]);
+    assert_eq!(
+        [read("raw")?, read("copy")?, read("restored")?],
+        ["two 16", "one 8", "two 16"]
+    );
     Ok(())
 }

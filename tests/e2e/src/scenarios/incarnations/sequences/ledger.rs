@@ -1,4 +1,5 @@
-//! A client that writes through the virtual IP, one object after the other, and the record of what was acknowledged to it.
+//! A client that writes through the virtual IP, one object after the other, and the record of what
+//! was acknowledged to it.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,7 +13,10 @@ use crate::scenarios::operations::MARKED;
 
 const PACE: Duration = Duration::from_millis(200);
 /// Even numbers are written to the first, and odd ones to the second.
-const PATHS: [&str; 2] = ["/api/v1/namespaces/default/configmaps", "/api/v1/namespaces/default/secrets"];
+const PATHS: [&str; 2] = [
+    "/api/v1/namespaces/default/configmaps",
+    "/api/v1/namespaces/default/secrets",
+];
 
 #[derive(Default)]
 struct Record {
@@ -46,23 +50,34 @@ fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
 fn write_next(record: &Mutex<Record>) {
     let (api, number) = {
         let mut record = lock(record);
-        let Some(api) = record.api.clone() else { return };
+        let Some(api) = record.api.clone() else {
+            return;
+        };
         (record.is_writing, record.next) = (true, record.next + 1);
         (api, record.next)
     };
-    let value = if number % 2 == 0 { number.to_string() } else { MARKED.to_owned() };
-    let object = json!({ "metadata": { "name": format!("written-{number}") }, "data": { "value": value } });
+    let value = if number % 2 == 0 {
+        number.to_string()
+    } else {
+        MARKED.to_owned()
+    };
+    let object =
+        json!({ "metadata": { "name": format!("written-{number}") }, "data": { "value": value } });
     let response = api.call("POST", PATHS[number as usize % 2], Some(&object));
     let mut record = lock(record);
     record.is_writing = false;
     match response {
         Err(error) => record.last_error = error.to_string(),
         Ok(stored) => {
-            let revision =
-                stored["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
+            let revision = stored["metadata"]["resourceVersion"]
+                .as_str()
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(0);
             if revision <= record.revision || revision >= 1 << 53 {
-                record.violation =
-                    Some(format!("written-{number} has the revision {revision}, after {}", record.revision));
+                record.violation = Some(format!(
+                    "written-{number} has the revision {revision}, after {}",
+                    record.revision
+                ));
             }
             record.revision = revision;
             record.acknowledged.insert(number);
@@ -89,16 +104,24 @@ impl Ledger {
     pub fn write_through(&self, api: Api) -> Result<()> {
         let before = self.acknowledged();
         lock(&self.0).api = Some(api);
-        eventually("writes are acknowledged", || match self.acknowledged() >= before + 2 {
-            true => Ok(()),
-            false => Err(lock(&self.0).last_error.clone().into()),
+        eventually("writes are acknowledged", || {
+            match self.acknowledged() >= before + 2 {
+                true => Ok(()),
+                false => Err(lock(&self.0).last_error.clone().into()),
+            }
         })
     }
 
     /// Returns when no write is under way.
     pub fn pause(&self) -> Result<()> {
         lock(&self.0).api = None;
-        eventually("the writer pauses", || if lock(&self.0).is_writing { Err("it writes".into()) } else { Ok(()) })
+        eventually("the writer pauses", || {
+            if lock(&self.0).is_writing {
+                Err("it writes".into())
+            } else {
+                Ok(())
+            }
+        })
     }
 
     pub fn acknowledged(&self) -> usize {
@@ -112,7 +135,10 @@ impl Ledger {
             (record.kept.clone(), record.next)
         };
         take()?;
-        Ok(Moment { kept, doubtful: first..=lock(&self.0).next })
+        Ok(Moment {
+            kept,
+            doubtful: first..=lock(&self.0).next,
+        })
     }
 
     /// The cluster has gone back to that copy. The writer must be pausing.
@@ -132,11 +158,14 @@ impl Ledger {
         let kept = lock(&self.0).kept.clone();
         let mut found = BTreeSet::new();
         for path in PATHS {
-            for object in
-                eventually("the server lists", || list(path))?["items"].as_array().ok_or("a list has items")?
+            for object in eventually("the server lists", || list(path))?["items"]
+                .as_array()
+                .ok_or("a list has items")?
             {
                 let name = object["metadata"]["name"].as_str().unwrap_or_default();
-                let Some(number) = name.strip_prefix("written-") else { continue };
+                let Some(number) = name.strip_prefix("written-") else {
+                    continue;
+                };
                 if object["data"]["value"] != number && object["data"]["value"] != MARKED {
                     return Err(format!("this is not what was written: {object}").into());
                 }
@@ -144,13 +173,20 @@ impl Ledger {
             }
         }
         let mut record = lock(&self.0);
-        let (lost, back): (Vec<_>, Vec<_>) =
-            (kept.difference(&found).collect(), record.undone.intersection(&found).collect());
+        let (lost, back): (Vec<_>, Vec<_>) = (
+            kept.difference(&found).collect(),
+            record.undone.intersection(&found).collect(),
+        );
         if !lost.is_empty() || !back.is_empty() {
-            return Err(format!("acknowledged and lost: {lost:?}; undone and back: {back:?}").into());
+            return Err(
+                format!("acknowledged and lost: {lost:?}; undone and back: {back:?}").into(),
+            );
         }
         // What was in doubt and has been read must stay.
         record.kept.extend(found);
-        record.violation.take().map_or(Ok(()), |violation| Err(violation.into()))
+        record
+            .violation
+            .take()
+            .map_or(Ok(()), |violation| Err(violation.into()))
     }
 }

@@ -1,7 +1,8 @@
 //! Sequences of operations on a whole cluster, for the faults that lie where two features meet.
 //!
-//! A pure [`model`] chooses each operation and says what must be so afterwards. [`operations`] types it as the manual has it, while a
-//! client writes ([`ledger`]). Then [`checks`] compares the machines with both.
+//! A pure [`model`] chooses each operation and says what must be so afterwards. [`operations`]
+//! types it as the manual has it, while a client writes ([`ledger`]). Then [`checks`] compares the
+//! machines with both.
 
 mod checks;
 mod ledger;
@@ -27,7 +28,10 @@ pub fn short() -> Result<()> {
         RotateCa,
         Back(0),
         JoinAsServer(0),
-        Recover { survivor: 1, lags: true },
+        Recover {
+            survivor: 1,
+            lags: true,
+        },
         Back(2),
     ])
 }
@@ -37,18 +41,50 @@ pub fn chosen() -> Result<()> {
     let three = [JoinAsServer(1), JoinAsServer(2), JoinAsWorker(3)];
     let restore = |backup, onto| Restore { backup, onto };
     let sequences: [&[Operation]; 4] = [
-        &[Backup(1), RotateCa, RotateSigningKey, RotateEncryptionKey, restore(0, 2), JoinAsWorker(3), JoinAsServer(0)],
-        &[Away(2), RestoreSnapshot(1), RotateCa, RestoreSnapshot(1), Back(2), JoinAsServer(2), JoinAsServer(0)],
-        &[Backup(0), Remove(1), restore(0, 3), restore(0, 1), JoinAsServer(3), Upgrade(1), JoinAsServer(0)],
+        &[
+            Backup(1),
+            RotateCa,
+            RotateSigningKey,
+            RotateEncryptionKey,
+            restore(0, 2),
+            JoinAsWorker(3),
+            JoinAsServer(0),
+        ],
+        &[
+            Away(2),
+            RestoreSnapshot(1),
+            RotateCa,
+            RestoreSnapshot(1),
+            Back(2),
+            JoinAsServer(2),
+            JoinAsServer(0),
+        ],
+        &[
+            Backup(0),
+            Remove(1),
+            restore(0, 3),
+            restore(0, 1),
+            JoinAsServer(3),
+            Upgrade(1),
+            JoinAsServer(0),
+        ],
         &[
             LoseStore(0),
-            FullDisk { server: 1, is_lost: true },
+            FullDisk {
+                server: 1,
+                is_lost: true,
+            },
             Back(1),
             JoinAsServer(1),
-            Recover { survivor: 1, lags: true },
+            Recover {
+                survivor: 1,
+                lags: true,
+            },
         ],
     ];
-    sequences.iter().try_for_each(|sequence| run_all(&[&three, *sequence].concat()))
+    sequences
+        .iter()
+        .try_for_each(|sequence| run_all(&[&three, *sequence].concat()))
 }
 
 pub fn seeded() -> Result<()> {
@@ -67,21 +103,44 @@ pub fn seeded() -> Result<()> {
     Ok(())
 }
 
-/// On a thread with mounts of its own, since the disks of the stores must outlive the machines' namespaces.
+/// On a thread with mounts of its own, since the disks of the stores must outlive the machines'
+/// namespaces.
 fn run_all(operations: &[Operation]) -> Result<()> {
     let run = || {
         unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_FS)?;
-        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+        mount(
+            None::<&str>,
+            "/",
+            None::<&str>,
+            MsFlags::MS_REC | MsFlags::MS_PRIVATE,
+            None::<&str>,
+        )?;
         let (mut site, mut model) = (Site::new()?, Model::new());
         for (step, &operation) in operations.iter().enumerate() {
-            assert!(model.possible().contains(&operation), "{operation:?} is not possible in {model:?}");
+            assert!(
+                model.possible().contains(&operation),
+                "{operation:?} is not possible in {model:?}"
+            );
             let before = model.clone();
             model.apply(operation);
-            catching(|| site.perform(operation, &before).and_then(|()| checks::all(&site, &model, step)))
-                .map_err(|error| format!("after {:?}: {error}\n{}", &operations[..=step], site.logs()))?;
+            catching(|| {
+                site.perform(operation, &before)
+                    .and_then(|()| checks::all(&site, &model, step))
+            })
+            .map_err(|error| {
+                format!("after {:?}: {error}\n{}", &operations[..=step], site.logs())
+            })?;
         }
-        println!("{operations:?}: {} acknowledged writes", site.ledger.acknowledged());
+        println!(
+            "{operations:?}: {} acknowledged writes",
+            site.ledger.acknowledged()
+        );
         Ok(())
     };
-    std::thread::scope(|scope| scope.spawn(|| catching(run)).join().expect("a caught panic ends no thread"))
+    std::thread::scope(|scope| {
+        scope
+            .spawn(|| catching(run))
+            .join()
+            .expect("a caught panic ends no thread")
+    })
 }

@@ -29,12 +29,23 @@ fn store(machine: &Machine) -> PathBuf {
 }
 
 fn resize_store(machine: &Machine, size: &str) -> Result<()> {
-    Ok(mount(None::<&str>, &store(machine), None::<&str>, MsFlags::MS_REMOUNT, Some(size))?)
+    Ok(mount(
+        None::<&str>,
+        &store(machine),
+        None::<&str>,
+        MsFlags::MS_REMOUNT,
+        Some(size),
+    )?)
 }
 
 /// A path that no other call returns.
 fn new_file(machine: &Machine) -> String {
-    machine.cluster.root().join(format!("file-{:x}", rand::random::<u64>())).display().to_string()
+    machine
+        .cluster
+        .root()
+        .join(format!("file-{:x}", rand::random::<u64>()))
+        .display()
+        .to_string()
 }
 
 impl Site {
@@ -42,11 +53,26 @@ impl Site {
     pub fn new() -> Result<Site> {
         let fleet = Fleet::new()?;
         let ledger = fleet.on_the_wire(|| Ok(Ledger::start()))?;
-        let machines = NAMES.iter().map(|name| fleet.machine(name)).collect::<Result<_>>()?;
-        let mut site = Site { machines, ledger, backups: Vec::new(), programs: None, fleet };
+        let machines = NAMES
+            .iter()
+            .map(|name| fleet.machine(name))
+            .collect::<Result<_>>()?;
+        let mut site = Site {
+            machines,
+            ledger,
+            backups: Vec::new(),
+            programs: None,
+            fleet,
+        };
         for machine in &mut site.machines {
             std::fs::create_dir_all(store(machine))?;
-            mount(Some("none"), &store(machine), Some("tmpfs"), MsFlags::empty(), Some(ROOMY))?;
+            mount(
+                Some("none"),
+                &store(machine),
+                Some("tmpfs"),
+                MsFlags::empty(),
+                Some(ROOMY),
+            )?;
             // Only a machine that boots afterwards has the mount.
             machine.power_cut()?;
             site.fleet.boot(machine)?;
@@ -57,23 +83,40 @@ impl Site {
     }
 
     pub fn logs(&self) -> String {
-        self.machines.iter().map(|machine| format!("=== {}\n{}", machine.name, machine.cluster.log_tails())).collect()
+        self.machines
+            .iter()
+            .map(|machine| format!("=== {}\n{}", machine.name, machine.cluster.log_tails()))
+            .collect()
     }
 
     /// The writer goes on with the administrator's certificate of this server.
     pub fn write_as(&self, server: usize) -> Result<()> {
-        self.ledger
-            .write_through(self.machines[server].cluster.kubectl()?.api.at(&format!("{API}:6443"), WRITE_TIMEOUT))
+        self.ledger.write_through(
+            self.machines[server]
+                .cluster
+                .kubectl()?
+                .api
+                .at(&format!("{API}:6443"), WRITE_TIMEOUT),
+        )
     }
 
     /// `model` is the cluster before the operation.
     pub fn perform(&mut self, operation: Operation, model: &Model) -> Result<()> {
-        let other_than =
-            |number: usize| *model.servers().iter().find(|server| **server != number).expect("the model has one");
+        let other_than = |number: usize| {
+            *model
+                .servers()
+                .iter()
+                .find(|server| **server != number)
+                .expect("the model has one")
+        };
         let any = &self.machines[model.servers()[0]];
         match operation {
             Operation::JoinAsServer(number) | Operation::JoinAsWorker(number) => {
-                let role = if operation == Operation::JoinAsServer(number) { "server" } else { "worker" };
+                let role = if operation == Operation::JoinAsServer(number) {
+                    "server"
+                } else {
+                    "worker"
+                };
                 self.machines[number].join(any, role)?;
                 self.equip(number, model)?;
             }
@@ -84,7 +127,10 @@ impl Site {
                 let programs = self.programs.take().map_or_else(Installed::new, Ok)?;
                 // Whichever of the two copies does not run.
                 let machine = &self.machines[number];
-                match std::fs::read_link(format!("/proc/{}/exe", machine.cluster.pid_of("supervisor")?))? {
+                match std::fs::read_link(format!(
+                    "/proc/{}/exe",
+                    machine.cluster.pid_of("supervisor")?
+                ))? {
                     running if running == keelson_harness::program("keelson")? => {
                         programs.keelson(machine, "upgrade")?
                     }
@@ -94,9 +140,11 @@ impl Site {
             }
             Operation::Backup(number) => {
                 let (machine, file) = (&self.machines[number], new_file(&self.machines[number]));
-                let moment = self
-                    .ledger
-                    .around(|| machine.keelson("backup", &[&file, "--no-volumes", "--unencrypted"]).map(drop))?;
+                let moment = self.ledger.around(|| {
+                    machine
+                        .keelson("backup", &[&file, "--no-volumes", "--unencrypted"])
+                        .map(drop)
+                })?;
                 self.backups.push((file, moment));
             }
             Operation::Restore { backup, onto } => self.restore(backup, onto, model)?,
@@ -109,11 +157,19 @@ impl Site {
             Operation::RotateCa => self.rotate_ca(model)?,
             Operation::FullDisk { server, is_lost } => {
                 let machine = &self.machines[server];
-                let used = machine.shell(&format!("du -sm {} | cut -f1", store(machine).display()))?;
-                resize_store(machine, &format!("size={}m", used.trim().parse::<u32>()? + 32))?;
+                let used =
+                    machine.shell(&format!("du -sm {} | cut -f1", store(machine).display()))?;
+                resize_store(
+                    machine,
+                    &format!("size={}m", used.trim().parse::<u32>()? + 32),
+                )?;
                 eventually("the store says that it is full", || {
                     let said = format!("{:?}", machine.keelson("status", &[]));
-                    if said.contains("NOSPACE") { Ok(()) } else { Err(said.into()) }
+                    if said.contains("NOSPACE") {
+                        Ok(())
+                    } else {
+                        Err(said.into())
+                    }
                 })?;
                 if is_lost {
                     self.machines[server].power_cut()?;
@@ -133,13 +189,21 @@ impl Site {
 
     /// Only once: a machine that comes back must have kept its image.
     fn equip(&self, number: usize, model: &Model) -> Result<()> {
-        if model.machines[number].role == Role::Bare { load_image(&self.machines[number]).map(drop) } else { Ok(()) }
+        if model.machines[number].role == Role::Bare {
+            load_image(&self.machines[number]).map(drop)
+        } else {
+            Ok(())
+        }
     }
 
     fn remove(&self, number: usize, by: usize) -> Result<()> {
         // A power cut just before may have cost the store its leader.
-        eventually("the store has a leader", || self.machines[by].kubectl("get --raw=/readyz"))?;
-        self.machines[by].keelson("node", &["remove", NAMES[number], "--force"]).map(drop)
+        eventually("the store has a leader", || {
+            self.machines[by].kubectl("get --raw=/readyz")
+        })?;
+        self.machines[by]
+            .keelson("node", &["remove", NAMES[number], "--force"])
+            .map(drop)
     }
 
     fn boot(&mut self, number: usize, model: &Model) -> Result<()> {
@@ -151,10 +215,17 @@ impl Site {
         // It may wait in vain for minutes. What it has started stays.
         if model.may_start(number) {
             let up = machine.within(|| {
-                keelson_harness::Background::start("sh", &["-c", &format!("exec {}", machine.starting("up")?)])
+                keelson_harness::Background::start(
+                    "sh",
+                    &["-c", &format!("exec {}", machine.starting("up")?)],
+                )
             })?;
             eventually("it has started or given up", || match up.printed() {
-                printed if ["keelson: ", "Waiting for", "Reaching the"].iter().any(|words| printed.contains(words)) => {
+                printed
+                    if ["keelson: ", "Waiting for", "Reaching the"]
+                        .iter()
+                        .any(|words| printed.contains(words)) =>
+                {
                     Ok(())
                 }
                 printed => Err(printed.into()),
@@ -166,10 +237,16 @@ impl Site {
     fn restore(&mut self, backup: usize, onto: usize, model: &Model) -> Result<()> {
         self.ledger.pause()?;
         let (machine, (file, moment)) = (&self.machines[onto], &self.backups[backup]);
-        let others: Vec<&Machine> =
-            model.servers().into_iter().filter(|it| *it != onto).map(|it| &self.machines[it]).collect();
+        let others: Vec<&Machine> = model
+            .servers()
+            .into_iter()
+            .filter(|it| *it != onto)
+            .map(|it| &self.machines[it])
+            .collect();
         if model.has_other_ca(backup) {
-            others.iter().try_for_each(|server| server.keelson("down", &["--grace-period=0"]).map(drop))?;
+            others
+                .iter()
+                .try_for_each(|server| server.keelson("down", &["--grace-period=0"]).map(drop))?;
         }
         let mut words = vec![file.as_str(), "--force"];
         if model.machines[onto].role == Role::Bare {
@@ -185,8 +262,16 @@ impl Site {
 
     fn restore_snapshot(&self, number: usize) -> Result<()> {
         let machine = &self.machines[number];
-        let (file, name, data) = (new_file(machine), &machine.name, store(machine).join(&machine.name));
-        let moment = self.ledger.around(|| machine.keelson("store", &["snapshot", "save", &file]).map(drop))?;
+        let (file, name, data) = (
+            new_file(machine),
+            &machine.name,
+            store(machine).join(&machine.name),
+        );
+        let moment = self.ledger.around(|| {
+            machine
+                .keelson("store", &["snapshot", "save", &file])
+                .map(drop)
+        })?;
         self.write_as(number)?;
         self.ledger.pause()?;
         machine.keelson("down", &["--grace-period=0"])?;
@@ -196,7 +281,12 @@ impl Site {
             format!("--data-dir={}", data.display()),
             format!("--initial-cluster={name}=https://127.0.0.1:2479"),
         ];
-        machine.keelson("store", &["snapshot", "restore", &file, &flags[0], &flags[1], &flags[2]])?;
+        machine.keelson(
+            "store",
+            &[
+                "snapshot", "restore", &file, &flags[0], &flags[1], &flags[2],
+            ],
+        )?;
         self.ledger.go_back(&moment);
         machine.up().map(drop)
     }
@@ -210,9 +300,15 @@ impl Site {
             machine.keelson("store", &["snapshot", "save", &new_file(machine)])?;
             machine.keelson("down", &["--grace-period=0"]).map(drop)
         })?;
-        ahead.into_iter().try_for_each(|server| self.write_as(server))?;
+        ahead
+            .into_iter()
+            .try_for_each(|server| self.write_as(server))?;
         self.ledger.pause()?;
-        for server in model.servers().into_iter().filter(|server| *server != survivor) {
+        for server in model
+            .servers()
+            .into_iter()
+            .filter(|server| *server != survivor)
+        {
             self.machines[server].power_cut()?;
         }
         let machine = &self.machines[survivor];
@@ -222,8 +318,12 @@ impl Site {
     }
 
     fn rotate_ca(&self, model: &Model) -> Result<()> {
-        let (server, working) = (&self.machines[model.servers()[0]], model.those(model::Machine::works));
-        let is_complete = get(server, "nodes")?["items"].as_array().map(Vec::len) == Some(working.len());
+        let (server, working) = (
+            &self.machines[model.servers()[0]],
+            model.those(model::Machine::works),
+        );
+        let is_complete =
+            get(server, "nodes")?["items"].as_array().map(Vec::len) == Some(working.len());
         for step in ["add", "switch", "retire"] {
             if is_complete {
                 server.keelson("certs", &["ca", step])?;
@@ -235,9 +335,12 @@ impl Site {
                 Ok(get(server, &format!("node {name}"))?["metadata"]["annotations"]["keelson.dev/authorities"]
                     .to_string())
             };
-            let wanted: Result<String> = eventually("the server has reported", || trusted(&server.name));
+            let wanted: Result<String> =
+                eventually("the server has reported", || trusted(&server.name));
             let wanted = wanted?;
-            working.iter().try_for_each(|number| until(1, &wanted, || trusted(NAMES[*number])))?;
+            working
+                .iter()
+                .try_for_each(|number| until(1, &wanted, || trusted(NAMES[*number])))?;
         }
         Ok(())
     }
