@@ -1,30 +1,30 @@
 //! One member, put together: disk, consensus, roles, listeners; and taken apart in the opposite
 //! order.
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+mod monitoring;
+mod sockets;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keelson_grpc::etcdserverpb::AlarmType;
 use keelson_grpc::raft as wire;
 use keelson_grpc::raft::command::Change;
 use keelson_process::descriptors::raise_limit;
-use keelson_process::identity::{ClientAuth, TlsFiles};
 use keelson_process::supervision::{Spec, supervise};
 use keelson_process::{Process, Shutdown, supervised};
 
+use self::monitoring::{register_metrics, serve_metrics};
+use self::sockets::{file, open_client_listeners, open_peer_listeners, peer_client_tls};
+use crate::Error;
 use crate::housekeeping::{Housekeeper, Retention};
-use crate::listeners::{
-    Endpoint, EndpointTls, Entrance, Guests, Handler, ListenAddress, Requests, Services, listen,
-};
+use crate::listeners::{Entrance, Requests};
 use crate::mvcc::Limits;
 use crate::options::{CompactionMode, Options, duration};
 use crate::promises::Promises;
 use crate::raft::leases::{Expirer, Leases};
-use crate::raft::{Consensus, Dialer, PeerService, PeerTls, Settings};
+use crate::raft::{Consensus, Dialer, PeerService, Settings};
 use crate::repair::{self, Opened, Opening, RecordFile, RepairService};
-use crate::{Error, watch};
 
 const DEFAULT_QUOTA: u64 = 2 << 30;
 /// Connections at the peer listener, at most, and no more than an eighth of the files that may be
@@ -304,294 +304,6 @@ fn client_urls(options: &Options) -> Vec<String> {
         .filter(|url| file(url).is_none())
         .cloned()
         .collect()
-}
-
-/// The path in a URL that names a socket in the file system.
-fn file(url: &str) -> Option<&Path> {
-    url.strip_prefix("unix://").map(Path::new)
-}
-
-/// A URL of the flags: whether it is https, and where the listener is.
-fn address_of(url: &str) -> Result<(bool, ListenAddress), Error> {
-    match file(url) {
-        Some(path) if path.is_absolute() => Ok((false, ListenAddress::File(path.to_owned()))),
-        Some(_) => Err(Error::Options(format!(
-            "cannot listen on {url:?}: a path must follow, as in unix:///run/x"
-        ))),
-        None => address(url).map(|(secure, address)| (secure, ListenAddress::Address(address))),
-    }
-}
-
-/// A URL of the flags that is no file: whether it is https, and the address to bind.
-fn address(url: &str) -> Result<(bool, SocketAddr), Error> {
-    let invalid = |why: &str| Error::Options(format!("cannot listen on {url:?}: {why}"));
-    let (secure, rest) = match (url.strip_prefix("https://"), url.strip_prefix("http://")) {
-        (Some(rest), _) => (true, rest),
-        (_, Some(rest)) => (false, rest),
-        _ => {
-            return Err(invalid(
-                "it must begin with http:// or https:// (or unix://, for clients)",
-            ));
-        }
-    };
-    let rest = rest.trim_end_matches('/');
-    let resolved = std::net::ToSocketAddrs::to_socket_addrs(rest)
-        .map_err(|error| invalid(&error.to_string()))?;
-    // localhost may be both; etcd takes the IPv4 one.
-    let mut addresses: Vec<SocketAddr> = resolved.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    addresses
-        .into_iter()
-        .next()
-        .map(|address| (secure, address))
-        .ok_or_else(|| invalid("it has no address"))
-}
-
-fn files(
-    ca: Option<&Path>,
-    certificate: Option<&Path>,
-    key: Option<&Path>,
-    which: &str,
-) -> Result<Option<TlsFiles>, Error> {
-    match (ca, certificate, key) {
-        (None, None, None) => Ok(None),
-        (Some(ca), Some(certificate), Some(key)) => Ok(Some(TlsFiles::new(ca, certificate, key))),
-        _ => Err(Error::Options(format!(
-            "--{which}cert-file, --{which}key-file and --{which}trusted-ca-file must be given together"
-        ))),
-    }
-}
-
-fn peer_files(options: &Options) -> Result<Option<TlsFiles>, Error> {
-    let (ca, certificate) = (
-        options.peer_trusted_ca_file.as_deref(),
-        options.peer_cert_file.as_deref(),
-    );
-    files(ca, certificate, options.peer_key_file.as_deref(), "peer-")
-}
-
-fn peer_client_tls(options: &Options) -> Result<Option<PeerTls>, Error> {
-    let Some(files) = peer_files(options)? else {
-        return Ok(None);
-    };
-    let mut config = files.client_config()?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Some(Arc::new(config)))
-}
-
-fn endpoint_tls(files: Option<TlsFiles>, allowed: &[String]) -> Result<Option<EndpointTls>, Error> {
-    let Some(files) = files else { return Ok(None) };
-    let mut config = files.server_config(ClientAuth::Required)?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Some(EndpointTls {
-        config: Arc::new(config),
-        allowed: allowed.to_vec(),
-        guests: None,
-    }))
-}
-
-async fn open_listeners(
-    name: &'static str,
-    urls: &[String],
-    tls: Option<EndpointTls>,
-    handler: &impl Handler,
-    most_connections: usize,
-    shutdown: &Shutdown,
-) -> Result<Vec<SocketAddr>, Error> {
-    let mut bound = Vec::new();
-    let slots = Arc::new(tokio::sync::Semaphore::new(most_connections));
-    for url in urls {
-        let (secure, address) = address_of(url)?;
-        let tls = match (secure, &tls) {
-            (false, _) => None,
-            (true, Some(tls)) => Some(tls.clone()),
-            (true, None) => {
-                return Err(Error::Options(format!(
-                    "{url} needs certificate, key and CA files"
-                )));
-            }
-        };
-        let endpoint = Endpoint {
-            name,
-            address,
-            tls,
-            slots: slots.clone(),
-        };
-        let listening = listen(endpoint, handler.clone(), shutdown.clone()).await;
-        bound.extend(listening.map_err(|source| Error::Listen {
-            url: url.clone(),
-            source,
-        })?);
-    }
-    Ok(bound)
-}
-
-async fn open_peer_listeners(
-    options: &Options,
-    entrance: &Entrance,
-    promises: &Arc<Promises>,
-    descriptors: usize,
-    shutdown: &Shutdown,
-) -> Result<(), Error> {
-    let tls = endpoint_tls(peer_files(options)?, &options.peer_cert_allowed_cn)?;
-    let tls = tls.map(|tls| EndpointTls {
-        guests: Some(Guests::new(promises.clone(), descriptors / 4)),
-        ..tls
-    });
-    let most_connections = PEER_CONNECTIONS.min(descriptors / 8);
-    if let Some(url) = options
-        .listen_peer_urls
-        .iter()
-        .find(|url| file(url).is_some())
-    {
-        return Err(Error::Options(format!(
-            "{url}: members reach each other by http:// or https://"
-        )));
-    }
-    open_listeners(
-        "peer",
-        &options.listen_peer_urls,
-        tls,
-        entrance,
-        most_connections,
-        shutdown,
-    )
-    .await
-    .map(drop)
-}
-
-async fn open_client_listeners(
-    options: &Options,
-    requests: &Arc<Requests>,
-    descriptors: usize,
-    shutdown: &Shutdown,
-) -> Result<Vec<SocketAddr>, Error> {
-    let (ca, certificate) = (
-        options.trusted_ca_file.as_deref(),
-        options.cert_file.as_deref(),
-    );
-    let files = files(ca, certificate, options.key_file.as_deref(), "")?;
-    let tls = endpoint_tls(files, &options.client_cert_allowed_cn)?;
-    let time = |flag: &str, text: &String| {
-        let time = duration(text).filter(|time| !time.is_zero());
-        time.ok_or_else(|| {
-            Error::Options(format!(
-                "--{flag}: invalid value {text:?}: expected a duration such as 90s or 1h30m"
-            ))
-        })
-    };
-    let header = requests.clone();
-    let settings = watch::Settings {
-        progress_interval: time(
-            "watch-progress-notify-interval",
-            &options.watch_progress_notify_interval,
-        )?,
-        timeout: time("watch-stall-timeout", &options.watch_stall_timeout)?,
-        fragment_bytes: options.max_request_bytes as usize,
-        knows_own_changes: false,
-        header: Arc::new(move |revision| header.header(revision)),
-    };
-    let services = Services::new(requests, settings);
-    // The rest is for the peers, and for the files of the log and of the state.
-    let most_connections = (options.max_connections as usize).min(descriptors / 2);
-    open_listeners(
-        "client",
-        &options.listen_client_urls,
-        tls,
-        &services,
-        most_connections,
-        shutdown,
-    )
-    .await
-}
-
-async fn serve_metrics(options: &Options, process: &Process) -> Result<(), Error> {
-    for url in &options.listen_metrics_urls {
-        let (secure, address) = address(url)?;
-        let tls = if secure {
-            let (ca, certificate) = (
-                options.trusted_ca_file.as_deref(),
-                options.cert_file.as_deref(),
-            );
-            let files = files(ca, certificate, options.key_file.as_deref(), "")?;
-            let files = files.ok_or_else(|| {
-                Error::Options(format!("{url} needs certificate, key and CA files"))
-            })?;
-            Some(files.server_config(ClientAuth::Optional)?)
-        } else {
-            None
-        };
-        let served = process
-            .health
-            .serve(address, tls, process.shutdown.clone())
-            .await;
-        served.map_err(|source| Error::Listen {
-            url: url.clone(),
-            source,
-        })?;
-    }
-    Ok(())
-}
-
-fn register_metrics(process: &Process, consensus: &Arc<Consensus>) {
-    let metrics = &process.metrics;
-    let progress = consensus.log().progress();
-    metrics.register(
-        "log_syncs",
-        "Number of fdatasync calls on the Raft log",
-        progress.syncs.clone(),
-    );
-    metrics.register(
-        "log_entries",
-        "Number of Raft log entries synced to disk",
-        progress.entries.clone(),
-    );
-    metrics.register(
-        "log_purged",
-        "Index of the last entry that was purged from the Raft log",
-        progress.purged.clone(),
-    );
-    let hub = consensus.machine().hub();
-    metrics.register("watch_streams", "Open watch streams", hub.streams.clone());
-    metrics.register("watches", "Open watches", hub.watches.clone());
-    // Weak, or the database would stay open for as long as the process's frame lives.
-    let consensus = Arc::downgrade(consensus);
-    metrics.on_scrape(move || {
-        consensus
-            .upgrade()
-            .iter()
-            .for_each(|consensus| refresh_metrics(consensus))
-    });
-}
-
-fn refresh_metrics(consensus: &Consensus) {
-    use crate::metrics::*;
-    let (leadership, state) = (consensus.leadership(), consensus.machine().state());
-    HAS_LEADER.set(&[], u8::from(leadership.leader.is_some()).into());
-    IS_LEADER.set(&[], u8::from(leadership.is_leader).into());
-    IS_LEARNER.set(&[], u8::from(leadership.is_learner).into());
-    COMMITTED.set(&[], consensus.committed_index() as f64);
-    APPLIED.set(&[], state.applied_index() as f64);
-    QUOTA.set(&[], consensus.settings().quota as f64);
-    SIZE_IN_USE.set(&[], state.live_bytes as f64);
-    state
-        .storage
-        .size_on_disk()
-        .into_iter()
-        .for_each(|size| SIZE.set(&[], size as f64));
-    for alarm in [AlarmType::Nospace, AlarmType::Corrupt] {
-        let raised = state
-            .alarms
-            .iter()
-            .filter(|(_, raised)| *raised == alarm as i32)
-            .count();
-        ALARMS.set(&[alarm.as_str_name()], raised as f64);
-    }
-    // These are shown before anything has happened.
-    LEADER_CHANGES.with(&[]);
-    PROPOSALS_FAILED.with(&[]);
-    PROPOSALS_PENDING.with(&[]);
-    STATE_SYNC.with(&[]);
 }
 
 #[cfg(test)]

@@ -46,11 +46,7 @@ fn other_ways(source: &str, ways: &[&'static str]) -> Vec<(usize, &'static str)>
         .next()
         .unwrap_or(source);
     let mut found = Vec::new();
-    for (index, line) in code
-        .lines()
-        .enumerate()
-        .filter(|(_, line)| !line.trim_start().starts_with("//"))
-    {
+    for (index, line) in unwrapped(code) {
         let imported = line
             .split_once("fs::{")
             .map_or("", |(_, names)| names)
@@ -78,5 +74,36 @@ fn another_way_is_found_however_it_is_imported() {
     assert_eq!(
         other_ways(source, &["fs::write", "fs::copy", "fs::rename"]),
         [(1, "fs::rename"), (3, "fs::write")]
+    );
+}
+
+/// Returns the lines of code with their indexes. A method call or an import that rustfmt has
+/// wrapped is on one line again.
+fn unwrapped(code: &str) -> Vec<(usize, String)> {
+    let mut lines = Vec::<(usize, String)>::new();
+    for (index, line) in code
+        .lines()
+        .map(str::trim)
+        .enumerate()
+        .filter(|(_, line)| !line.starts_with("//"))
+    {
+        match lines.last_mut() {
+            Some((_, last))
+                if line.starts_with('.') || (last.starts_with("use ") && !last.ends_with(';')) =>
+            {
+                last.push_str(line)
+            }
+            _ => lines.push((index, line.to_owned())),
+        }
+    }
+    lines
+}
+
+#[test]
+fn another_way_is_found_however_it_is_wrapped() {
+    let source = "use std::fs::{\n    self, rename,\n};\nDurable\n    .remove(a)";
+    assert_eq!(
+        other_ways(source, &["fs::rename", "Durable.remove("]),
+        [(1, "fs::rename"), (4, "Durable.remove(")]
     );
 }

@@ -6,6 +6,8 @@
 //! [`WatchStream::step`] is all of it but the waiting, of which there are two ways: a task that is
 //! woken ([`WatchStream::next`]), and a listener ([`WatchStream::listen`]).
 
+mod item;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -14,17 +16,16 @@ use std::time::Duration;
 
 use apiserver_registry::Kind;
 use apiserver_storage::Store;
-use bytes::Bytes;
 use keelson_objects::status::StatusError;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, watch as channel};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::event::{chunk, frame};
+pub use self::item::WatchItem;
 use super::kind_cache::KindCache;
 use super::listeners::{Listener, Listening};
 use super::ring::TooOld;
-use super::{Cache, Change, Entry, Event, Selection, Snapshot, converted, node_view};
+use super::{Cache, Change, Selection, Snapshot, converted, node_view};
 use crate::query::Options;
 
 /// The most watch events in one batch.
@@ -39,55 +40,6 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_LIFETIME_SECONDS: u64 = 1800;
 /// Caps `timeoutSeconds` at ten years, so that computing the deadline cannot overflow.
 const MAX_LIFETIME_SECONDS: u64 = 10 * 365 * 24 * 3600;
-
-/// One event of a watch stream.
-#[derive(Clone)]
-pub enum WatchItem {
-    /// An object of the initial state.
-    Initial(Arc<Entry>),
-    Change(Arc<Event>, Change),
-    /// A bookmark object in JSON.
-    Bookmark(Bytes),
-    /// A Status in JSON; nothing follows.
-    Error(Bytes),
-}
-
-impl WatchItem {
-    /// Returns the event's type, such as `ADDED` or `BOOKMARK`.
-    pub fn kind(&self) -> &'static str {
-        match self {
-            WatchItem::Initial(_) => "ADDED",
-            WatchItem::Change(_, change) => change.name(),
-            WatchItem::Bookmark(_) => "BOOKMARK",
-            WatchItem::Error(_) => "ERROR",
-        }
-    }
-
-    /// Returns the event's object as JSON.
-    pub fn object(&self) -> Bytes {
-        match self {
-            WatchItem::Initial(entry) => entry.to_json(),
-            WatchItem::Change(event, change) => event.object(*change),
-            WatchItem::Bookmark(object) | WatchItem::Error(object) => object.clone(),
-        }
-    }
-
-    /// Encodes the event as one line of a JSON watch stream.
-    pub fn frame(&self) -> Bytes {
-        match self {
-            WatchItem::Change(event, change) => event.frame(*change),
-            other => frame(other.kind(), &other.object()),
-        }
-    }
-
-    /// Encodes the event's JSON line as one chunk of an HTTP/1.1 response.
-    pub fn chunk(&self) -> Bytes {
-        match self {
-            WatchItem::Change(event, change) => event.chunk(*change),
-            other => chunk(&other.frame()),
-        }
-    }
-}
 
 /// The result of polling a watch stream.
 pub enum Step {

@@ -109,9 +109,8 @@ fn uses(source: &str) -> Vec<(&str, &str)> {
     const METHODS: &str = "sub|text|int|flag|items|items_mut|map|present|entries|strings|object|put|put_if_absent|remove_field";
     static PATTERNS: std::sync::LazyLock<[Regex; 4]> = std::sync::LazyLock::new(|| {
         let direct = format!(r#"\.({METHODS})\(\s*"([a-z][A-Za-z0-9]*)""#);
-        let listed = r"(?:\.at\(&|need\([^\[\n]*&|for (?:field|list) in )\[([^\](]*)\]";
-        let required =
-            r#"(?:required|one_of_if_present|each|keyed|texts)\([a-z_]+, "([a-z][A-Za-z0-9]*)""#;
+        let listed = r"(?:\.at\(\s*&|need\([^\[;{]*&|for (?:field|list) in )\[([^\](]*)\]";
+        let required = r#"(?:required|one_of_if_present|each|keyed|texts)\(\s*[a-z_]+,\s*"([a-z][A-Za-z0-9]*)""#;
         [
             direct.as_str(),
             listed,

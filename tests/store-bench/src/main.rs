@@ -27,7 +27,7 @@ pub struct Options {
     /// puts), failover
     #[arg(long, value_delimiter = ',', default_values = ["put", "read", "range", "txn", "watch", "members", "data", "failover"])]
     rows: Vec<String>,
-    /// Of groups of calls, only the rows whose title has this in it
+    /// In the groups of calls, run only the rows whose title contains this
     #[arg(long, default_value = "")]
     only: String,
     /// raftstore, etcd, or a path to a binary with their flags

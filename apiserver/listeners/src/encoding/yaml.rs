@@ -114,7 +114,7 @@ fn write_text(text: &str, out: &mut String) {
             '\t' => out.push_str("\\t"),
             '\r' => out.push_str("\\r"),
             letter if has_to_be_escaped(letter) => {
-                drop(write!(out, "\\u{:04x}", u32::from(letter)))
+                let _ = write!(out, "\\u{:04x}", u32::from(letter));
             }
             letter => out.push(letter),
         }

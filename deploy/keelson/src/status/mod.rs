@@ -4,16 +4,17 @@ mod backups;
 pub mod damaged_store;
 mod findings;
 pub mod standing;
+mod store_members;
+mod text;
 
 use k8s_openapi::api::core::v1::Node;
 use keelson_backup::report;
 use keelson_client::nodes::is_ready;
-use keelson_formats::durations::human_duration;
 use keelson_machine::cluster::{Cluster, Layout};
 use keelson_machine::plan::ProcessSpec;
 use keelson_machine::processes::health::probe;
 use keelson_machine::processes::{Record, supervisor};
-use keelson_machine::store::{Access, Report, is_witness, records};
+use keelson_machine::store::records;
 use keelson_machine::{api, host, plan};
 use keelson_process::version;
 use keelson_questions::findings::Finding;
@@ -25,8 +26,9 @@ use keelson_terminal::{Error, Result, output};
 use serde::Serialize;
 use standing::Standing;
 
+use self::store_members::{members, summaries};
 use crate::installation::{integrity, logs, offline_cache};
-use crate::{doctor, images, store, wireguard};
+use crate::{doctor, images, wireguard};
 
 pub const OFFLINE_NOTE: &str = "This node is autonomous: until a server responds, it runs the pods of its offline cache. See `keelson logs nodeagent`.";
 
@@ -370,210 +372,6 @@ impl Status {
         }
         self.processes.push(process);
     }
-
-    fn lines(&self) -> Vec<String> {
-        let mebibytes = |bytes: f64| format!("{:.1} MiB", bytes / f64::from(1 << 20));
-        let supervisor = if self.supervisor_running {
-            "running"
-        } else {
-            "not running"
-        };
-        let mut lines = vec![format!(
-            "keelson {}   supervisor: {supervisor}",
-            version::text()
-        )];
-        lines.extend(self.standing.lines.iter().cloned().chain([String::new()]));
-        lines.push(format!(
-            "{:<24} {:>8} {:>10} {:>9} {:>9}",
-            "PROCESS", "PID", "MEMORY", "RESTARTS", "AGE"
-        ));
-        for Process {
-            name,
-            pid,
-            memory_bytes,
-            restarts,
-            age_seconds,
-            ..
-        } in &self.processes
-        {
-            let memory =
-                memory_bytes.map_or_else(|| "?".to_owned(), |bytes| mebibytes(bytes as f64));
-            lines.push(match pid {
-                Some(pid) => {
-                    format!(
-                        "{name:<24} {pid:>8} {memory:>10} {restarts:>9} {:>9}",
-                        human_duration(*age_seconds)
-                    )
-                }
-                None => format!("{name:<24} not running"),
-            });
-        }
-        let mut restarted = vec![(supervisor::NAME, &self.supervisor_restarted_actors)];
-        restarted.extend(
-            self.processes
-                .iter()
-                .map(|process| (process.name.as_str(), &process.restarted_actors)),
-        );
-        if restarted.iter().any(|(_, actors)| !actors.is_empty()) {
-            lines.extend([
-                String::new(),
-                format!("{:<56} {:>9}  LAST CAUSE", "RESTARTED ACTOR", "RESTARTS"),
-            ]);
-        }
-        for (process, actors) in restarted {
-            for Actor {
-                name,
-                restarts,
-                last_cause,
-            } in actors
-            {
-                // A panic's message may quote an object.
-                let (name, cause) = (
-                    format!("{process}/{name}"),
-                    last_cause.replace(char::is_control, " "),
-                );
-                lines.push(format!("{name:<56} {restarts:>9}  {cause}"));
-            }
-        }
-        if !self.store_members.is_empty() {
-            lines.push(String::new());
-            lines.push(format!(
-                "{:<24} {:<10} {:>10} {:>12} {:>10}",
-                "STORE MEMBER", "ROLE", "RAFT TERM", "RAFT INDEX", "SIZE"
-            ));
-        }
-        for Member {
-            name,
-            role,
-            witness,
-            raft_term,
-            raft_index,
-            size_bytes,
-            error,
-        } in &self.store_members
-        {
-            let name = if *witness {
-                format!("{name} (witness)")
-            } else {
-                name.clone()
-            };
-            lines.push(match error {
-                Some(error) if *raft_term == 0 => format!("{name:<24} unreachable: {error}"),
-                _ => format!(
-                    "{name:<24} {role:<10} {raft_term:>10} {raft_index:>12} {:>10}",
-                    mebibytes(*size_bytes as f64)
-                ),
-            });
-        }
-        let voters = self
-            .store_members
-            .iter()
-            .filter(|member| member.role != "learner")
-            .count();
-        lines.extend(store::advice(
-            voters,
-            self.store_members.iter().any(|member| member.witness),
-        ));
-        lines.extend(self.notes.iter().cloned());
-        if self.api_servers.is_empty() {
-            return lines;
-        }
-        lines.extend([String::new(), format!("{:<32} STATUS", "API SERVER")]);
-        lines.extend(
-            self.api_servers
-                .iter()
-                .map(|ApiServer { url, error }| match error {
-                    None => format!("{url:<32} answers"),
-                    Some(error) => format!("{url:<32} unreachable: {error}"),
-                }),
-        );
-        lines.extend([
-            String::new(),
-            format!(
-                "{:<24} {:<10} {:<18} {:<18} VERSION",
-                "NODE", "STATUS", "ADDRESS", "POD CIDR"
-            ),
-        ]);
-        for NodeSummary {
-            name,
-            ready,
-            address,
-            pod_cidr,
-            version,
-        } in &self.nodes
-        {
-            let state = if *ready { "Ready" } else { "NotReady" };
-            lines.push(format!(
-                "{name:<24} {state:<10} {address:<18} {pod_cidr:<18} {version}"
-            ));
-        }
-        lines.extend(wireguard::lines(&self.wireguard));
-        lines
-    }
-}
-
-async fn members(layout: &Layout, cluster: &Cluster) -> Result<Vec<Report>> {
-    if !cluster.has_store() {
-        return Ok(Vec::new());
-    }
-    let mut reports = Access::own(layout)?.reports().await;
-    // A witness reaches only its own member, and does not list the members for that.
-    if let Some(own) = reports.first_mut().filter(|_| cluster.is_witness) {
-        own.member.name = cluster.machine_name();
-        own.member.is_learner = own.status.as_ref().is_ok_and(|status| status.is_learner);
-    }
-    Ok(reports)
-}
-
-fn summaries(reports: Vec<Report>, cluster: &Cluster) -> Vec<Member> {
-    let mut members = Vec::new();
-    for report in reports {
-        let name = if report.member.name.is_empty() {
-            report.url()
-        } else {
-            &report.member.name
-        }
-        .to_owned();
-        let mut member = Member {
-            name,
-            role: if report.member.is_learner {
-                "learner"
-            } else {
-                "follower"
-            },
-            ..Member::default()
-        };
-        member.witness = cluster.is_witness || is_witness(&report.member);
-        match &report.status {
-            Ok(status) => {
-                if report.leads() {
-                    member.role = "leader";
-                }
-                (member.raft_term, member.raft_index, member.size_bytes) =
-                    (status.raft_term, status.raft_index, status.db_size);
-                let errors: Vec<String> =
-                    status.errors.iter().map(|error| explained(error)).collect();
-                member.error = Some(errors.join(", ")).filter(|alarms| !alarms.is_empty());
-            }
-            Err(error) => member.error = Some(error.to_string()),
-        }
-        members.push(member);
-    }
-    members
-}
-
-/// The store names its alarms as etcd does.
-fn explained(error: &str) -> String {
-    let meaning = match error {
-        _ if error.contains("alarm:NOSPACE") => {
-            "(the store is full: free space on that member's disk, or delete objects)"
-        }
-        _ if error.contains("alarm:CORRUPT") => {
-            "(the members have different data: start those that are down)"
-        }
-        _ => "",
-    };
-    format!("{error}{meaning}")
 }
 
 fn resident_bytes(pid: i32) -> Option<u64> {

@@ -96,7 +96,7 @@ impl Guard {
                         .endpoints()
                         .any(|endpoint| *endpoint == frontend.socket()) => {}
                 Verdict::Refuse(why) => {
-                    drop(rejections.insert(format!("{frontend} is not served: {why}")))
+                    rejections.insert(format!("{frontend} is not served: {why}"));
                 }
             }
             false
