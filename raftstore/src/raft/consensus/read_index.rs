@@ -2,6 +2,9 @@
 //! committed.
 
 use keelson_grpc::raft as wire;
+// The simulation's channel has its methods only through this trait.
+#[cfg(test)]
+use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::{Consensus, Leadership, NotServed, QUORUM_CHECK_TIMEOUT, READY_POLL_INTERVAL};
 use crate::raft::following::{Claim, ReportedVote};
