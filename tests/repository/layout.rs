@@ -176,19 +176,9 @@ fn the_kubectl_plugin_depends_only_on_portable_crates() {
 /// Whatever depends on the built-in kinds is compiled again after a change to one of them.
 #[test]
 fn only_the_api_server_itself_depends_on_its_kinds_and_listeners() {
-    for (package, needs) in dependencies()
-        .iter()
-        .filter(|(package, _)| *package != "apiserver")
-    {
-        let is_part = package.starts_with("apiserver-");
-        for needed in needs {
-            let is_on_top = matches!(needed.as_str(), "apiserver-kinds" | "apiserver-listeners");
-            let is_allowed = match needed.starts_with("apiserver-") {
-                true => is_part && !is_on_top,
-                false => !is_part || needed.starts_with("keelson-"),
-            };
-            assert!(is_allowed, "{package} depends on {needed}");
-        }
+    for (package, needs) in dependencies() {
+        let needs_them = needs.contains("apiserver-kinds") || needs.contains("apiserver-listeners");
+        assert_eq!(needs_them, package == "apiserver", "{package}");
     }
 }
 

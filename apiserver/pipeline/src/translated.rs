@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::codec::Expected;
 use super::patch::Patch;
 use super::{Pipeline, codec, validation};
+use crate::versions::from_stored;
 
 /// How often a patch begins again because others were faster.
 const ATTEMPTS: usize = 100;
@@ -155,12 +156,4 @@ fn body(translation: &Translation, object: Value) -> Body {
         bytes: stored.to_string().into(),
         content_type: String::new(),
     }
-}
-
-/// A stored object in the words of the kind.
-pub(super) fn from_stored(translation: &Translation, kind: &Kind, stored: Value) -> Value {
-    let mut object = (translation.from_stored)(stored);
-    object["apiVersion"] = kind.api_version().into();
-    object["kind"] = kind.kind.clone().into();
-    object
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use apiserver_cluster::request::Request;
-use apiserver_registry::{Kind, Registry};
+use apiserver_registry::{Kind, Registry, Translation};
 use apiserver_schema::managed_fields::{SchemaNode, Versions};
 use apiserver_validation::fields::FieldsMut;
 use keelson_objects::meta;
@@ -54,11 +54,7 @@ impl<'a> Spoken<'a> {
             .translation
             .filter(|_| object.get("metadata").is_some())
         {
-            Some(translation) => Cow::Owned(crate::translated::from_stored(
-                &translation,
-                &self.kind,
-                object.clone(),
-            )),
+            Some(translation) => Cow::Owned(from_stored(&translation, &self.kind, object.clone())),
             None => Cow::Borrowed(object),
         }
     }
@@ -126,4 +122,12 @@ impl Versions for Spoken<'_> {
         }
         Ok(objects)
     }
+}
+
+/// A stored object in the words of the kind.
+pub(super) fn from_stored(translation: &Translation, kind: &Kind, stored: Value) -> Value {
+    let mut object = (translation.from_stored)(stored);
+    object["apiVersion"] = kind.api_version().into();
+    object["kind"] = kind.kind.clone().into();
+    object
 }

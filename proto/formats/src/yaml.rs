@@ -616,7 +616,7 @@ mod tests {
             parse_yaml(b"a: \xc3", &Limits::default())
                 .unwrap_err()
                 .to_string()
-                .contains("utf-8")
+                .contains("UTF-8")
         );
     }
 

@@ -18,6 +18,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::journal::{self, Journal};
 use super::protocol::{Image, Message, Piece};
+use super::versions::Stamp;
 use super::{Checked, Command, Copies, Damaged, Notice, Role, pin_version, serve, set_aside};
 use crate::moves::protocol::{Checksummer, Reply};
 use crate::moves::{Departure, Transit};
@@ -284,10 +285,10 @@ fn an_update_that_leaves_its_copies_changes_nothing() {
     for (member, offset) in [(2, 0), (0, BLOCK.capacity), (0, u64::MAX), (1, 0)] {
         with_receiver(&b, |peer| {
             let images = NAMES
-                .map(|_| Image {
+                .map(|name| Image {
                     length: BLOCK.capacity,
                     generation: 0,
-                    version: Default::default(),
+                    version: Stamp::open(&a.images, name, 0).unwrap().version,
                     lineage: None,
                 })
                 .into();
