@@ -169,7 +169,8 @@ async fn a_no_is_kept_as_long_as_its_domain_says() {
 
 #[tokio::test]
 async fn a_dead_server_is_passed_over() {
-    let dead = UdpSocket::bind(LOOPBACK)
+    // It has an address of its own, since the kernel may give its port to one of the others.
+    let dead = UdpSocket::bind("127.0.53.2:0")
         .await
         .and_then(|socket| socket.local_addr())
         .expect("an address");
